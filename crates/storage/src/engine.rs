@@ -2,8 +2,8 @@
 //! production, and the fault-injecting engine in simulations. Both pass [the contract
 //! suite](crate::contract).
 //!
-//! Duties that the traits cannot express are documented on the methods. The suite has a test for
-//! each.
+//! Requirements that the traits cannot express are documented on the methods. The suite has a test
+//! for each.
 
 use std::fmt;
 use std::ops::Bound;
@@ -56,7 +56,8 @@ pub enum EngineError {
         /// The reason.
         message: String,
     },
-    /// A row is intact, but this node cannot read it yet. The store itself is not affected.
+    /// A row is intact, but this node does not have its encryption key yet. The store itself is not
+    /// affected.
     #[error("a row is sealed with key {key_id}, which this node has not opened")]
     Locked {
         /// The key ID in the row's envelope.
@@ -167,7 +168,7 @@ impl Batch {
     }
 }
 
-/// Learns that a batch is visible, although it is not durable yet. It must not block.
+/// A callback for when a batch is visible but not durable yet. It must not block.
 pub type Written = Box<dyn FnOnce() + Send>;
 
 /// A row, as returned by a scan.
@@ -204,7 +205,7 @@ pub struct Usage {
 pub struct Checked {
     /// The size of the rows that were read, bytes.
     pub bytes: u64,
-    /// The key from which on the next check continues. `None`: the family has no more rows.
+    /// The key at which the next check continues. `None`: the family has no more rows.
     pub next: Option<Bytes>,
 }
 
@@ -222,8 +223,8 @@ pub enum Stall {
 /// An ordered, transactional key-value store. Its rows are divided into families, each with its own
 /// keys. All families share one write-ahead log.
 ///
-/// Blocking threads, if any, are hidden behind this interface. Async tasks may call every method.
-/// A read that needs a file blocks only its own task, and so does a write while writes are limited
+/// Blocking threads, if any, are hidden behind this interface. Async tasks may call every method. A
+/// read from disk blocks only its own task, and so does a write while writes are limited
 /// ([`Stall`]) or the disk stalls.
 #[async_trait]
 pub trait Engine: Send + Sync + fmt::Debug + 'static {
@@ -241,8 +242,8 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     async fn sync(&self) -> Result<Seq, EngineError>;
 
     /// [Writes](Engine::write) a batch, calls `written`, and [syncs](Engine::sync). An engine with
-    /// a thread for syncs does all three there, which saves a hand-over. Other writes and reads do
-    /// not wait for that thread. If the write fails, `written` is not called.
+    /// a thread for syncs does all three there, which saves a thread switch. Other writes and reads
+    /// do not wait for that thread. If the write fails, `written` is not called.
     async fn write_and_sync(&self, batch: Batch, written: Written) -> Result<Seq, EngineError> {
         self.write(batch)?;
         written();
@@ -264,15 +265,16 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// The views that stay on disk under a name.
     fn kept_views(&self) -> &dyn KeptViews;
 
-    /// The removal of deleted rows from the files. [`Pass`](crate::rewriting::Pass) uses it.
+    /// Erasure compaction, which removes deleted rows from the files.
+    /// [`Pass`](crate::rewriting::Pass) uses it.
     fn rewriting(&self) -> &dyn Rewriting;
 
     /// Writes a consistent copy of the whole store to a directory, which must be empty or absent.
     async fn checkpoint(&self, directory: &std::path::Path) -> Result<(), EngineError>;
 
-    /// Reads the rows of a family from the key `from` on, until they have `bytes_max` bytes
-    /// together. The only purpose is to find damage, which stops the engine as in any other read.
-    /// An engine with a cache leaves the cache as it is.
+    /// Scrubs a family: reads about `bytes_max` bytes of rows, starting at the key `from`, only to
+    /// detect damage. Damage stops the engine, as in any other read. The engine's cache is not
+    /// affected.
     async fn check_rows(&self, family: Family, from: Bytes, bytes_max: u64) -> Result<Checked, EngineError> {
         let view = self.view();
         let from = Bound::Included(&from[..]);
@@ -303,41 +305,40 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// Whether writes are being limited.
     fn stall(&self) -> Stall;
 
-    /// How near the engine is to limiting writes: 0 while it keeps up with them, and 1 or more from
-    /// shortly before a [`Stall`] on.
+    /// How close the engine is to throttling writes: 0 while it keeps up, and 1 or more from
+    /// shortly before a [`Stall`].
     fn backlog(&self) -> f64 {
         f64::from(self.stall() != Stall::None)
     }
 }
 
-/// The result of a read that does not wait.
+/// The result of a non-blocking read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AtOnce {
     /// The value, or `None` if there is no such row.
     Known(Option<Bytes>),
-    /// Only a file can tell.
+    /// The answer requires a disk read.
     NeedsFile,
 }
 
-/// Some rows of a view, in a form that tells cheaply whether any of them was written since. Only
-/// views of the same store can read it.
+/// A compact description of some rows of a view, for checking cheaply whether any of them was
+/// written since. It is valid only for views of the same store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Footprint {
     /// The newest write that the view included.
     pub generation: u64,
-    /// Where the store notes the writes of each row.
+    /// For each row, the position at which the store tracks its writes.
     pub marks: Vec<(Family, u32)>,
 }
 
 /// A frozen view of the store.
 #[async_trait]
 pub trait View: Send + Sync {
-    /// The value of a key. If that takes a file, the task waits. Requests read with
-    /// [`Reading`](crate::reading::Reading) instead, which costs less and waits for many rows at
-    /// once.
+    /// The value of a key. The task waits if that needs a disk read. Requests use
+    /// [`Reading`](crate::reading::Reading) instead, which is cheaper and batches disk reads.
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
-    /// The value of a key, if memory has it. This never waits for a file.
+    /// The value of a key, if it is in memory. This never waits for the disk.
     fn get_at_once(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
         self.get(family, key).map(AtOnce::Known)
     }
@@ -348,35 +349,35 @@ pub trait View: Send + Sync {
         self.get_at_once(family, key)
     }
 
-    /// The values of rows that need files, in the order of the rows. The reads are in flight
-    /// together, and the calling thread is free until they end.
+    /// Reads rows from disk, and returns their values in order. The reads run concurrently, and do
+    /// not block the calling thread.
     async fn fetch(&self, rows: &[(Family, Bytes)]) -> Result<Vec<Option<Bytes>>, EngineError> {
         rows.iter().map(|(family, key)| self.get(*family, key)).collect()
     }
 
-    /// If two views of a store have the same version of a row, they have the same value. `None`
-    /// says nothing. This costs less than a read.
+    /// A row's version, which is cheaper to get than its value. Equal versions in two views of a
+    /// store imply equal values. `None`: unknown.
     fn version(&self, _family: Family, _key: &[u8]) -> Option<u64> {
         None
     }
 
-    /// The footprint of these rows. `None`: this view cannot tell when rows are written.
+    /// The footprint of these rows. `None`: this view does not track writes.
     fn footprint(&self, _rows: &mut dyn Iterator<Item = (Family, &[u8])>) -> Option<Footprint> {
         None
     }
 
-    /// Whether these rows certainly have the values here that they had in the footprint's view.
+    /// Whether these rows are certainly unchanged since the view in which the footprint was taken.
     fn is_unchanged(&self, _rows: &Footprint) -> bool {
         false
     }
 
-    /// What was [attached](Self::attach) to a row as this view has it, if memory still has that.
+    /// The data that was [attached](Self::attach) to this version of a row, if it is still cached.
     fn attached(&self, _family: Family, _key: &[u8]) -> Option<Bytes> {
         None
     }
 
-    /// Offers a view with a cache something that was made from nothing but this row. It is dropped
-    /// with the row, and when the row changes.
+    /// Offers the view's cache data that was derived from this row alone. The data is dropped when
+    /// the row is evicted or changes.
     fn attach(&self, _family: Family, _key: &[u8], _made: Bytes) {}
 
     /// The values of many keys, in the order of the keys.
@@ -393,8 +394,8 @@ pub trait View: Send + Sync {
         direction: Direction,
     ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v>;
 
-    /// The rows from a bound to the end of the family, for a reader that needs each only once. An
-    /// engine with a cache leaves the cache as it is.
+    /// The rows from a bound to the end of the family, for a one-time scan that should not fill the
+    /// cache.
     fn scan_once<'v>(
         &'v self,
         family: Family,

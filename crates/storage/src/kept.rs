@@ -3,9 +3,9 @@
 //! A copy of a large state takes hours. If it is read from a kept view, it can continue after a
 //! restart of the node, because the same rows are still there.
 //!
-//! A kept view holds on to files that the store no longer needs, and to data that was erased since.
-//! So its user releases it as soon as possible, and the engine does so if the view [costs too
-//! much](costs_too_much). A user must therefore expect [`EngineError::NotKept`] at any read.
+//! A kept view pins files that the store no longer needs, including data that was erased since. So
+//! its user should release it as soon as possible, and the engine releases it if it [costs too
+//! much](costs_too_much). Any read may therefore fail with [`EngineError::NotKept`].
 
 use std::time::Duration;
 
@@ -51,9 +51,9 @@ pub fn released() -> EngineError {
     }
 }
 
-/// Whether a view must be released: it was not open for too long, or the disk is running full and
-/// the view has a share in that. `pinned_bytes` returns the size of the files that only kept views
-/// need. It is called only on such a disk, because it looks at every file.
+/// Whether a view must be released: it was idle for too long, or the disk is nearly full and the
+/// view contributes to that. `pinned_bytes` returns the size of the files that only kept views
+/// need. It examines every file, so it is called only if the disk is nearly full.
 pub fn costs_too_much(idle: Duration, usage: &Usage, pinned_bytes: impl FnOnce() -> u64) -> bool {
     let disk = usage.disk_free_bytes.zip(usage.disk_total_bytes);
     idle >= IDLE_MAX || disk.is_some_and(|(free, total)| free < total / 6 && pinned_bytes() > free / 10)

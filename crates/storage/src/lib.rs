@@ -3,9 +3,9 @@
 //! [`engine`] is that interface: an ordered key-value store with one write-ahead log. [`schema`]
 //! defines the key and the record of each typed row. [`overlay`] collects the writes of applied
 //! commands, until they are written to the engine as one batch. [`proposed`] shows the leader rows
-//! that it has proposed and not applied yet. [`reading`] computes from rows without waiting for
-//! files. [`command`] is the stored form of the commands in the Raft log. [`staging`] loads rows in
-//! bulk, and [`rewriting`] removes deleted rows from the files.
+//! that it has proposed and not applied yet. [`reading`] runs computations on rows without blocking
+//! on the disk. [`command`] is the stored form of the commands in the Raft log. [`staging`] loads
+//! rows in bulk, and [`rewriting`] removes deleted rows from the files.
 //!
 //! The feature `testing` adds `faulty`, an engine that injects faults, and `contract`, the test
 //! suite that every engine must pass.

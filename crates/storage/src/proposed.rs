@@ -1,9 +1,8 @@
 //! The state as it will be once everything proposed so far is applied.
 //!
-//! A leader may evaluate a request on rows that are still on their way through the log.
-//! [`ProposedView`] shows them over the applied ones. It is for evaluation only: a proposed entry
-//! may still be lost, so nothing that is read here may be answered or remembered before the entry
-//! is applied.
+//! A leader may evaluate a request on rows that are proposed but not applied yet. [`ProposedView`]
+//! overlays them on the applied rows. It is for evaluation only: a proposed entry may still be
+//! lost, so nothing read here may be returned or cached before the entry is applied.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap};
@@ -44,7 +43,7 @@ impl Written {
     }
 }
 
-/// Applied rows, under those of the entries in progress and of the entry that is being built.
+/// The applied rows, overlaid with the entries in flight and the entry that is being built.
 pub struct ProposedView {
     applied: Arc<dyn View>,
     /// Entries that may not be applied yet, oldest first. `applied` may already include some of
@@ -53,7 +52,7 @@ pub struct ProposedView {
     current: RwLock<Written>,
 }
 
-/// What the current entry had under a key, before a row was written there.
+/// A key's previous value in the current entry, for rolling back a write.
 pub struct Replaced {
     family: Family,
     key: Bytes,
@@ -77,7 +76,7 @@ impl ProposedView {
         Replaced { family, key, row }
     }
 
-    /// Takes back the last writes, which are given in their order.
+    /// Rolls back the last writes, which are given in their original order.
     pub fn take_back(&self, writes: Vec<Replaced>) {
         let mut current = self.current.write();
         for Replaced { family, key, row } in writes.into_iter().rev() {
@@ -94,7 +93,7 @@ impl ProposedView {
         std::mem::take(&mut *self.current.write())
     }
 
-    /// The row as an entry in progress writes it; the outer `None` if none does.
+    /// The row as the entries in flight write it. The outer `None`: none of them writes it.
     pub fn proposed(&self, family: Family, key: &[u8]) -> Option<Option<Bytes>> {
         let current = self.current.read();
         let earlier = self.earlier.iter().rev().map(|entry| &**entry);

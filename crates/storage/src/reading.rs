@@ -1,12 +1,12 @@
-//! Computes from rows without waiting for files.
+//! Runs computations on rows without blocking on disk reads.
 //!
-//! The account rules read one row after the other, and cannot wait. So they run on a view that has
-//! only what memory has. If a row needs a file, the view *guesses* that it does not exist. The
-//! guessed rows of many computations are then fetched together. A computation with a wrong guess
-//! runs again, and so gets one row further. It must therefore have no effects.
+//! The account rules read rows one at a time, and cannot await. So they run on a view that reads
+//! only from memory. If a row needs a disk read, the view *guesses* that it does not exist. The
+//! guessed rows of many computations are then fetched in one batch. A computation that guessed
+//! wrong runs again, and gets one row further. It must therefore have no side effects.
 //!
-//! A [`Reading`] remembers the rows on which its result rests. So the result can be carried over to
-//! a later view, if that has the same rows.
+//! A [`Reading`] remembers the rows that its result depends on. So the result stays valid on a
+//! later view in which those rows are unchanged.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -18,19 +18,20 @@ use parking_lot::Mutex;
 
 use crate::engine::{AtOnce, Direction, EngineError, Footprint, Row, View};
 
-/// Number of readings whose rows are fetched together. Each row may have a MiB.
+/// Number of readings whose rows are fetched in one batch. Each row may be up to 1 MiB.
 pub const TOGETHER: usize = 32;
 
 /// Most computations read no more rows than this.
 pub(crate) const USUAL_ROWS: usize = 8;
 
-/// What to expect of a row that needs a file.
+/// The expectation for a row that needs a disk read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Likely {
-    /// It is absent, like the rows of a new account. All rows that follow a guess are fetched.
+    /// The row is probably absent, like the rows of a new account. All rows read after a guess are
+    /// fetched, too.
     Absent,
-    /// It exists. After a guess, the computation would look for the row under other keys, such as
-    /// other spellings. So no more rows of this family are read.
+    /// The row probably exists. After guessing that it is absent, the computation would try other
+    /// keys, such as other spellings. So no more rows of this family are read.
     Present,
 }
 
@@ -39,7 +40,7 @@ pub struct Reading<T> {
     likely: Likely,
     /// See [`Reading::for_a_read`].
     is_read: bool,
-    /// Whether it has needed a file.
+    /// Whether the computation has needed a disk read.
     is_cold: bool,
     /// In the order of families and keys.
     rows: Vec<Read>,
@@ -56,7 +57,7 @@ struct Read {
 }
 
 impl Read {
-    /// Takes the value that `view` has. Returns whether it is the same as before.
+    /// Stores the row's value in `view`. Returns whether it is unchanged.
     fn learn(&mut self, view: &dyn View, value: Option<Bytes>, needs_version: bool) -> bool {
         let is_same = self.value == value;
         self.value = value;
@@ -80,9 +81,9 @@ impl<T> Reading<T> {
         }
     }
 
-    /// The same for a read. It stays on one view, so it needs no versions of its rows. And once it
-    /// has needed a file, its further rows probably do, too: unlike a write, it hardly looks for
-    /// absent ones.
+    /// A computation for a read request. It stays on one view, so it needs no row versions. Once it
+    /// has needed a disk read, its later rows probably do too, because reads rarely look for absent
+    /// rows.
     pub fn for_a_read(likely: Likely) -> Self {
         Reading {
             is_read: true,
@@ -97,7 +98,7 @@ impl<T> Reading<T> {
             return;
         }
         let result = self.read(view, compute);
-        // Otherwise it may rest on rows that were left out.
+        // Otherwise the result may depend on rows that were skipped after a guess.
         if self.likely == Likely::Absent || !self.has_guesses() {
             self.result = Some(result);
         }
@@ -121,8 +122,8 @@ impl<T> Reading<T> {
         result
     }
 
-    /// Continues on another view. The result is dropped if a row differs there. If only a file can
-    /// tell, the old value becomes a guess.
+    /// Switches to another view. The result is dropped if a row differs there. If checking a row
+    /// needs a disk read, its old value becomes a guess.
     pub fn move_to(&mut self, view: &dyn View) -> Result<(), EngineError> {
         for read in &mut self.rows {
             if read.version.is_some() && view.version(read.family, &read.key) == read.version {
@@ -149,7 +150,7 @@ impl<T> Reading<T> {
         view.footprint(&mut self.rows.iter().map(|read| (read.family, &read.key[..])))
     }
 
-    /// Whether it has needed a file.
+    /// Whether the computation has needed a disk read.
     pub fn is_cold(&self) -> bool {
         self.is_cold
     }
@@ -164,13 +165,13 @@ impl<T> Reading<T> {
         self.rows.iter().any(|read| read.is_guess)
     }
 
-    /// Takes the result, if there is one and it rests on no guess. The rows stay known.
+    /// Takes the result, if there is one and it depends on no guess. The rows stay cached.
     pub fn take(&mut self) -> Option<T> {
         let is_certain = !self.has_guesses();
         self.result.take_if(|_| is_certain)
     }
 
-    /// Drops the result if it is outdated for another reason than its rows.
+    /// Drops the result if it is outdated for a reason other than its rows.
     pub fn drop_result_if(&mut self, is_outdated: impl FnOnce(&T) -> bool) {
         self.result.take_if(|result| is_outdated(result));
     }
@@ -253,7 +254,8 @@ impl View for Guessing {
             version: None,
             is_guess: true,
         };
-        // A search of the engine's memory that fails costs almost as much as the read that follows.
+        // A failed lookup in the engine's memory costs almost as much as the disk read that
+        // follows.
         let found = match self.expects_files || rows.iter().any(|read| read.is_guess) {
             true => self.view.get_if_at_hand(family, key)?,
             false => self.view.get_at_once(family, key)?,

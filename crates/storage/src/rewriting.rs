@@ -1,16 +1,16 @@
-//! Passes: after one, no file of a data directory contains a row that was deleted or replaced
-//! before it began.
+//! Erasure compaction (a *pass* in names). After one, no file of a data directory contains a row
+//! that was deleted or replaced before it began.
 //!
-//! An engine never changes a file, so a deleted row stays on the disk until everything that
-//! contains it is written again. A [`Pass`] has that done, in three stages:
+//! An engine's files are immutable, so a deleted row stays on disk until every file that contains
+//! it is rewritten. A [`Pass`] forces that, in three stages:
 //!
-//! 1. It waits until the views from before are closed. The engine keeps what they can see.
+//! 1. It waits until earlier views are closed, because the engine keeps the rows that they can see.
 //! 2. The engine rewrites its files, one step at a time.
-//! 3. It waits until the copies beside the store are gone: kept views, staged tables, damaged data
+//! 3. It waits until the copies outside the store are gone: kept views, staged tables, damaged data
 //!    that was set aside, and the files that were replaced.
 //!
-//! A pass takes nothing away from a reader, and stores nothing. After a restart, another one
-//! begins.
+//! A compaction never invalidates a reader, and stores no progress. After a restart, it starts
+//! over.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,27 +20,27 @@ use holdfast_markers::{crash_point, planted, reached};
 
 use crate::engine::{Engine, EngineError};
 
-/// What a step of a pass has achieved.
+/// The result of one step of an erasure compaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Progress {
     /// Files were rewritten. Some short steps at the beginning and at the end add no bytes.
     Rewriting {
-        /// An estimate that never falls, and never exceeds `total_bytes`.
+        /// An estimate that never decreases, and never exceeds `total_bytes`.
         done_bytes: u64,
         /// The size of the store when the rewriting began.
         total_bytes: u64,
     },
-    /// The pass cannot continue yet.
+    /// The compaction is blocked.
     Waiting(Obstacle),
 }
 
-/// What a pass waits for. Its text is a clause for operators.
+/// What an erasure compaction waits for. Its text is a clause in a message for operators.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
-    /// A view from before the pass is open.
+    /// A view from before the compaction is still open.
     #[error("a request or a stream still reads an earlier state")]
     OpenView,
-    /// The [kept view](crate::kept) of this name has files from before.
+    /// The [kept view](crate::kept) of this name pins files from before the compaction.
     #[error(
         "an earlier state is kept for a backup or a new member ({0}), until that is complete or has not read it for a \
          day; `backup create --resume` completes an interrupted backup"
@@ -60,28 +60,29 @@ pub enum Obstacle {
     NoRoom,
 }
 
-/// An engine's part in passes.
+/// The engine's interface for erasure compaction.
 pub trait Rewriting: Send + Sync {
     /// Begins to remove the rows that were deleted or replaced before the call.
     fn begin(&self) -> Result<Box<dyn Rewrite>, EngineError>;
 }
 
-/// An engine's part in one pass. The methods are called in the order in which they are declared,
-/// each until it has nothing more to report. None blocks its caller's thread. Every failure stops
-/// the engine.
+/// The engine's side of one erasure compaction. The methods are called in the order in which they
+/// are declared, each until it has nothing more to report. None blocks its caller's thread. Every
+/// failure stops the engine.
 #[async_trait]
 pub trait Rewrite: Send + Sync {
-    /// Whether an open view may see one of the rows. Kept views do not count.
+    /// Whether an open view may see one of the deleted rows. Kept views do not count.
     fn has_earlier_view(&self) -> Result<bool, EngineError>;
 
-    /// Rewrites some files. `None`: no file that the store still needs contains one of the rows.
+    /// Rewrites some files. `None`: no file that the store still needs contains one of the deleted
+    /// rows.
     async fn rewrite_some(&mut self) -> Result<Option<Progress>, EngineError>;
 
     /// The name of a view that was kept before the rewriting ended.
     async fn earlier_kept_view(&self) -> Result<Option<String>, EngineError>;
 
-    /// Any other file that may contain one of the rows. `None`: there is none, and no power failure
-    /// brings one back.
+    /// Any other file that may contain one of the deleted rows. `None`: there is none, and no power
+    /// failure brings one back.
     async fn leftover(&self) -> Result<Option<Obstacle>, EngineError>;
 }
 
@@ -92,16 +93,16 @@ enum Stage {
     Copies,
 }
 
-/// A pass that is in progress. It may be dropped at any time.
+/// An erasure compaction in progress. It may be dropped at any time.
 pub struct Pass {
     stage: Stage,
     rewrite: Box<dyn Rewrite>,
-    /// Declared last, so that the engine outlives its part in the pass.
+    /// Declared last, so that the engine is dropped after its `Rewrite`.
     _engine: Arc<dyn Engine>,
 }
 
 impl Pass {
-    /// Begins a pass for everything that was deleted or replaced before the call.
+    /// Begins an erasure compaction of everything that was deleted or replaced before the call.
     pub fn begin(engine: Arc<dyn Engine>) -> Result<Pass, EngineError> {
         Ok(Pass {
             stage: Stage::Views,
@@ -111,7 +112,8 @@ impl Pass {
     }
 
     /// Takes one step, which costs about as much as one of the engine's own compactions. `None`:
-    /// the pass is complete. The caller sets the pace, and sleeps after [`Progress::Waiting`].
+    /// the erasure compaction is complete. The caller sets the pace, and sleeps after
+    /// [`Progress::Waiting`].
     pub async fn step(&mut self) -> Result<Option<Progress>, EngineError> {
         if self.stage == Stage::Views {
             if self.rewrite.has_earlier_view()? && !planted!("pass-ignores-open-view") {

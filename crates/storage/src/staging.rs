@@ -1,9 +1,9 @@
 //! Bulk loading, for snapshots and restores.
 //!
-//! Sorted rows are first written to *staged tables*: files beside the store, which no view shows.
-//! They survive a crash, each with a note of its writer, so an interrupted load can continue. When
-//! all tables are there, the caller clears the families and ingests the tables. That links files
-//! and copies no row, so each row is written to the disk once.
+//! Sorted rows are first written to *staged tables*: files outside the store, which no view shows.
+//! They survive a crash, each with a note from its writer, so an interrupted load can continue.
+//! When all tables are there, the caller clears the families and ingests the tables. That links
+//! files and copies no row, so each row is written to the disk once.
 
 use async_trait::async_trait;
 use bytes::Bytes;

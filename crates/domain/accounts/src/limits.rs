@@ -87,7 +87,8 @@ pub const SEARCH_INDEXES_MAX: usize = 32;
 pub const INDEXED_VALUES_MAX: usize = 64;
 /// The length up to which a text is indexed.
 pub const INDEXED_TEXT_BYTES_MAX: usize = 256;
-/// Maximum number of verification codes of an account. A further code evicts an older one.
+/// Maximum number of verification codes of an account. A further code evicts an existing one,
+/// preferably one that is no longer valid.
 pub const VERIFICATION_CODES_MAX: usize = 32;
 /// How long a verification code may be valid, in milliseconds: 1 minute to 30 days.
 pub const VERIFICATION_CODE_MS: std::ops::RangeInclusive<u64> = 60_000..=30 * 86_400_000;

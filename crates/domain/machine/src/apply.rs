@@ -17,8 +17,8 @@ use crate::{
 pub enum Reply {
     /// The command was applied.
     Applied {
-        /// The stamp of the rows that it wrote. Those of a [`Sequenced`] command have stamps of
-        /// their own, and this one is later.
+        /// The stamp of the rows that the command wrote. The rows of a [`Sequenced`] command have
+        /// their own, earlier stamps.
         stamp: Stamp,
     },
     /// A guard failed: another command has changed the row since it was read. Or a [`Sequenced`]
@@ -96,7 +96,7 @@ pub fn apply<T: Tables>(
                 state.feature_level = state.feature_level.max(*level);
                 Reply::Applied { stamp }
             }
-            // Another correction came first.
+            // Another clock correction was applied first.
             Body::SetClock { .. } if stamp.era() == state.stamp.era() => Reply::GuardFailed { guard: 0 },
             Body::SetClock {
                 request_floor,
@@ -106,7 +106,7 @@ pub fn apply<T: Tables>(
                 state.request_floor = state.request_floor.min(*request_floor);
                 mutate(state, tables, index, stamp, record)?
             }
-            // It has its own stamps and its own digest.
+            // A sequenced command computes its own stamps and digest.
             Body::Sequenced(sequenced) => return apply_sequenced(state, tables, index, sequenced),
         }
     } else {
@@ -126,8 +126,8 @@ fn apply_sequenced<T: Tables>(
     let is_expected = sequenced.base == state.digest;
     if !is_expected && !planted!("entry-applied-without-its-predecessor") {
         reached!("machine.predecessor-missing");
-        // The state is the only guard. It stays as it is, so that a command which was evaluated on
-        // it in the meantime is still valid.
+        // The base digest is the only guard. The state is left unchanged, so that another command
+        // that was evaluated on it is still valid.
         return Ok(Reply::GuardFailed { guard: 0 });
     }
     if is_expected && !sequenced.evaluated.is_empty() {
@@ -224,7 +224,7 @@ fn trim_changes<T: Tables>(state: &mut State, tables: &mut T, index: u64) {
 }
 
 /// Chains the entry's index, stamp, outcome and rows into the digest, by which replicas are
-/// compared. The digest reveals accidents, not attacks, so a fast hash is enough.
+/// compared. The digest detects accidental divergence, not attacks, so a fast hash is enough.
 ///
 /// Members stop if their digest differs from that of a majority. So a later release may compute
 /// another digest only from a new feature level on.

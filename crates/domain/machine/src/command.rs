@@ -41,10 +41,10 @@ pub enum Body {
     Mutate(Mutation),
     /// Advances the log clock and does nothing else.
     Tick,
-    /// Refuses requests born before `before` from now on, and deletes their records in these
+    /// Refuses request ids created before `before` from now on, and deletes their records in these
     /// buckets.
     ExpireRequests {
-        /// Requests born before this expire.
+        /// Request ids created before this time expire.
         before: Millis,
         /// First bucket whose records are deleted.
         first: Bucket,
@@ -67,7 +67,7 @@ pub enum Body {
     SetClock {
         /// The new era.
         era: Era,
-        /// The floor of request ids is lowered to this time, if it is later.
+        /// The request floor is lowered to this time, if it is currently later.
         request_floor: Millis,
         /// Writes the row that records the correction. It has no guards.
         record: Mutation,
@@ -114,11 +114,11 @@ impl Mutation {
 /// One row that evaluation relied on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Guard {
-    /// Table.
+    /// The row's table.
     pub family: Family,
-    /// Row.
+    /// The row's key.
     pub key: Bytes,
-    /// What the row must still look like.
+    /// The state that the row must still have.
     pub expect: Expect,
 }
 
@@ -127,21 +127,21 @@ pub struct Guard {
 pub enum Write {
     /// Store `body` in an envelope with this entry's stamp.
     Put {
-        /// Table.
+        /// The row's table.
         family: Family,
-        /// Row.
+        /// The row's key.
         key: Bytes,
         /// The encryption key that sealed the body, or 0 if it is not encrypted.
         key_id: u8,
         /// The record.
         body: Bytes,
     },
-    /// Store `body` with the stamp that the row has already, because changes are found by their
-    /// stamps. A guard must ensure that the row exists. Needs feature level 3.
+    /// Store `body` under the row's existing stamp, because change events are looked up by stamp. A
+    /// guard must ensure that the row exists. Needs feature level 3.
     Replace {
-        /// Table.
+        /// The row's table.
         family: Family,
-        /// Row.
+        /// The row's key.
         key: Bytes,
         /// The row's stamp.
         stamp: Stamp,
@@ -150,9 +150,9 @@ pub enum Write {
     },
     /// Remove the row if it exists.
     Delete {
-        /// Table.
+        /// The row's table.
         family: Family,
-        /// Row.
+        /// The row's key.
         key: Bytes,
     },
 }

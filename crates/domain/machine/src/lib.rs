@@ -6,8 +6,8 @@
 //!
 //! There are two kinds of commands with such outcomes:
 //!
-//! - [`Sequenced`] has the rows of many requests. It names the state that they were evaluated on,
-//!   and has no effect on any other.
+//! - [`Sequenced`] has the rows of many requests. It identifies the state that they were evaluated
+//!   on, and has no effect on any other state.
 //! - [`Mutation`] has the rows of one request, and *guards*: the rows that were read, including
 //!   those that were absent. It has no effect if one of them has changed.
 //!

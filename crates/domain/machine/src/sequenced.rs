@@ -1,15 +1,14 @@
 //! Commands with the rows of many requests, which were evaluated one after the other.
 //!
 //! An ordinary mutation has a guard for each row that its evaluation read. A sequenced command has
-//! only one: it names the state that it was evaluated on. If the shard still has that state, all
-//! its rows are right. Otherwise it changes nothing. Neither does any command that was evaluated on
-//! top of it, because the state that such a command names never comes into being.
+//! a single guard: the state that it was evaluated on. If the shard still has that state, all the
+//! command's rows are valid. Otherwise the command changes nothing. Neither does any command that
+//! was evaluated on top of it, because its base state never occurs.
 //!
-//! The name of a state is its digest, which chains everything that was applied before. A stamp
-//! would not do: two commands that are proposed in one millisecond, on the same state, get the same
-//! stamp. Nor would a log index, because the leader learns it too late. The digest is hashed with a
-//! random seed of the leader. So a caller cannot choose rows that give a state the digest of
-//! another one.
+//! A state is identified by its digest, a hash chain over everything applied so far. A stamp is not
+//! enough: two commands proposed in the same millisecond on the same state get the same stamp. Nor
+//! is a log index, because the leader learns it too late. The leader adds a random seed to the
+//! digest, so a caller cannot choose rows that cause a collision.
 //!
 //! The proposer knows the stamps in advance. So it sends each value exactly as it will be stored,
 //! and replicas need not encode it.
@@ -22,10 +21,10 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::{Mutation, Tables, layout};
 
-/// Rows that may be written on one state only.
+/// Rows that are written only if the shard is in the expected state.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Sequenced {
-    /// The digest of that state.
+    /// The digest of the expected state.
     pub base: [u8; 16],
     /// A random number, the seed of [`Sequenced::digest`].
     pub seed: u64,
@@ -33,7 +32,7 @@ pub struct Sequenced {
     pub stamp: Stamp,
     /// The rows, as [`add_row`] encodes them.
     pub rows: Bytes,
-    /// The changes that the rows were made of, if replicas are to check them. Empty in releases.
+    /// The changes that produced the rows, if replicas should check them. Empty in release builds.
     pub evaluated: Vec<Evaluated>,
 }
 
@@ -96,7 +95,7 @@ fn next_part(rows: &mut Bytes) -> Option<Bytes> {
 pub struct UnreadableRows;
 
 impl Sequenced {
-    /// The digest of the state once the rows are written, which the next command names.
+    /// The state's digest after the rows are written, which is the `base` of the next command.
     pub fn digest(&self) -> [u8; 16] {
         let mut hasher = Xxh3::with_seed(self.seed);
         hasher.update(&self.base);

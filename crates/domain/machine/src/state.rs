@@ -17,15 +17,16 @@ pub struct State {
     pub epoch: ShardEpoch,
     /// The feature level that all replicas support.
     pub feature_level: u32,
-    /// Requests born before this are refused, because their records may have been deleted.
+    /// Request ids created before this time are refused, because their records may have been
+    /// deleted.
     pub request_floor: Millis,
     /// Change events of entries before this index may have been deleted.
     pub change_floor: u64,
     /// Chained hash (XXH3, 128 bits) of everything applied. It is equal on replicas that applied
     /// the same entries with the same results.
     pub digest: [u8; 16],
-    /// How many more changes than log entries there are, because some entries have many. The log
-    /// index plus this number counts the changes.
+    /// The number of changes minus the number of log entries, since an entry can have many changes.
+    /// The log index plus this number is the total count of changes.
     pub extra_changes: u64,
 }
 
@@ -38,7 +39,8 @@ pub struct CorruptState;
 /// [`State::extra_changes`].
 const FORMAT: u8 = 1;
 const LEN: usize = 1 + 4 + 8 + 8 + 4 + 8 + 8 + 16;
-/// The format since the first entry with many changes, which older releases cannot read either.
+/// The format that is used from the first entry with many changes on. Older releases can read
+/// neither that entry nor this format.
 const FORMAT_WITH_EXTRA: u8 = 2;
 const LEN_WITH_EXTRA: usize = LEN + 8;
 

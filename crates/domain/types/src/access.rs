@@ -1,4 +1,4 @@
-//! Who may do what: the roles of callers, the rules that give them, and revoked certificates.
+//! Access control: the roles of callers, the rules that grant them, and revoked certificates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -23,9 +23,10 @@ pub enum Role {
     Login,
     /// May do everything.
     Operator,
-    /// May do nothing. A rule with only this keeps the rule for other callers from applying.
+    /// May do nothing. A rule with only this role keeps the default rule for other callers from
+    /// applying.
     None,
-    /// Adds to other roles: moves accounts in or out together with their secrets.
+    /// Combined with other roles: migrates accounts in or out, including their secrets.
     Mover,
 }
 
@@ -65,8 +66,8 @@ pub const ACCESS_RULES_MAX: usize = 1_000;
 /// Maximum number of revoked certificates. They are in the same row as the rules.
 pub const REVOKED_CERTIFICATES_MAX: usize = 10_000;
 
-/// Maximum length of a serial number that someone types. RFC 5280 allows 40 digits, but some
-/// authorities use more.
+/// Maximum length of a serial number that someone types. RFC 5280 allows 40 digits, but some CAs
+/// use more.
 const SERIAL_DIGITS_MAX: usize = 128;
 
 /// The serial number of a certificate: pairs of hexadecimal digits in lower case, without leading
@@ -113,7 +114,7 @@ impl fmt::Display for SerialNumber {
     }
 }
 
-/// The roles that callers have in single realms, by caller and realm.
+/// The roles that callers have in individual realms, by caller and realm.
 pub type RealmRoles = BTreeMap<String, BTreeMap<RealmId, BTreeSet<Role>>>;
 
 /// The roles of callers. Without a rule, every caller may do everything.
@@ -123,7 +124,7 @@ pub struct AccessRules {
     pub revision: u64,
     /// The roles by the caller's name.
     pub roles: BTreeMap<String, BTreeSet<Role>>,
-    /// The roles that callers have in single realms, besides those. Empty if `roles` is.
+    /// The additional roles that callers have in individual realms. Empty if `roles` is empty.
     pub realm_roles: RealmRoles,
     /// The certificates that are refused, with or without rules, and since when.
     pub revoked: BTreeMap<SerialNumber, Millis>,
@@ -134,7 +135,8 @@ pub struct AccessRules {
 /// A change of the rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AccessChange {
-    /// Replaces these rules: for all realms, and for single ones. A rule without roles is removed.
+    /// Replaces these rules: for all realms, and for individual realms. A rule without roles is
+    /// removed.
     Set(BTreeMap<String, BTreeSet<Role>>, RealmRoles),
     /// Removes all rules. Revoked certificates stay revoked, and stopped callers stopped.
     RemoveAll,
@@ -145,7 +147,8 @@ pub enum AccessChange {
 pub enum AccessRefusal {
     /// The caller itself would not be an operator afterwards.
     CallerNoOperator,
-    /// Only tokens would name operators. The loss of their issuer would lock all of them out.
+    /// All operators would be identified by tokens, so losing the token issuer would lock all of
+    /// them out.
     NoOperatorWithCertificate,
     /// There would be more than [`ACCESS_RULES_MAX`] rules.
     TooMany {
@@ -169,7 +172,7 @@ impl AccessRules {
         roles.into_iter().collect()
     }
 
-    /// The realms in which a caller has roles of their own, with these roles.
+    /// The realms in which a caller has realm-specific roles, with these roles.
     pub fn realms_of(&self, caller: &str) -> impl Iterator<Item = (&RealmId, &BTreeSet<Role>)> {
         self.realm_roles
             .get(self.name_in_rules(caller))
@@ -181,7 +184,8 @@ impl AccessRules {
         let name = self.name_in_rules(caller);
         let there = realm.and_then(|realm| self.realm_roles.get(name)?.get(realm));
         let roles = self.roles.get(name).into_iter().chain(there).flatten();
-        // An earlier release took a pattern for a name, and so let it have any role.
+        // An earlier release treated a pattern as a plain name, and so may have stored any role for
+        // it.
         let is_pattern = name.starts_with(PATTERN);
         roles.copied().filter(move |role| match role {
             Role::None => false,
@@ -190,8 +194,9 @@ impl AccessRules {
         })
     }
 
-    /// The name whose rules count for a caller: its own, the longest pattern that matches, or that
-    /// of all others. Among patterns of one length, a refusal wins.
+    /// The name of the rule that applies to a caller: its own name, else the longest matching
+    /// pattern, else the default rule. Among patterns of equal length, one with the role `none`
+    /// wins.
     fn name_in_rules<'a>(&'a self, caller: &'a str) -> &'a str {
         if self.has_rule(caller) {
             return caller;
@@ -204,7 +209,7 @@ impl AccessRules {
                 .get(name)
                 .is_some_and(|roles| roles.contains(&Role::None))
         };
-        // A DNS name with a final dot is the same host, so it must not escape a refusal.
+        // A DNS name with a trailing dot is the same host, so it must not evade a `none` rule.
         if let Some(host) = caller.strip_suffix('.').filter(|host| !host.contains(':'))
             && let name = self.name_in_rules(host)
             && name != OTHER_CALLERS
@@ -218,7 +223,7 @@ impl AccessRules {
             .max_by_key(|name| (name.len(), refuses(name), *name))
         {
             Some(pattern) => pattern,
-            // An issuer may give tokens to anyone.
+            // The default rule does not apply to tokens, because an issuer may give them to anyone.
             None if caller.starts_with(TOKEN_CALLER) => caller,
             None => OTHER_CALLERS,
         }
@@ -266,7 +271,8 @@ impl AccessRules {
         if let AccessChange::Set(new, in_realms) = change {
             roles.extend(new.clone());
             roles.retain(|_, roles| !roles.is_empty());
-            // `none` also takes the roles in single realms, unless this change gives them.
+            // `none` also removes the caller's realm-specific roles, unless this change grants
+            // them.
             realm_roles.retain(|name, _| new.get(name).is_none_or(|roles| !roles.contains(&Role::None)));
             for (name, new) in in_realms {
                 let realms = realm_roles.entry(name.clone()).or_default();

@@ -1,4 +1,4 @@
-//! The account record, which stands for the login of one person or service.
+//! The account record, which represents one person or service.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,8 @@ pub struct Account {
     /// Set while the account is merged into another one. Meanwhile, the record has no other data
     /// than the id, the revision and the times.
     pub merge: Option<Merge>,
-    /// When its sessions last ended. It rises with each end. 0: never. No caller sees it.
+    /// When the account's sessions were last ended. It increases each time. 0: never. Not visible
+    /// to callers.
     #[serde(default)]
     pub sessions_ended_ms: u64,
     /// When it was created.
@@ -47,7 +48,7 @@ pub struct Account {
 }
 
 impl Account {
-    /// What stands in for an account where the realm owns items. It is never stored.
+    /// The placeholder account that owns the realm's items. It is never stored.
     pub fn of_realm() -> Self {
         Account::without_data(AccountId::realm(), 0, Millis(0), Millis(0))
     }
@@ -76,7 +77,7 @@ impl Account {
         Account::without_data(self.id.clone(), self.revision, self.create_time, self.update_time)
     }
 
-    /// An account that has nothing else.
+    /// An account with only an id, a revision and times.
     pub fn without_data(id: AccountId, revision: u64, create_time: Millis, update_time: Millis) -> Account {
         Account {
             id,
@@ -133,8 +134,7 @@ pub struct Restriction {
     pub code: String,
     /// When it was set.
     pub create_time: Millis,
-    /// When it ends by itself, in log time (see [`Stamp`](crate::Stamp)). `None`: only when it is
-    /// removed.
+    /// When it expires, in log time (see [`Stamp`](crate::Stamp)). `None`: only when it is removed.
     pub expire_time: Option<Millis>,
     /// Opaque id of the person or service that set it. Empty if it was set together with other
     /// fields of the account.
@@ -144,7 +144,7 @@ pub struct Restriction {
 }
 
 impl Restriction {
-    /// Whether it has not ended by itself at this time.
+    /// Whether the restriction is still in force at this time.
     pub fn stands_at(&self, time: Millis) -> bool {
         self.expire_time.is_none_or(|end| end > time)
     }
@@ -159,7 +159,7 @@ pub struct LegalHold {
     pub actor: String,
     /// When it was placed.
     pub create_time: Millis,
-    /// The revision of the account that is kept for this case, in a row of its own. `None`: the
+    /// The revision of the account that is kept for this case, in a separate row. `None`: the
     /// account has not changed since the hold was placed.
     pub kept_revision: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! The audit log: who has used or tried to use the rights that matter most.
+//! The audit log: who has used, or tried to use, the most sensitive permissions.
 
 use crate::{Millis, NodeId};
 
@@ -55,7 +55,7 @@ impl AuditKind {
 pub struct AuditedCall {
     /// The caller's name.
     pub caller: String,
-    /// The serial number of the caller's certificate. Empty: it has shown none.
+    /// The serial number of the caller's certificate. Empty: it presented none.
     pub certificate: String,
     /// The caller's IP address. Empty: not known.
     pub address: String,
@@ -63,9 +63,9 @@ pub struct AuditedCall {
     pub method: String,
     /// The reason of the error. Empty: the call succeeded.
     pub error: String,
-    /// The person or service behind the call, as it says itself.
+    /// The person or service behind the call, as reported by the caller.
     pub actor: String,
-    /// Why the call was made, as the caller says.
+    /// Why the call was made, as reported by the caller.
     pub reason: String,
 }
 
@@ -79,7 +79,7 @@ pub struct AuditEntry {
     pub request: String,
     /// The name of the account that the record is about. Empty: none, or many.
     pub account: String,
-    /// Number of equal calls in a row that this record stands for.
+    /// Number of consecutive identical calls that this record represents.
     pub count: u32,
     /// Number of accounts that these calls returned, if the record does not name them.
     pub accounts_read: u64,
@@ -94,8 +94,8 @@ pub struct AuditGroup {
     pub entries: Vec<AuditEntry>,
 }
 
-/// The place of a row in the audit log. A row has the records of one kind that one node has
-/// collected within about a second. Places sort by time.
+/// The position of a row in the audit log. A row has the records of one kind that one node has
+/// collected within about a second. Positions sort by time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AuditPlace {
     /// When the node made the row. None of its records is newer.

@@ -1,17 +1,17 @@
 //! The kinds of callers' names, and the patterns that match them.
 
-/// The name of a caller that shows no certificate and gives no name.
+/// The name of a caller that presents no certificate and gives no name.
 pub const ANONYMOUS: &str = "anonymous";
 /// The prefix of the name that a caller without a certificate gives, if the node asks for
 /// certificates. So the name can never equal one from a certificate.
 pub const UNVERIFIED: &str = "unverified:";
 /// The prefix of a name from a token. The issuer's name, a colon and the claim follow.
 pub const TOKEN_CALLER: &str = "token:";
-/// The prefix of a pattern in a rule. Without it, `*` is a letter, as in the name of a wildcard
-/// certificate.
+/// The prefix of a pattern in a rule. Without it, `*` is a literal character, as in the name of a
+/// wildcard certificate.
 pub const PATTERN: &str = "match:";
 
-/// Whether no certificate and no header may give this name.
+/// Whether this name is reserved, so that neither a certificate nor a header may claim it.
 pub fn is_reserved_name(name: &str) -> bool {
     name.starts_with(TOKEN_CALLER) || name.starts_with(PATTERN)
 }
@@ -21,7 +21,7 @@ pub fn is_verified_name(name: &str) -> bool {
     name != ANONYMOUS && !name.starts_with(UNVERIFIED)
 }
 
-/// Names with the same beginning and end.
+/// A pattern that matches names by prefix and suffix.
 #[derive(Debug, Clone, Copy)]
 pub struct CallerPattern<'a> {
     begin: &'a str,

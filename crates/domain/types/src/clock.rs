@@ -36,9 +36,9 @@ pub struct Stamp(pub u64);
 pub struct Era(u8);
 
 impl Era {
-    /// That of a log clock which was never set back.
+    /// The era of a log clock that was never set back.
     pub const FIRST: Era = Era(0);
-    /// The last one that a stamp can hold.
+    /// The last era that a stamp can hold.
     pub const LAST: Era = Era(63);
 
     /// The era with this stored number, if there is one.
@@ -56,7 +56,7 @@ impl Era {
         Era::numbered(self.number() + 1)
     }
 
-    /// The era before this one. The first is its own.
+    /// The previous era, saturating at the first.
     pub fn previous(self) -> Era {
         Era(self.0.saturating_sub(1))
     }
@@ -96,13 +96,14 @@ impl Stamp {
     }
 }
 
-/// How far the leader doubts the cluster's time. All is zero while the clocks are right.
+/// The leader's uncertainty about the cluster's time. The margins are zero while the clocks are
+/// right.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ClockDoubt {
-    /// By how much the log clock may be ahead. What cannot be undone waits for this much longer.
+    /// How far the log clock may be ahead. Irreversible actions wait this much longer.
     pub unconfirmed_ms: u64,
-    /// By how much the wall clocks have leapt without the log clock. The clocks of clients may have
-    /// leapt with them.
+    /// How far the wall clocks have jumped ahead without the log clock following. The clocks of
+    /// clients may have jumped, too.
     pub ignored_ms: u64,
     /// The era of the log clock.
     pub era: Era,
@@ -113,7 +114,7 @@ pub struct ClockDoubt {
 pub struct Correction {
     /// From this stamp to the end of its era, the log clock was ahead.
     pub from: Stamp,
-    /// By how much.
+    /// How far it was ahead, in milliseconds.
     pub by_ms: u64,
     /// The first stamp of the next era.
     pub next: Stamp,
@@ -131,8 +132,8 @@ impl Correction {
 }
 
 impl Corrections {
-    /// The stamp as the clock of the newest era would have made it. One error may have been
-    /// corrected in several steps.
+    /// The stamp converted to the clock of the newest era. One error may have been corrected in
+    /// several steps.
     pub fn corrected(&self, stamp: Stamp) -> Stamp {
         self.0.iter().fold(stamp, |stamp, one| {
             let by_ms = if one.covers(stamp) { one.by_ms } else { 0 };
@@ -145,8 +146,9 @@ impl Corrections {
         self.corrected(stamp).millis()
     }
 
-    /// The true time of an end that a row with this stamp stores. An end that the wrong clock had
-    /// passed long ago is from before the error. Any other may have been counted from it.
+    /// Corrects an expiry that is stored in a row with this stamp. An expiry far behind the wrong
+    /// clock predates the error, and is left unchanged. Any other may have been computed from the
+    /// wrong clock.
     pub fn end_of(&self, row: Stamp, end: Millis) -> Millis {
         let error_ms = row.millis().0 - self.time_of(row).0;
         let near = row.millis().minus(error_ms / 2);
@@ -156,8 +158,8 @@ impl Corrections {
         }
     }
 
-    /// Whether the log clock was ahead at this stamp, and the leader did not doubt it: an operator
-    /// had confirmed the time, or the leader ran an earlier release.
+    /// Whether the log clock was ahead at this stamp, and the leader trusted it: an operator had
+    /// confirmed the time, or the leader ran an earlier release.
     pub fn was_believed(&self, stamp: Stamp) -> bool {
         self.first_of(stamp).is_some_and(|(one, stamp)| stamp <= one.from)
     }
@@ -194,8 +196,8 @@ pub enum Expect {
     Stamp(Stamp),
 }
 
-/// A wall clock. Production reads the system's clock. A simulation gives each node a clock with an
-/// error of its own.
+/// A wall clock. Production reads the system's clock. A simulation gives each node a clock with its
+/// own skew.
 pub trait Clock: Send + Sync + 'static {
     /// The wall-clock time now. It may jump in both directions, so no code may rely on it being
     /// monotonic.

@@ -66,18 +66,18 @@ pub struct Credential {
     pub create_time: Millis,
     /// When it was last replaced.
     pub update_time: Millis,
-    /// When a login last named it. `None`: never.
+    /// When a login last used it. `None`: never.
     pub last_use_time: Option<Millis>,
     /// Whether an import stored its value. Only then may another import replace it.
     pub imported: bool,
-    /// When a password was set, if later revisions have kept it. `None`: this one has set it.
+    /// When the password was set, if an earlier revision set it. `None`: this revision did.
     pub password_set: Option<PasswordSet>,
-    /// What a login is compared with.
+    /// The value that logins are verified against.
     pub value: CredentialValue,
 }
 
-/// The revision of a credential that has set its password. Two generations of a cluster can have
-/// the same revision, so the time belongs to it.
+/// The revision of a credential that set its password. It includes the time, because two
+/// generations of a cluster can have the same revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PasswordSet {
     /// The revision.
@@ -95,7 +95,8 @@ impl Credential {
         })
     }
 
-    /// Whether it has the password of another version of itself, although the hashes may differ.
+    /// Whether this credential has the same password as `other`, another version of it, although
+    /// the hashes may differ.
     pub fn is_rehash_of(&self, other: &Credential) -> bool {
         self.id == other.id && self.password_set == Some(other.last_real_change())
     }
@@ -119,7 +120,7 @@ pub enum CredentialKind {
     RecoveryCodes,
 }
 
-/// What a login is compared with.
+/// The value that logins are verified against.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CredentialValue {
     /// The hash of a password with its scheme and parameters, in the PHC or modular crypt format.
@@ -234,7 +235,7 @@ pub struct RecoveryCode {
 pub struct RetiredSecret {
     /// A keyed hash of the secret.
     pub fingerprint: [u8; 16],
-    /// How far it was used up: a passkey's counter, [`Totp::used_until_s`], or the time at which a
+    /// Its replay state: a passkey's counter, [`Totp::used_until_s`], or the time at which a
     /// recovery code was used. 0: not at all.
     pub used: u64,
 }
@@ -248,7 +249,7 @@ pub struct LoginActivity {
     pub last_failure: Option<LoginAttempt>,
     /// Number of failures since the last success, the end of a lock, or a new password.
     pub failures: u64,
-    /// The last changes of the account that show no use of it.
+    /// The latest changes of the account that do not count as activity.
     pub idle: Option<Idle>,
     /// The last login with the password. It is kept here, so that a login need not seal and write
     /// the credentials again.
@@ -256,7 +257,7 @@ pub struct LoginActivity {
 }
 
 impl LoginActivity {
-    /// Gives the password among these stored credentials its last use.
+    /// Sets the last use time of the password among these stored credentials.
     pub fn complete(&self, credentials: &mut [Credential]) {
         let Some(used) = self.password_use else { return };
         let is_it = |one: &&mut Credential| (one.id, one.revision) == (used.credential, used.revision);
@@ -271,18 +272,21 @@ impl LoginActivity {
 pub struct PasswordUse {
     /// The password.
     pub credential: CredentialId,
-    /// Its revision. The change that makes the next one writes the last use into the credential.
+    /// The password's revision. The next change of the password copies the last use into the
+    /// credential.
     pub revision: u64,
     /// When.
     pub time: Millis,
 }
 
-/// Holdfast itself has made all changes of an account after a time, up to a revision.
+/// Records that all changes of an account after a time, up to a revision, were made by Holdfast
+/// itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Idle {
     /// When a caller last changed the account.
     pub since: Millis,
-    /// The account's revision after these changes. A later one is a caller's.
+    /// The account's revision after these changes. A higher revision means that a caller has
+    /// changed the account.
     pub revision: u64,
 }
 

@@ -9,7 +9,7 @@ pub enum Family {
     Account = 1,
     /// Credentials, stored separately from the account.
     Credential = 2,
-    /// The last logins to each account, and its items. They have no family of their own, because
+    /// The last logins to each account, and its items. Items have no family of their own, because
     /// earlier releases do not open a data directory with a family that they do not know.
     Activity = 3,
     /// Claims: which account holds an identifier.

@@ -1,8 +1,8 @@
 //! The features that an earlier release cannot read or would ignore, and the level of each.
 //!
 //! During a rolling upgrade, members of two releases share one log. The cluster's *feature level*
-//! says what all of them know. It rises when the upgrade is final. Code asks for a [`Feature`], and
-//! only this table knows its number.
+//! says what all of them support. It rises when the upgrade is final. Code asks for a [`Feature`],
+//! and only this table knows its number.
 
 /// Declares the features, by level.
 macro_rules! features {
@@ -36,8 +36,8 @@ features! {
     }
     // Release 0.2.0.
     2 => {
-        /// Log entries with the rows of many requests, and accounts that hold the record of their
-        /// creation.
+        /// Log entries with the rows of many requests, and request records embedded in new
+        /// accounts.
         Sequencer,
         /// Credentials, logins and lockouts.
         Logins,
@@ -49,7 +49,7 @@ features! {
         PatchingImports,
         /// Search indexes.
         Search,
-        /// Rules about who may do what.
+        /// Access rules.
         Roles,
         /// The stored audit log.
         AuditLog,
@@ -72,13 +72,13 @@ features! {
         Items,
         /// Several realms, and roles for one of them.
         Realms,
-        /// The usage of realms, and shares.
+        /// Usage tracking, rate limits and quotas.
         Usage,
         /// Consent and retention.
         Consent,
         /// Sealed secrets.
         Sealing,
-        /// The ledger of erasures, passes and registered consumers.
+        /// The erasure ledger, erasure compaction and registered consumers.
         Erasures,
         /// Audit records of reads and purges.
         AuditOfReads,
@@ -91,12 +91,11 @@ features! {
     }
     // Release 0.4.0.
     4 => {
-        /// Requests for deletion, legal holds, decisions of restores and purged realms in the
-        /// ledger.
+        /// Ledger entries for deletion requests, legal holds, restore decisions and purged realms.
         RequestsInLedger,
         /// The time since which an account is idle, and retention with a daily limit.
         IdleTime,
-        /// Mirrored realms, the role for moves, and the issuer of user names.
+        /// Mirrored realms, the `mover` role, and the issuer of user names.
         Moves,
         /// Etags on credentials, restrictions and imports, and the import in a change event.
         Undo,
@@ -106,23 +105,24 @@ features! {
         SecretCollections,
         /// The role `none`, and stopped callers.
         StoppedCallers,
-        /// A new key for receipts, and giving up secrets whose root key is lost.
+        /// A new key for receipts, and discarding secrets whose root key is lost.
         KeyReplacement,
     }
     // Release 0.5.0.
     5 => {
         /// Setting the log clock back.
         ClockCorrection,
-        /// Logins that store their session, and a password's last use in the row of logins.
+        /// Logins that store their session, and a password's last use in the activity row.
         WholeLogins,
-        /// Collections of the realm, and transactions that take, compare values and create.
+        /// Collections that the realm owns, and transactions that take items, compare values and
+        /// create accounts.
         RealmItems,
-        /// Callers that are known by tokens, and patterns in rules.
+        /// Callers that authenticate with tokens, and patterns in access rules.
         Tokens,
     }
     // Release 0.6.0.
     6 => {
-        /// Session stamps, collections of sessions, and new hashes of the same password.
+        /// Session stamps, session collections, and password rehashing.
         Sessions,
     }
     // Release 0.7.0.
@@ -130,9 +130,10 @@ features! {
         /// Sessions with an ID, a start and a deadline of their own: sliding, absolute timeouts,
         /// rotation and eviction.
         WholeSessions,
-        /// Changes of credentials that require a session, and additions that end the others.
+        /// Credential changes that require a valid session, and additions that end the other
+        /// sessions.
         RequiredSessions,
-        /// All members know that a restore ends codes.
+        /// Code generations, by which a restore invalidates verification codes.
         CodeGenerations,
     }
 }

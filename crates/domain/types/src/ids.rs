@@ -117,7 +117,7 @@ impl AccountId {
         }
     }
 
-    /// `-`, which stands in the account's place for the items of the realm. No account has it.
+    /// `-`, the placeholder account id for items that the realm owns. No account has it.
     pub fn realm() -> Self {
         AccountId("-".into())
     }

@@ -1,7 +1,7 @@
 //! Items: values that services keep under an account, in collections that the realm declares.
 //!
-//! Each item is a row of its own. The account's [`Inventory`] is one more row, which says which of
-//! them count. So a million items are deleted by one small write, and removed later.
+//! Each item is a separate row. One more row, the account's [`Inventory`], determines which of them
+//! are live. So one small write deletes a million items, and their rows are removed later.
 //!
 //! The realm owns items in the same way, under [`AccountId::realm`].
 
@@ -15,7 +15,8 @@ use crate::{Account, AccountId, Millis, Realm, Role, Session, SessionRules, Sess
 
 /// The collection with the items that were replaced or removed under a legal hold.
 pub const HELD_ITEMS: &str = "_held";
-/// The collection with taken items, for the retries of the requests that took them.
+/// The collection with copies of taken (read and deleted) items, for retries of the requests that
+/// took them.
 pub const TAKEN_ITEMS: &str = "_taken";
 
 /// The rules of a collection.
@@ -25,11 +26,11 @@ pub struct Collection {
     pub read_roles: BTreeSet<Role>,
     /// The roles that may write it.
     pub write_roles: BTreeSet<Role>,
-    /// If there are any, only these callers may use it.
+    /// If not empty, only these callers may use the collection.
     pub callers: BTreeSet<String>,
-    /// The largest value, bytes.
+    /// The maximum size of a value, in bytes.
     pub value_bytes_max: u32,
-    /// The most items of one account.
+    /// The maximum number of items per account.
     pub items_max: u64,
     /// The lifetime of an item without an expiry of its own, milliseconds. `None`: unlimited.
     pub default_ttl_ms: Option<u64>,
@@ -37,33 +38,33 @@ pub struct Collection {
     pub feed: bool,
     /// What a merge does with it.
     pub on_merge: OnMerge,
-    /// What an operator has said about [`Self::is_secret`].
+    /// The operator's explicit setting for [`Self::is_secret`].
     pub secret: Option<bool>,
     /// Whether a key belongs to at most one account of the realm.
     pub unique_keys: bool,
-    /// Set if its items have no account.
+    /// Set if the items belong to the realm instead of an account.
     #[serde(default)]
     pub of_realm: Option<OfRealm>,
-    /// Whether its items end with the [`SessionStamp`] of their account.
+    /// Whether the items are sessions, which end when their account's [`SessionStamp`] changes.
     #[serde(default)]
     pub sessions: bool,
-    /// The further rules of its sessions.
+    /// Additional rules for sessions.
     #[serde(default)]
     pub session_rules: SessionRules,
 }
 
-/// The further rules of a collection of the realm.
+/// Additional rules for a collection that the realm owns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OfRealm {
-    /// What an operator has said about [`Collection::ttl_max_ms`].
+    /// The operator's explicit setting for [`Collection::ttl_max_ms`].
     pub ttl_max_ms: Option<u64>,
-    /// Whether an operator has declared that nothing in it is about a person.
+    /// Whether an operator has declared that the collection contains no personal data.
     pub no_personal_data: bool,
 }
 
 impl Collection {
-    /// Whether it may hold what lets a person in. Unless an operator has said, every collection
-    /// with few readers may.
+    /// Whether the collection may hold authentication secrets. By default it may if only the login
+    /// and operator roles can read it, or if it is limited to named callers.
     pub fn is_secret(&self) -> bool {
         let is_for_logins = self
             .read_roles
@@ -72,12 +73,13 @@ impl Collection {
         self.secret.unwrap_or(is_for_logins || !self.callers.is_empty())
     }
 
-    /// Whether a key alone may let a person in, as that of a session does.
+    /// Whether a key alone may grant access, as a session's key does.
     pub fn may_have_tokens(&self) -> bool {
         (self.unique_keys || self.of_realm.is_some()) && self.secret != Some(false)
     }
 
-    /// The lifetime of an item whose write names none, milliseconds. `None`: it does not expire.
+    /// The lifetime of an item that is written without an expiry, in milliseconds. `None`: it does
+    /// not expire.
     pub fn usual_ttl_ms(&self) -> Option<u64> {
         self.default_ttl_ms.or(self.ttl_max_ms())
     }
@@ -122,15 +124,15 @@ impl Default for Collection {
 /// What a merge does with the items of the merged account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OnMerge {
-    /// The survivor gets those whose keys it lacks. The others are set aside.
+    /// The survivor gets the items whose keys it lacks. The others are set aside.
     Move,
-    /// They are hidden until the merge is undone, and deleted when it is final.
+    /// The items are hidden until the merge is undone, and deleted when it is final.
     SetAside,
-    /// They are deleted at once.
+    /// The items are deleted at once.
     Delete,
 }
 
-/// An item within its account.
+/// The address of an item within its account.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ItemPlace {
     /// The collection.
@@ -148,14 +150,14 @@ impl ItemPlace {
         }
     }
 
-    /// Where the item is kept that was taken at this revision of the inventory. `write` is the
-    /// position of the take in a transaction.
+    /// The address of the copy of an item that was taken at this revision of the inventory. `write`
+    /// is the position of the take in a transaction.
     pub fn of_taken(revision: u64, write: Option<usize>) -> Self {
         let key = write.map_or_else(|| revision.to_string(), |at| format!("{revision}/{at}"));
         ItemPlace::new(TAKEN_ITEMS, key)
     }
 
-    /// Whether Holdfast itself keeps the item. No declared collection has such a name.
+    /// Whether the item is internal to Holdfast. No declared collection has such a name.
     pub fn is_internal(&self) -> bool {
         self.collection.starts_with('_')
     }
@@ -201,18 +203,19 @@ pub struct Item {
     pub revision: u64,
     /// When it was written.
     pub update_time: Millis,
-    /// It is absent once the log clock has reached this time.
+    /// The item expires when the log clock reaches this time.
     pub expire_time: Option<Millis>,
-    /// When its lifetime began, if the log clock was in doubt then. If that time turns out wrong,
-    /// the expiry is corrected with it.
+    /// The start of the item's lifetime, if the log clock was unconfirmed then. If the clock is
+    /// corrected, so is the expiry.
     pub counted_from: Option<Stamp>,
     /// The merged account that it came from. It goes back there if the merge is undone.
     pub origin: Option<AccountId>,
-    /// The caller whose share it counts against.
+    /// The caller whose quota the item counts against.
     pub payer: Option<String>,
     /// Whether it was written with a claim on its key, as in a collection with unique keys.
     pub is_claimed: bool,
-    /// Set if it is a session. A read also sets it for those of release 0.6.0.
+    /// Set if the item is a session. For sessions of release 0.6.0, it is derived when the item is
+    /// read.
     pub session: Option<Session>,
 }
 
@@ -227,13 +230,13 @@ impl Item {
         self.session?.due
     }
 
-    /// When a pass over its account's items has to remove it.
+    /// When the cleanup of the account's items must remove this item.
     pub fn pass_time(&self) -> Option<Millis> {
         self.expire_time.filter(|_| self.due().is_none())
     }
 }
 
-/// What an account knows of its items.
+/// The metadata of an account's items.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Inventory {
     /// Grows by one with each change of the items.
@@ -244,28 +247,29 @@ pub struct Inventory {
     pub is_set_aside: bool,
     /// While this is set, requests about the items have to wait.
     pub moving: Option<Moving>,
-    /// When the next pass over the items is due. It stays until the pass has ended.
+    /// When the next cleanup of the items is due. It stays set until that cleanup has finished.
     pub due: Option<Millis>,
-    /// When the first of the items that were visited or written since the last pass began needs
-    /// another one.
+    /// The earliest time at which an item that was scanned or written since the last cleanup began
+    /// needs another cleanup.
     pub soonest: Option<Millis>,
-    /// The last item that the current pass has visited.
+    /// The last item that the current cleanup has scanned.
     pub visited: Option<ItemPlace>,
     /// The stamp of the last event about these items, unless [`Self::has_event`] is set.
     pub last_event: Option<Stamp>,
-    /// Whether an event was written with this row, and so has its stamp.
+    /// Whether an event was written together with this row, and so has the row's stamp.
     pub has_event: bool,
     /// When a caller last changed the items, if Holdfast has written the row by itself since.
     pub idle_since: Option<Millis>,
-    /// Only the realm has such an index. An account's pass finds its expired items.
+    /// The state of the expiry index. Only the realm has one: an account's expired items are found
+    /// by cleanup.
     pub expiries: ExpiryIndex,
 }
 
-/// What the realm's inventory knows of the index that sorts its items by their expiry.
+/// The state of the index that sorts the realm's items by expiry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ExpiryIndex {
-    /// No entry is before this one. A scan begins here, so it does not pass all deleted entries
-    /// again. `None`: there is none.
+    /// A lower bound for all entries. Scans begin here, to skip the tombstones of deleted entries.
+    /// `None`: the index is empty.
     pub first: Option<Stamp>,
     /// The first of the entries that were written after [`Self::revision`]. A scan may have missed
     /// those.
@@ -277,14 +281,13 @@ pub struct ExpiryIndex {
 }
 
 impl Inventory {
-    /// Whether [`Self::end_sessions`] may change it.
+    /// Whether the inventory has sessions, so that [`Self::end_sessions`] may change it.
     pub fn has_sessions(&self) -> bool {
         self.collections.values().any(|tally| tally.stamp.is_some())
     }
 
-    /// Deletes the sessions that have ended, which are those of this revision or an earlier one.
-    /// Those of a collection that is no longer one of sessions have ended, too. Returns whether
-    /// there were any.
+    /// Marks sessions as deleted if their session stamp is outdated, or if their collection is no
+    /// longer declared for sessions. Returns whether there were any.
     pub fn end_sessions(&mut self, realm: &Realm, account: Option<&Account>) -> bool {
         let mut has_ended = false;
         for (name, tally) in &mut self.collections {
@@ -323,21 +326,22 @@ impl Inventory {
     }
 }
 
-/// The rows of one collection of an account.
+/// The item counts of one collection of an account.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Tally {
-    /// Those above the floor. Some may have expired.
+    /// The number of items whose revision is above `floor`. Some may have expired.
     pub items: u64,
-    /// Those of [`Self::items`] that were written with a claim.
+    /// How many of [`Self::items`] were written with a claim.
     pub claimed: u64,
-    /// Those up to the floor, which wait to be removed.
+    /// The number of deleted items, with revisions up to `floor`, whose rows await cleanup.
     pub deleted: u64,
     /// The revision of the inventory at which the collection was last deleted.
     pub floor: u64,
-    /// Set if those above the floor are sessions.
+    /// The session stamp, if the items above `floor` are sessions.
     pub stamp: Option<SessionStamp>,
-    /// The keys of those that logins have made, if [`Collection::lists_logins`]. A plan cannot
-    /// scan, so a login finds here what to evict. An older session is added at its next write.
+    /// The keys of the sessions that logins have created, if [`Collection::lists_logins`]. A plan
+    /// cannot scan, so a login picks sessions to evict from this list. An older session is added at
+    /// its next write.
     pub logins: Vec<String>,
 }
 
@@ -364,7 +368,7 @@ pub enum Moving {
 }
 
 impl Moving {
-    /// The account to which the items go, unless they arrive here.
+    /// The account that the items move to. `None` if they move to this account.
     pub fn destination(&self) -> Option<&AccountId> {
         match self {
             Moving::ToSurvivor(account) | Moving::BackTo(account) => Some(account),

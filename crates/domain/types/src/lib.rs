@@ -6,11 +6,11 @@
 //!   names.
 //! - [`credential`]: password hashes, passkeys and the like.
 //! - [`verification`]: codes that prove control of an identifier.
-//! - [`item`]: values under an account. [`usage`]: what a realm stores, and may store.
-//! - [`privacy`]: consent, retention, and the entries of the ledger of erasures.
+//! - [`item`]: values under an account. [`usage`]: storage usage and quotas.
+//! - [`privacy`]: consent, retention, and the entries of the erasure ledger.
 //! - [`realm`]: a namespace of accounts with its rules. [`search`]: its search indexes.
 //! - [`refusal`]: why a request can be rejected.
-//! - [`access`] and [`audit`]: who may do what, and the log of who has done what.
+//! - [`access`] and [`audit`]: access control and the audit log.
 //! - [`placement`]: which shard stores a row. [`family`]: the tables of a node.
 //! - [`location`]: the zone and the region of a node.
 //! - [`row_kind`]: every kind of row in them.

@@ -11,7 +11,7 @@ pub struct Location {
     pub zone: String,
     /// The zones that are within a few milliseconds of each other.
     pub region: String,
-    /// Whether the node never gets a vote.
+    /// Whether the node is a read replica, which never becomes a voter.
     pub read_replica: bool,
 }
 
@@ -32,14 +32,14 @@ impl Location {
     }
 }
 
-/// This is added to the id of a node whenever it begins again without its data. It is larger than
+/// The amount added to a node's id whenever the node is rebuilt without its data. It is larger than
 /// the ids that operators choose, so the new id ends with the digits of the old one. The ids that
 /// differ by multiples of it are a node's *line*.
 pub const REBUILD_STEP: NodeId = 1_000_000;
 
-/// The earlier ids in the line of a node, the last one at the end.
+/// The ids that a node had before it was rebuilt, oldest first.
 pub fn former_ids(node: NodeId) -> Vec<NodeId> {
-    // Operators may choose any id, however large. No node begins again this often.
+    // Caps the list, because operators may choose very large ids. No node is rebuilt this often.
     const FORMER_MAX: usize = 1_000;
     let before = |id: &NodeId| id.checked_sub(REBUILD_STEP).filter(|id| *id > 0);
     let former = std::iter::successors(before(&node), before).take(FORMER_MAX);

@@ -18,7 +18,7 @@ where
     format!("{number} {}", one_or_many(number, one, many))
 }
 
-/// A span of time in the largest unit of which it has two or more, such as `40 days`.
+/// A duration in the largest unit that fits at least twice, such as `40 days`.
 pub fn span_text(ms: u64) -> String {
     let units = [
         (86_400_000, "days"),

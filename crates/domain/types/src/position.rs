@@ -2,7 +2,7 @@
 
 use crate::{AccountId, Millis, Stamp};
 
-/// How far a stream of changes has come.
+/// The position of a change stream.
 ///
 /// A stream may begin with a snapshot, which delivers all accounts in the order of their keys. An
 /// account's changes are delivered only after the account itself.
@@ -17,11 +17,11 @@ pub struct StreamPosition {
 }
 
 impl StreamPosition {
-    /// No log entry has this many changes.
+    /// A sentinel sequence number. No log entry has this many changes.
     const ENDING: u32 = u32::MAX;
 
-    /// The position of a stream whose realm is purged. It has left the log at `index`, and has
-    /// delivered the purges of these accounts, in the order of their ids.
+    /// The position of a stream whose realm is purged. It stopped reading the log at `index`, and
+    /// has delivered the purges of these accounts, in the order of their ids.
     pub fn ending(index: u64, accounts: Delivered) -> Self {
         StreamPosition {
             index,
@@ -30,7 +30,7 @@ impl StreamPosition {
         }
     }
 
-    /// Whether it is such a position.
+    /// Whether this is the position of a stream whose realm is purged.
     pub fn is_ending(&self) -> bool {
         self.sequence == Self::ENDING
     }
@@ -61,13 +61,13 @@ impl Delivered {
     }
 }
 
-/// The place of an account's previous change.
+/// The location of an account's previous change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OlderChange {
     /// It has this stamp.
     At(Stamp),
-    /// It is somewhere before this place in the log. Changes written by release 0.1.0 do not record
-    /// the stamp of the previous one.
+    /// It is somewhere before this position in the log. Changes written by release 0.1.0 do not
+    /// record the stamp of the previous one.
     Before {
         /// Log index.
         index: u64,

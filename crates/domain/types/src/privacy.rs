@@ -1,4 +1,4 @@
-//! Consent, rules for retention, and what the ledger of erasures records.
+//! Consent, retention rules, and the entries of the erasure ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,8 @@ pub struct Retention {
     pub attributes_ms: BTreeMap<String, u64>,
     /// The rules change at most this many accounts per day.
     pub accounts_per_day_max: u64,
-    /// At most this many accounts lose attributes per day, besides those. 0: they count as those.
+    /// A separate daily limit on accounts that lose attributes. 0: they count against
+    /// `accounts_per_day_max`.
     pub attribute_removals_per_day_max: u64,
 }
 
@@ -33,17 +34,18 @@ impl Retention {
     }
 }
 
-/// What a person has decided, and the keys that follow from it.
+/// A person's consent decisions, and the resulting purpose keys.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Consents {
     /// Oldest first.
     pub decisions: Vec<Decision>,
-    /// At most one for each purpose is the account's own.
+    /// The purpose keys. For each purpose, at most one is the account's own, and the others come
+    /// from merges.
     pub keys: Vec<PurposeKey>,
 }
 
-/// The merges through which a decision or a key has come to its account: first the account that it
-/// was recorded for. Empty: it is the account's own.
+/// The chain of merged accounts through which a decision or a key came, starting with the one that
+/// it was recorded for. Empty: it is the account's own.
 pub type Origin = Vec<AccountId>;
 
 /// One decision of a person.
@@ -59,15 +61,15 @@ pub struct Decision {
     pub text_version: String,
     /// Where the person decided.
     pub source: String,
-    /// Whose it was.
+    /// The merged accounts that the decision came through.
     pub origin: Origin,
 }
 
-/// Tells purpose keys apart. It is random, and not secret.
+/// The id of a purpose key. It is random, and not secret.
 pub type PurposeKeyId = [u8; 8];
 
-/// The id that stands for every key of a purpose. The ledger needs it for keys whose own ids were
-/// given up with the secrets. It is a keyed hash, because the name of a purpose may be revealing.
+/// The wildcard id for all keys of a purpose. The ledger needs it for keys whose own ids were
+/// discarded with the secrets. It is a keyed hash, because the name of a purpose may be revealing.
 pub fn every_key_of(realm: &Realm, purpose: &str) -> PurposeKeyId {
     let material = [&realm.slot_key[..], purpose.as_bytes()].concat();
     let hash = blake3::derive_key("holdfast 2026 every key of a purpose v1", &material);
@@ -83,7 +85,7 @@ pub struct PurposeKey {
     pub id: PurposeKeyId,
     /// 256 random bits.
     pub key: Secret<[u8; 32]>,
-    /// Whose it was.
+    /// The merged accounts that the key came through.
     pub origin: Origin,
 }
 
@@ -103,8 +105,8 @@ impl Consents {
     }
 }
 
-/// A keyed hash of the case of a legal hold. The ledger is kept for good, and the text of a case
-/// may be personal, so the ledger has only this.
+/// A keyed hash of a legal hold's case reference. The ledger stores only this, because it is kept
+/// forever, and a case reference may contain personal data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CaseId(pub [u8; 8]);
 
@@ -125,7 +127,7 @@ impl CaseId {
             })
     }
 
-    /// The case reference of a hold that a restore has repeated.
+    /// The case reference of a hold that a restore has re-applied.
     pub fn placeholder(self) -> String {
         format!("{}{:016x}", Self::PREFIX, u64::from_be_bytes(self.0))
     }
@@ -138,7 +140,7 @@ impl LegalHold {
     }
 }
 
-/// What a restore must repeat, or must know in order to repeat something else.
+/// An event that a restore must re-apply, or must know of in order to re-apply another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Erasure {
     /// An account was purged.
@@ -148,7 +150,7 @@ pub enum Erasure {
         /// The accounts whose merges into it could still be undone.
         merged: Vec<AccountId>,
     },
-    /// An account was merged. A purge of the survivor is from now on also one of this account.
+    /// An account was merged. From now on, purging the survivor also purges this account.
     Merged {
         /// The account.
         account: AccountId,
@@ -174,7 +176,7 @@ pub enum Erasure {
         account: Option<AccountId>,
         /// The times of the request and of the purge.
         deletion: Deletion,
-        /// Whether a rule for retention has requested it.
+        /// Whether a retention rule requested the deletion.
         is_by_rule: bool,
     },
     /// The deletion of this account was undone. `None`: that of the realm.
@@ -195,12 +197,14 @@ pub enum Erasure {
         /// The case.
         case: CaseId,
     },
-    /// A restore has kept this account in spite of its deletion or purge. `None`: the realm.
+    /// A restore excluded this account's deletion or purge from being re-applied. `None`: the
+    /// realm.
     Spared(Option<AccountId>),
 }
 
 impl Erasure {
-    /// The entry for a change of the pending deletion of an account, or else of the realm.
+    /// The entry for a change in the pending deletion of an account, or of the realm if `account`
+    /// is `None`.
     pub fn of_deletion(account: Option<AccountId>, after: Option<Deletion>, is_by_rule: bool) -> Self {
         match after {
             Some(deletion) => Erasure::Deleted {

@@ -30,12 +30,13 @@ pub struct Realm {
     /// The lowest [`normalizer`](crate::CanonicalIdentifier::normalizer) that an identifier of this
     /// realm can have. 1 if members of release 0.1.0 may have stored identifiers here.
     pub oldest_normalizer: u32,
-    /// Set once the realm is deleted. It counts as purged from the beginning of its purge on.
+    /// Set once the realm is deleted. It counts as purged as soon as its purge begins.
     pub deletion: Option<Deletion>,
-    /// A part of each [`SessionStamp`](crate::SessionStamp). A new one ends all sessions.
+    /// A part of each [`SessionStamp`](crate::SessionStamp). Changing it ends all sessions.
     #[serde(default)]
     pub session_seed: [u8; 16],
-    /// A restore raises it, which ends earlier [codes](crate::VerificationCode::generation).
+    /// A restore increments it, which invalidates earlier
+    /// [codes](crate::VerificationCode::generation).
     #[serde(default)]
     pub code_generation: u64,
 }
@@ -55,7 +56,7 @@ pub struct RealmConfig {
     /// How long after its removal an identifier cannot be claimed by another account, in
     /// milliseconds.
     pub quarantine_ms: u64,
-    /// The kinds of identifier whose quarantine has another length, in milliseconds.
+    /// The quarantine in milliseconds for kinds of identifier that override `quarantine_ms`.
     pub quarantine_by_kind_ms: BTreeMap<IdentifierKind, u64>,
     /// How long a deletion can be undone, in milliseconds.
     pub deletion_grace_ms: u64,
@@ -89,17 +90,17 @@ pub struct RealmConfig {
     pub passkey_counter_may_reset: bool,
     /// The issuer of the external identifiers that a login tries last, or empty.
     pub username_issuer: String,
-    /// Set during a move from another database.
+    /// Set during a migration from another database.
     pub mirror: Option<Mirror>,
     /// The collections of items, by name.
     pub collections: BTreeMap<String, Collection>,
-    /// The limits of all callers together.
+    /// The rate limit and quota of all callers together.
     pub share: Share,
-    /// The limits of single callers, by name.
+    /// The rate limits and quotas of individual callers, by name.
     pub caller_shares: BTreeMap<String, Share>,
     /// The purposes to which people can consent, by name.
     pub purposes: BTreeMap<String, Purpose>,
-    /// What is deleted after some time.
+    /// The retention rules.
     pub retention: Retention,
 }
 
@@ -110,7 +111,8 @@ pub struct Mirror {
     pub source: String,
     /// The caller that copies its changes.
     pub caller: String,
-    /// Whether the realm takes the writes. Otherwise the other database does.
+    /// Whether the cutover has happened, so that the realm takes the writes. Otherwise the other
+    /// database does.
     pub is_switched: bool,
     /// The realm's revision when this was set.
     pub generation: u64,
@@ -122,7 +124,7 @@ impl RealmConfig {
         self.mirror.as_ref().filter(|mirror| !mirror.is_switched)
     }
 
-    /// Whether a collection is declared as one of sessions.
+    /// Whether a collection is declared for sessions.
     pub fn has_sessions_in(&self, collection: &str) -> bool {
         self.collections
             .get(collection)

@@ -49,7 +49,7 @@ pub enum Refusal {
     VerificationCodeNotFound,
     /// The verification code was redeemed before.
     VerificationCodeUsed,
-    /// The time limit of the verification code is over.
+    /// The verification code has expired.
     VerificationCodeExpired,
     /// The account has no restriction with this code.
     RestrictionNotFound,
@@ -62,13 +62,13 @@ pub enum Refusal {
     /// Two accounts cannot be merged, or their merge cannot be undone.
     MergeForbidden(MergeObstacle),
     /// The request has an etag that the account or the credential does not have yet. Unlike a stale
-    /// one, it could match later, so this result must be recorded. A part of a transaction has it
-    /// for a stale etag, too.
+    /// one, it could match later, so this result must be recorded. A part of a transaction also
+    /// uses it for a stale etag.
     EtagAhead {
         /// The revision that the account or the credential had.
         current: u64,
     },
-    /// An item is not as the request needs it.
+    /// An item does not meet the request's conditions.
     Item {
         /// The position of the step in the request, from 0.
         index: u32,
@@ -85,11 +85,11 @@ pub enum Refusal {
         /// The value after the change.
         actual: u64,
     },
-    /// One part of a transaction across accounts is refused, and so all of it.
+    /// One part of a multi-account transaction is refused, and therefore the whole transaction.
     InPart {
         /// The position of the part in the request, from 0.
         part: u32,
-        /// The reason, which is not of this kind.
+        /// The reason, which is never itself `InPart`.
         refusal: Box<Refusal>,
     },
 }
@@ -97,13 +97,13 @@ pub enum Refusal {
 /// Why a request about an item is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ItemObstacle {
-    /// It does not exist.
+    /// The item does not exist.
     Absent,
-    /// It exists.
+    /// The item exists.
     Exists,
-    /// It has another etag: this revision.
+    /// The item's etag does not match. This is its current revision.
     Revision(u64),
-    /// It is no whole number, or the sum is too large.
+    /// The item's value is not an integer, or the sum overflows.
     NoCounter,
     /// Another account has its key, in a collection with unique keys.
     KeyUnavailable,
@@ -111,13 +111,13 @@ pub enum ItemObstacle {
     BelowMinimum,
     /// The sum is greater than the request allows.
     AboveMaximum,
-    /// It has another value.
+    /// The item has a different value.
     OtherValue,
-    /// It would be a new session, and the request has no stamp.
+    /// The request would create a session, but has no session stamp.
     StampMissing,
     /// The account's sessions have ended since the request's stamp was read.
     StampOutdated,
-    /// It would be a session without an expiry.
+    /// The request would create a session without an expiry.
     LifetimeMissing,
 }
 
@@ -155,9 +155,9 @@ pub enum Rejection {
     },
     /// Items of an account in the request are moving. The same request may succeed afterwards.
     ItemsMoving,
-    /// The items have changed since the scan that the request rests on. It needs another scan.
+    /// The items have changed since the scan that the request is based on. It needs another scan.
     ScanOutdated,
-    /// An import does not fit the realm's mirror: by its mode, its caller or its generation.
+    /// An import's mode, caller or generation does not match the realm's mirror.
     NotTheMirror,
     /// A comparison has found that these fields differ, or these parts of them. They are sorted.
     Differs(Vec<String>),

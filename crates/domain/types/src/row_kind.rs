@@ -23,8 +23,8 @@ const SEPARATOR: u8 = b'/';
 /// No bucket begins with this byte.
 const AFTER_BUCKETS: u8 = 0xff;
 
-/// What tells the keys of a kind from the others in its family. The letters are stored, and must
-/// never change.
+/// How the keys of a kind differ from the other keys in its family. The letters are stored, and
+/// must never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum KeyForm {
     /// The family has no other kind.
@@ -67,7 +67,7 @@ pub enum Content {
     Secret,
 }
 
-/// A line of the table.
+/// An entry of the table of row kinds.
 struct Shape {
     family: Family,
     form: KeyForm,
@@ -78,7 +78,7 @@ struct Shape {
 
 macro_rules! row_kinds {
     ($($(#[$doc:meta])* $kind:ident: $family:ident, $form:expr, $owner:ident, $key:ident, $record:ident;)*) => {
-        /// A kind of row. Each one's text ends with the parts of its key.
+        /// A kind of row. The comment on each variant ends with the parts of its key.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum RowKind {
             $($(#[$doc])* $kind,)*
@@ -114,15 +114,15 @@ row_kinds! {
     VerificationCodes: Credential, Suffix(b'v'), Account, Plain, Secret;
     /// The secrets that an account no longer has. The account's key, suffix.
     Retired: Credential, Suffix(b'r'), Account, Plain, Secret;
-    /// The data with which merges can be undone. The survivor's key, suffix.
+    /// The undo data of merges. The survivor's key, suffix.
     Remains: Credential, Suffix(b'm'), Account, Plain, Secret;
     /// An account as a legal hold keeps it. The account's key, suffix, revision.
     Held: Credential, Suffix(b'h'), Account, Plain, Personal;
-    /// The decisions of a person, and the purpose keys. The account's key, suffix.
+    /// A person's consent decisions and purpose keys. The account's key, suffix.
     Consents: Credential, Suffix(b'k'), Account, Plain, Secret;
     /// The last logins to an account. The account's key.
     Activity: Activity, OfAccount, Account, Plain, Personal;
-    /// What an account knows of its items. The account's key, suffix.
+    /// The metadata of an account's items. The account's key, suffix.
     Inventory: Activity, Suffix(b'c'), Account, Plain, Personal;
     /// An item. The account's key, suffix, collection, `/`, the item's key.
     Item: Activity, Suffix(b'i'), Account, Personal, Secret;
@@ -147,7 +147,7 @@ row_kinds! {
     Indexed: Search, Prefix(b'a'), Account, Plain, Personal;
     /// A part of the audit log. Prefix, kind of call, time, node id.
     Audit: Audit, Prefix(b'u'), Cluster, Plain, Personal;
-    /// An entry of the ledger of erasures. Prefix, number.
+    /// An entry of the erasure ledger. Prefix, number.
     Erasure: Audit, Prefix(b'e'), Cluster, Plain, Plain;
     /// The number of the entry for an account's purge. Prefix, realm, account id.
     Erased: Audit, Prefix(b'm'), Account, Plain, Plain;
@@ -164,23 +164,23 @@ row_kinds! {
     Import: Meta, Prefix(b'i'), Realm, Plain, Plain;
     /// How far the search indexes have been built. Prefix, realm.
     Sweep: Meta, Prefix(b'x'), Realm, Plain, Plain;
-    /// A part of what a realm or a caller stores. Prefix, realm, part.
+    /// A storage usage counter of a realm or a caller. Prefix, realm, part.
     Usage: Meta, Prefix(b'u'), Realm, Plain, Plain;
     /// A registered consumer of changes, which outlasts its realm. Prefix, realm, name.
     Consumer: Meta, Prefix(b'c'), Cluster, Plain, Plain;
-    /// How far the rules for retention have been applied. Prefix, realm.
+    /// The progress of applying the retention rules. Prefix, realm.
     Retaining: Meta, Prefix(b't'), Realm, Plain, Plain;
     /// The number of the newest erasure. Prefix.
     LastErasure: Meta, Single(b'e'), Cluster, Plain, Plain;
-    /// How far erasures have come. Prefix.
+    /// The progress of erasures. Prefix.
     Stages: Meta, Single(b'g'), Cluster, Plain, Plain;
     /// The data keys and the receipt key, wrapped by the root key. Prefix.
     Keys: Meta, Single(b'k'), Cluster, Plain, Plain;
-    /// How far the visit of all rows has come. Prefix.
+    /// The progress of the periodic scan of all rows. Prefix.
     Visit: Meta, Single(b'v'), Cluster, Plain, Plain;
     /// The highest number that a realm has had. Prefix.
     LastRealm: Meta, Single(b'l'), Cluster, Plain, Plain;
-    /// How far older passkeys have been given claims. Prefix.
+    /// The progress of adding claims for older passkeys. Prefix.
     PasskeySweep: Meta, Single(b'p'), Cluster, Plain, Plain;
     /// A node id that was used. Prefix, node id.
     Member: Meta, Prefix(b'n'), Cluster, Plain, Plain;
@@ -211,17 +211,17 @@ row_kinds! {
     Staged: RaftMeta, Prefix(b's'), Node, Personal, Secret;
     /// The last committed index that a member certainly has. Prefix, node id.
     HeldLog: RaftMeta, Prefix(b'k'), Node, Plain, Plain;
-    /// A log index after which a voter had another state. Prefix, node id.
+    /// A log index after which a voter's state diverged. Prefix, node id.
     Dispute: RaftMeta, Prefix(b'x'), Node, Plain, Plain;
-    /// How far a restore has come. It has parts of the last rows that were checked. Prefix.
+    /// The progress of a restore. It contains parts of the last rows that were checked. Prefix.
     Restoring: RaftMeta, Single(b'r'), Node, Plain, Secret;
-    /// The last erasure for which this node has made a pass. Prefix.
+    /// The last erasure for which this node has run an erasure compaction. Prefix.
     Cleaned: RaftMeta, Single(b'c'), Node, Plain, Plain;
     /// The identity of the data directory. Prefix.
     Identity: RaftMeta, Single(b'n'), Node, Plain, Plain;
-    /// The data directory that another node first came with. Prefix, node id.
+    /// The identity of the data directory with which a peer first connected. Prefix, node id.
     PeerDirectory: RaftMeta, Prefix(b'd'), Node, Plain, Plain;
-    /// The data directory of a founder. Prefix, node id.
+    /// The data directory of a node that bootstrapped the cluster. Prefix, node id.
     Founder: RaftMeta, Prefix(b'f'), Node, Plain, Plain;
 }
 
@@ -295,7 +295,7 @@ impl RowKind {
 
     /// The kinds of a family.
     pub fn in_family(family: Family) -> impl Iterator<Item = RowKind> {
-        // Each read and write of an item asks.
+        // Cached, because every read and write of an item calls this.
         static KINDS: LazyLock<BTreeMap<Family, Vec<RowKind>>> = LazyLock::new(|| {
             let all = || RowKind::ALL.iter().copied();
             Family::ALL

@@ -1,4 +1,4 @@
-//! Sessions: what an item has if it is one, the rules of their collection, and the session stamp.
+//! Sessions: the session data of an item, the rules of session collections, and the session stamp.
 //!
 //! The stamp changes whenever the sessions of an account end. It is computed from the account's
 //! header and the realm's row. So one small write ends any number of sessions, of one account or of
@@ -15,7 +15,7 @@ const SLIDES_PER_TIMEOUT: u64 = 10;
 /// It also slides at least this often, so that retention and lists of devices see its use.
 const SLIDE_PAUSE_MS_MAX: u64 = 3_600_000;
 
-/// What an item has if it is a session.
+/// The session data of an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Session {
     /// Stays the same when the session gets a new key.
@@ -24,16 +24,17 @@ pub struct Session {
     pub start: Stamp,
     /// How long it lasts after a use.
     pub idle: IdleTimeout,
-    /// Whether a login has made it. Only such a session evicts, or is evicted.
+    /// Whether a login created the session. Only such sessions evict, or are evicted.
     pub is_login: bool,
-    /// When expiry visits it next. `None`: release 0.6.0 wrote it, so its account's pass does that.
+    /// When the session is next checked for expiry. `None`: release 0.6.0 wrote it, so the
+    /// account's cleanup removes it.
     pub due: Option<Millis>,
 }
 
 /// How long a session lasts after a use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IdleTimeout {
-    /// As its collection says at that moment.
+    /// The collection's current idle timeout.
     OfCollection,
     /// This many milliseconds.
     Own(u64),
@@ -51,7 +52,8 @@ impl Session {
         }
     }
 
-    /// From when a check should slide it, if it was last written at `written` and ends at `end`.
+    /// The time from which a check should slide the session, if it was last written at `written`
+    /// and ends at `end`.
     pub fn slide_time(&self, rules: &Collection, written: Millis, end: Millis) -> Millis {
         let Some(idle_ms) = self.idle_ms(rules) else {
             return written.plus(SLIDE_PAUSE_MS_MAX);
@@ -78,8 +80,9 @@ impl Session {
 pub struct SessionId(pub [u8; 12]);
 
 impl SessionId {
-    /// That of the session which began under this key, at this revision of the inventory. A session
-    /// of release 0.6.0 has the revision 0, and stores no ID. So this must never change.
+    /// The ID of the session that began under this key, at this revision of the inventory. A
+    /// session of release 0.6.0 uses revision 0 and stores no ID, so this derivation must never
+    /// change.
     pub fn derive(realm: &Realm, account: &AccountId, place: &ItemPlace, revision: u64) -> Self {
         let named = [account.as_str(), &place.collection, &place.key].join("/");
         let mut id = [0; 12];
@@ -106,7 +109,7 @@ impl fmt::Display for SessionId {
     }
 }
 
-/// The further rules of a collection of sessions.
+/// Additional rules for a session collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SessionRules {
     /// The absolute timeout: a session ends this many milliseconds after its start.
@@ -117,13 +120,14 @@ pub struct SessionRules {
     pub raise: Option<Raise>,
 }
 
-/// Keeps the sessions ended that a shorter absolute timeout had ended. Reads judge that timeout, so
-/// their rows do not show it.
+/// Records a raise of the absolute timeout, so that sessions which the shorter timeout had ended
+/// stay ended. That timeout is enforced on reads, so their rows do not show that they ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Raise {
-    /// The newest stamp at that moment. No later session is affected, even if the time was wrong.
+    /// The newest stamp at the time of the raise. No later session is affected, even if the clock
+    /// was wrong.
     pub stamp: Stamp,
-    /// The sessions that had begun up to this time had ended.
+    /// Sessions that began at or before this time had already ended.
     pub ended_through: Millis,
 }
 
@@ -132,7 +136,7 @@ impl SessionRules {
     /// that misses the cache decodes that list.
     pub const LISTED_MAX: u64 = 32;
 
-    /// Notes that these rules replace `old` at this stamp. `sure_time` has certainly passed.
+    /// Records that these rules replace `old` at this stamp. `sure_time` has certainly passed.
     pub fn follow(&mut self, old: &SessionRules, stamp: Stamp, sure_time: Millis) {
         let is_raised = |old_ms: &u64| self.lifetime_max_ms.is_none_or(|ms| ms > *old_ms);
         self.raise = match old.lifetime_max_ms.filter(is_raised) {
@@ -157,22 +161,22 @@ pub struct KeptSession {
     pub is_required: bool,
 }
 
-/// What a new [`SessionStamp`] does to the collections of a realm. Both lists are sorted.
+/// Which collections of a realm a new [`SessionStamp`] affects. Both lists are sorted.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SessionReach {
     /// The collections of sessions.
     pub reached: Vec<String>,
-    /// The others whose items may let a person in.
+    /// The other collections whose items may grant access.
     pub unreached: Vec<String>,
 }
 
 impl SessionReach {
-    /// That of one account, which has nothing in the realm's own collections.
+    /// The reach for one account, which excludes the collections that the realm owns.
     pub fn of_account(config: &RealmConfig) -> Self {
         Self::among(config, |rules| rules.of_realm.is_none())
     }
 
-    /// That of the whole realm.
+    /// The reach for the whole realm.
     pub fn of_realm(config: &RealmConfig) -> Self {
         Self::among(config, |_| true)
     }
@@ -190,12 +194,13 @@ impl SessionReach {
     }
 }
 
-/// What the sessions of one account have in common until they end.
+/// A value that all live sessions of an account share. Changing it ends them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionStamp(pub [u8; 16]);
 
 impl SessionStamp {
-    /// That of an account now. Inventories store it, so this must never change.
+    /// The account's current session stamp. Inventories store it, so this derivation must never
+    /// change.
     pub fn of(realm: &Realm, account: &Account) -> Self {
         let mut stamp = [0; 16];
         blake3::Hasher::new_keyed(&realm.slot_key)

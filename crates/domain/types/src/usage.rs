@@ -1,10 +1,10 @@
-//! What a realm or a caller stores, and how much of the cluster it may use.
+//! The storage usage of realms and callers, and their rate limits and quotas.
 
 use std::ops::{Add, Sub};
 
 use serde::{Deserialize, Serialize};
 
-/// The limits of a realm or a caller. 0: no limit.
+/// The rate limit and quota of a realm or a caller. 0: no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Share {
     /// Requests per second on each node.
@@ -13,14 +13,14 @@ pub struct Share {
     pub stored_bytes_max: u64,
 }
 
-/// What is stored, or by how much a change alters that.
+/// Storage usage, or a change in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Usage {
     /// Accounts that are neither purged nor merged.
     pub accounts: i64,
-    /// Those with a legal hold.
+    /// Accounts with a legal hold.
     pub held_accounts: i64,
-    /// The size of their records.
+    /// The size of the account records.
     pub account_bytes: i64,
     /// The rows of items that callers have written.
     pub items: i64,
@@ -61,7 +61,7 @@ impl Sub for Usage {
     }
 }
 
-/// Whose usage a number is a part of, within a realm.
+/// The party within a realm that usage is charged to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Payer {
     /// The whole realm.

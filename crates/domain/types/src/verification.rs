@@ -9,7 +9,7 @@ pub enum CodePurpose {
     /// Nothing else.
     #[default]
     Verify,
-    /// Nothing else, but the login service lets the person in.
+    /// Nothing else in Holdfast. The login service logs the person in.
     LogIn,
     /// It sets the password.
     SetPassword,
@@ -50,8 +50,8 @@ pub struct VerificationCode {
     pub purpose: CodePurpose,
     /// The identifier to add. `None`: the account had it, or the code is no longer valid.
     pub pending: Option<PendingIdentifier>,
-    /// The realm's [`code_generation`](Realm::code_generation) when it was created. A later one
-    /// ends it, unless it only verifies.
+    /// The realm's [`code_generation`](Realm::code_generation) when it was created. A later
+    /// generation invalidates the code, unless its purpose is only to verify.
     pub generation: u64,
 }
 

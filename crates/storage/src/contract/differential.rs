@@ -1,5 +1,5 @@
-//! Compares random histories with plain maps. Several stores can be compared with each other at
-//! once.
+//! Differential tests: runs random histories against one or more stores, and compares them with a
+//! model made of plain maps.
 //!
 //! There are only a few short keys, so that steps collide: overwrites, deletes of rows that a range
 //! delete has just removed, and ingests over both. Views are kept and read again later, and
@@ -84,7 +84,7 @@ pub struct Turn {
 }
 
 impl Turn {
-    /// Draws the next turn.
+    /// Generates the next random turn.
     pub fn draw(random: &mut SplitMix64) -> Self {
         let step = match random.below(100) {
             0..58 => Step::Write(batch(random)),

@@ -1,5 +1,5 @@
-//! The duties of an engine, one function each. Each function takes an empty store, and panics if
-//! the engine violates the duty.
+//! The requirements on an engine, one test function each. Each takes an empty store, and panics if
+//! the engine violates the requirement.
 
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 
@@ -315,7 +315,8 @@ pub async fn a_crash_keeps_what_was_synced<S: Subject>(mut subject: S) {
     assert_eq!(get(&*engine.view(), "a").as_deref(), Some(&b"after"[..]));
 }
 
-/// A batch that comes with its sync is visible when the engine says so, and durable at the end.
+/// With `write_and_sync`, a batch is visible when the callback runs, and durable when the call
+/// returns.
 pub async fn a_write_may_come_with_its_sync<S: Subject>(mut subject: S) {
     let (engine, (sender, seen)) = (subject.engine(), std::sync::mpsc::channel());
     let reader = engine.clone();

@@ -1,4 +1,4 @@
-//! The duties of [kept views](crate::kept).
+//! The requirements on [kept views](crate::kept).
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
 

@@ -1,12 +1,13 @@
 //! The contract suite: tests of everything an engine must do, which run on any engine.
 //!
 //! An engine's crate implements [`Factory`] and [`Subject`], and calls [`run_all`] from a test.
-//! Each duty in the documentation of [`Engine`] has its own function in [`duties`], so a failure
-//! shows which duty was violated. Then [`differential`] compares random histories with a plain map.
+//! Each requirement in the documentation of [`Engine`] has its own function in [`duties`], so a
+//! failure shows which one was violated. Then [`differential`] compares random histories with a
+//! plain map.
 //!
-//! Three duties of *opening* a store are tested here too, although they are not in the trait.
-//! Everything written before a stop without power failure is still there. Everything that is found
-//! is durable from then on. And a store in which a read has found damage does not open again.
+//! Three requirements on *opening* a store are also tested, although they are not in the trait.
+//! Everything written before a process exit without power failure is still there. Everything found
+//! at open is durable from then on. A store in which a read has found damage does not open again.
 
 pub mod differential;
 pub mod duties;
@@ -79,11 +80,11 @@ pub trait Subject: Send + Sync {
     }
 }
 
-/// Tests every duty on a store of its own, then random histories.
+/// Tests each requirement on a fresh store, then runs random histories.
 ///
 /// # Panics
 ///
-/// If the engine violates a duty. The message names it.
+/// If the engine violates a requirement. The message names it.
 pub async fn run_all<F: Factory>(factory: &F) {
     duties::a_batch_applies_in_order(factory.fresh().await).await;
     duties::a_batch_is_visible_as_a_whole(factory.fresh().await).await;

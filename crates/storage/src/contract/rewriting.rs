@@ -1,4 +1,4 @@
-//! The duties of [passes](crate::rewriting).
+//! The requirements on [erasure compaction](crate::rewriting).
 
 use std::time::Duration;
 
@@ -11,11 +11,10 @@ use super::staging::ingest_rows;
 use crate::engine::Batch;
 use crate::rewriting::{Obstacle, Pass, Progress};
 
-/// The texts that these duties look for begin with this.
+/// The prefix of the texts that these tests search for.
 pub const MARKER: &str = "personal-";
 
-/// Takes steps until the pass is complete, or waits for something that does not end by itself.
-/// Returns that obstacle.
+/// Runs steps until the compaction is complete or is blocked indefinitely. Returns the obstacle.
 pub async fn run(pass: &mut Pass) -> Option<Obstacle> {
     let mut done_before = 0;
     for _ in 0..3_000 {
@@ -34,7 +33,7 @@ pub async fn run(pass: &mut Pass) -> Option<Obstacle> {
     panic!("the pass does not end");
 }
 
-/// A pass removes a row however it disappeared, and keeps all others.
+/// An erasure compaction removes a row however it was deleted or replaced, and keeps all others.
 pub async fn a_pass_removes_what_is_gone<S: Subject>(mut subject: S) {
     let engine = subject.engine();
     let ingested = vec![(Bytes::from("key"), Bytes::from("personal-ingested"))];
@@ -82,8 +81,8 @@ pub async fn a_pass_removes_what_is_gone<S: Subject>(mut subject: S) {
     }
 }
 
-/// A pass waits for every earlier copy of a row and leaves it readable. Later views do not delay
-/// it.
+/// An erasure compaction waits for every earlier copy of a row and leaves it readable. Later views
+/// do not delay it.
 pub async fn a_pass_waits_for_earlier_copies<S: Subject>(subject: S) {
     let engine = subject.engine();
     let (kept, staging) = (engine.kept_views(), engine.staging());
@@ -113,7 +112,7 @@ pub async fn a_pass_waits_for_earlier_copies<S: Subject>(subject: S) {
     assert!(!subject.has_text("personal-text"));
 }
 
-/// A view that is kept during a pass has files that are not rewritten yet.
+/// A view that is kept during an erasure compaction pins files that are not rewritten yet.
 pub async fn a_pass_waits_for_a_view_that_is_kept_during_it<S: Subject>(subject: S) {
     let engine = subject.engine();
     write(&*engine, put("a", "personal-text"));

@@ -1,4 +1,4 @@
-//! The duties of [`Staging`](crate::staging::Staging).
+//! The requirements on [`Staging`](crate::staging::Staging).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -89,7 +89,7 @@ pub async fn clearing_spares_earlier_views<S: Subject>(mut subject: S) {
     assert_eq!(rows(&*view, Family::Claim), claims);
 }
 
-/// Consensus flushes at any moment, also during an install.
+/// The consensus layer may flush at any time, even while a snapshot is being installed.
 pub async fn a_flush_may_meet_a_clear<S: Subject>(subject: S) {
     let (engine, is_done) = (subject.engine(), AtomicBool::new(false));
     let clear = async {
@@ -109,7 +109,8 @@ pub async fn a_flush_may_meet_a_clear<S: Subject>(subject: S) {
     assert_eq!(rows(&*engine.view(), Family::Account), []);
 }
 
-/// An install is repeated after a crash, from the same tables. Its rows outlive these.
+/// A snapshot install can be retried from the same tables after a crash. Its rows outlive the
+/// tables.
 pub async fn an_install_can_be_repeated<S: Subject>(mut subject: S) {
     let new = pairs(&[("b", "new"), ("c", "new")]);
     for (number, row) in (0..).zip(&new) {

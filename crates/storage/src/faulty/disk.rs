@@ -35,7 +35,7 @@ pub struct Faults {
     pub fail_next_sync: bool,
     /// Reads through views fail.
     pub fail_reads: bool,
-    /// How likely it is that a row which exists is not in memory.
+    /// The probability, in percent, that an existing row is not in memory.
     pub cold_percent: u8,
     /// Duration of fetching such rows. `sync_jitter` is added.
     pub read_delay: Duration,
@@ -78,7 +78,7 @@ pub(super) struct Shared {
     fail_reads: AtomicBool,
     /// Notified when the faults change, the power fails or another engine is opened.
     pub(super) changed: Notify,
-    /// Notified at the same moments, for threads that are blocked.
+    /// Notified on the same events as `changed`, for blocked threads.
     woken: Condvar,
     /// Called for each failure that an engine or a view reports.
     witness: OnceLock<Witness>,
@@ -282,7 +282,7 @@ impl FaultyDisk {
     }
 
     /// Sets a function that is called for each failure at the moment an engine or a view of this
-    /// disk reports it. The judges of a simulation use it to check that the node stops. Only the
+    /// disk reports it. The checkers of a simulation use it to check that the node stops. Only the
     /// first call of this method has an effect.
     pub fn witness(&self, witness: impl Fn(&EngineError) + Send + Sync + 'static) {
         let _ = self.shared.witness.set(Box::new(witness));
@@ -341,20 +341,20 @@ impl FaultyDisk {
     }
 
     /// The data that would certainly survive a power failure now, readable regardless of faults.
-    /// For the judges of a simulation.
+    /// For the checkers of a simulation.
     pub fn durable(&self) -> Box<dyn View> {
         Box::new(FaultyView::from_outside(self.lock().durable.clone()))
     }
 
     /// The data that a restart without power failure would find, readable regardless of faults. For
-    /// the judges of a simulation.
+    /// the checkers of a simulation.
     pub fn written(&self) -> Box<dyn View> {
         Box::new(FaultyView::from_outside(self.lock().current.clone()))
     }
 
-    /// From now on, the disk keeps the rows whose key or value contains this text until a pass
-    /// removes them, as files do. That includes rows that are replaced, deleted, cleared, or lost
-    /// in a power cut. Other rows cost no memory.
+    /// From now on, rows whose key or value contains this text stay on the disk until an erasure
+    /// compaction removes them, as in real files. That includes rows that are replaced, deleted,
+    /// cleared, or lost in a power cut. Other rows cost no memory.
     pub fn keep_remnants_with(&self, text: &'static [u8]) {
         let disk = &mut *self.lock();
         disk.remnants.keep_with(text, &disk.current);

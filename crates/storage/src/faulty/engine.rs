@@ -225,7 +225,8 @@ impl Engine for FaultyEngine {
                 .map(|capacity| capacity.saturating_sub(disk.used_bytes())),
             disk_total_bytes: disk.faults.capacity_bytes,
         };
-        // This engine has no thread for housekeeping, but nodes measure regularly.
+        // This engine has no housekeeping thread, so it releases views here: nodes poll the usage
+        // regularly.
         disk.kept.release_costly(&usage);
         Ok(usage)
     }
@@ -242,7 +243,7 @@ pub(super) struct FaultyView {
     /// The disk whose faults apply. `None` for a view without faults.
     shared: Option<Arc<Shared>>,
     flipped: Flipped,
-    /// Tells passes that the view is open. Kept views and those from outside have none.
+    /// Tells erasure compactions that the view is open. `None` for kept views and external views.
     _viewer: Option<Arc<()>>,
 }
 

@@ -23,10 +23,11 @@ pub(super) struct Kept(BTreeMap<String, Entry>);
 
 struct Entry {
     image: Image,
-    /// What the store's files contained besides, and the round in which they did.
+    /// The deleted rows that the store's files still contained when the view was kept, and the
+    /// round in which it was kept.
     remnants: Vec<Version>,
     round: u64,
-    /// Shared with the readers, so it also tells whether there are any.
+    /// Shared with the readers, so its reference count shows whether there are any.
     is_released: Arc<AtomicBool>,
     last_open: Instant,
 }

@@ -19,8 +19,8 @@
 //!   After such a read, every open fails until [`FaultyDisk::forget_damage`] is called;
 //! - while writes are stopped, a write blocks its caller's thread, as in RocksDB. A simulation has
 //!   only one thread, so it calls [`FaultyDisk::hold_writers_with`] to pause the caller instead;
-//! - after [`FaultyDisk::keep_remnants_with`], deleted rows stay on the disk until a
-//!   [pass](crate::rewriting) removes them, and [`FaultyDisk::find`] finds them;
+//! - after [`FaultyDisk::keep_remnants_with`], deleted rows stay on the disk until an [erasure
+//!   compaction](crate::rewriting) removes them, and [`FaultyDisk::find`] finds them;
 //! - dropping an engine writes and syncs nothing.
 //!
 //! Its random choices depend only on the seed, and its only clock is the runtime's. So the same

@@ -1,11 +1,11 @@
-//! What the files of a simulated disk still contain of rows that are gone.
+//! The deleted and replaced rows that the files of a simulated disk still contain.
 //!
-//! Keeping every old row would take too much memory. So the disk notes only the rows with a chosen
-//! text, whenever one is written. It does not matter how such a row disappears later: only a pass
-//! removes the note.
+//! Keeping every old row would take too much memory. So the disk tracks only rows that contain a
+//! chosen text, from the time they are written. However such a row disappears later, it is tracked
+//! until an erasure compaction removes it.
 //!
-//! Time is counted in *eras*. A new one begins when a pass begins, and when it has rewritten the
-//! files.
+//! Time is counted in *rounds*. A new one begins when a compaction starts, and when it has
+//! rewritten the files.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -19,21 +19,21 @@ use crate::engine::{Batch, Op};
 /// A row as it was written: family, key and value.
 pub(super) type Version = (Family, Bytes, Bytes);
 
-/// The noted rows of a disk.
+/// The tracked rows of a disk.
 #[derive(Default)]
 pub(super) struct Remnants {
     text: Option<&'static [u8]>,
     /// Each version, and the round in which it was last written.
     versions: BTreeMap<Version, u64>,
     round: u64,
-    /// Each view of this round has a clone.
+    /// Each open view of the current round holds a clone.
     viewers: Arc<()>,
-    /// The same for earlier eras.
+    /// The `viewers` of earlier rounds.
     earlier_viewers: Vec<(u64, Weak<()>)>,
 }
 
 impl Remnants {
-    /// Notes the rows with this text from now on, also those that are stored already.
+    /// Starts tracking rows that contain this text, including those that are already stored.
     pub(super) fn keep_with(&mut self, text: &'static [u8], stored: &Image) {
         self.text = Some(text);
         for (family, key, value) in stored.rows() {
@@ -48,7 +48,7 @@ impl Remnants {
         }
     }
 
-    /// Notes deletions too, because files contain their keys.
+    /// Tracks the rows of a batch, including deletions, because tombstones contain their keys.
     pub(super) fn note_batch(&mut self, batch: &Batch) {
         for op in &batch.ops {
             match op {
@@ -94,7 +94,7 @@ impl Remnants {
         self.round - 1
     }
 
-    /// What a view holds while it is open.
+    /// The handle that a view holds while it is open.
     pub(super) fn viewer(&self) -> Arc<()> {
         self.viewers.clone()
     }
@@ -105,7 +105,7 @@ impl Remnants {
         earlier.any(|(of, viewers)| *of <= round && viewers.strong_count() > 0)
     }
 
-    /// Views end with their process.
+    /// Forgets all open views, because their process has ended.
     pub(super) fn forget_viewers(&mut self) {
         self.viewers = Arc::default();
         self.earlier_viewers.clear();

@@ -1,4 +1,4 @@
-//! [Passes](crate::rewriting) on the simulated disk.
+//! [Erasure compaction](crate::rewriting) on the simulated disk.
 //!
 //! Each family takes one step, which lasts longer than a flush and can fail like one. A step has
 //! its effect at its end, so a power cut loses it. While any earlier view is open, a step removes
@@ -21,7 +21,7 @@ const STEP_BYTES_MAX: u64 = 64 << 10;
 
 struct FaultyRewrite {
     engine: FaultyEngine,
-    /// The round that ended when the pass began, and the versions that were gone by then.
+    /// The round that ended when the compaction began, and the versions that were gone by then.
     began: u64,
     gone: Vec<Version>,
     /// The families that are still to be rewritten, with their sizes at the beginning.

@@ -6,7 +6,7 @@ use holdfast_markers::unlucky;
 
 use super::disk::Shared;
 
-/// Whether a read needs a file. A filter usually knows that a row does not exist.
+/// Whether a read must go to disk. A Bloom filter usually answers for absent rows.
 pub(super) fn needs_file(shared: &Shared, exists: bool) -> bool {
     let mut disk = shared.lock();
     match u64::from(disk.faults.cold_percent) {
@@ -16,7 +16,7 @@ pub(super) fn needs_file(shared: &Shared, exists: bool) -> bool {
     }
 }
 
-/// Waits as long as reads of files take.
+/// Waits for the simulated latency of a disk read.
 pub(super) async fn wait_for_files(shared: &Shared) {
     let delay = {
         let mut disk = shared.lock();

@@ -38,7 +38,7 @@ impl Stored {
 }
 
 impl FaultyEngine {
-    /// Waits until one of `numbers` is due, and removes it from there.
+    /// Waits for one step on a random table of `numbers`, and removes that number from the list.
     async fn next_of(&self, numbers: &mut Vec<u64>) -> Result<Option<u64>, EngineError> {
         let count = numbers.len() as u64;
         if count == 0 {

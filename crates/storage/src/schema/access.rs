@@ -1,5 +1,5 @@
-//! Who may do what. Key: shard 0 (4 bytes), `w`, in the meta family. There is one row, which exists
-//! only at feature level 2 and above.
+//! The access rules. Key: shard 0 (4 bytes), `w`, in the meta family. There is one row, which
+//! exists only at feature level 2 and above.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

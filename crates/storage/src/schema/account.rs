@@ -39,7 +39,7 @@ pub struct AccountKey {
 /// this slot.
 pub fn slot(realm: &Realm, id: &AccountId) -> Slot {
     thread_local! {
-        /// A request needs the keys of many rows of one account, so each thread keeps the last
+        /// A request needs the keys of many rows of one account, so each thread caches the last
         /// slot.
         static LAST: RefCell<([u8; 32], String, Slot)> = const { RefCell::new(([0; 32], String::new(), Slot(0))) };
     }
@@ -139,9 +139,9 @@ pub fn decode(id: AccountId, record: Bytes) -> Result<Account, Damaged> {
 /// How much of an account is decoded. The rest is empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
-    /// All that its state depends on, and no personal data.
+    /// The fields that determine the account's state, without personal data.
     Standing,
-    /// All but its attributes, which are most of a usual account.
+    /// Everything but the attributes, which are most of a typical account.
     WithoutAttributes,
     /// Everything.
     Whole,

@@ -1,5 +1,5 @@
-//! The last logins to an account. The key is that of the account, in a family of its own, so that a
-//! login leaves the account's row as it is.
+//! The last logins to an account. The row has the account's key, in a separate family, so that a
+//! login does not rewrite the account's row.
 
 use bytes::Bytes;
 use holdfast_types::{CredentialId, Family, Idle, LoginActivity, LoginAttempt, Millis, PasswordUse, RowKind};

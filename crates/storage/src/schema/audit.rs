@@ -22,8 +22,8 @@ const FAMILY: Family = KIND.family();
 const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 /// Length of a key.
 const KEY_LEN: usize = 22;
-/// Number of newest rows that are searched for the one that was stored last. It may have an earlier
-/// time than others, because the clocks of nodes differ, and because some rows are stored late.
+/// Number of newest rows to search for the one that was stored last. That row may have an earlier
+/// time than others, because node clocks differ, and some rows are stored late.
 const LAST_STORED: usize = 16;
 
 /// The key of a row.
@@ -88,7 +88,7 @@ pub fn expired(
     Ok(deletes)
 }
 
-/// The rows of a kind from this place on, newest first.
+/// The rows of a kind from this position on, newest first.
 pub fn newest_first(
     view: &dyn View,
     from: AuditPlace,
@@ -143,8 +143,8 @@ fn bytes_stored(view: &dyn View, kind: AuditKind) -> Result<u64, EngineError> {
     Ok(stored)
 }
 
-/// [`proto::AuditRecords`] without the records. Each new row needs this of many others, and
-/// decoding their records would cost more than the calls that they record.
+/// [`proto::AuditRecords`] without the records. Each append reads this from many rows, and decoding
+/// their records would cost more than the audited calls.
 #[derive(prost::Message)]
 struct Position {
     #[prost(uint64, tag = "2")]
@@ -161,7 +161,7 @@ fn read<M: prost::Message + Default>((key, value): &Row) -> Result<(AuditPlace, 
 pub fn encode(time: Millis, kind: AuditKind, groups: &[AuditGroup]) -> Bytes {
     let entry = |entry: &AuditEntry| {
         let (subject, account) = match kind {
-            // The release before looks for the account here.
+            // The previous release expects the account in the `subject` field.
             AuditKind::CredentialRead => (entry.account.clone(), String::new()),
             _ => (entry.request.clone(), entry.account.clone()),
         };

@@ -1,4 +1,4 @@
-//! The newest complete backup of the cluster, so that its age can be watched. Key: shard 0 (4
+//! The newest complete backup of the cluster, so that its age can be monitored. Key: shard 0 (4
 //! bytes), `b`, in the meta family.
 //!
 //! The command or the node that makes a backup reports it, because it knows when the copy is

@@ -52,8 +52,8 @@ pub fn may_be_of_item(key: &[u8]) -> bool {
     key.get(8) == Some(&(IdentifierKind::External.namespace() as u8))
 }
 
-/// An HMAC that has hashed only its key. For a short text, that is half of the work, and nearly all
-/// calls have the same key. So each thread keeps the last one.
+/// An HMAC that is initialised with its key. For a short text, that is half of the work, and nearly
+/// all calls use the same key. So each thread caches the last one.
 fn hmac_with(secret: &[u8; 32]) -> Hmac<Sha256> {
     thread_local! {
         static LAST: RefCell<Option<([u8; 32], Hmac<Sha256>)>> = const { RefCell::new(None) };

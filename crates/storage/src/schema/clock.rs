@@ -19,7 +19,7 @@ pub fn read(view: &dyn View) -> Result<Record<Clock>, EngineError> {
 
 /// The corrections in a view.
 pub fn corrections(view: &dyn View) -> Result<Corrections, EngineError> {
-    // Each read of an item asks, so this does not copy the key as `read` does.
+    // This runs for every item read, so it avoids the key copy that `read` makes.
     let decode = |record| message::<Clock>(KIND.family(), record);
     let found = row::get(view, KIND, &KIND.prefix(SHARD), decode)?;
     Ok(found.map_or(Corrections(Vec::new()), |row| row.value.corrections()))
@@ -37,7 +37,7 @@ pub fn corrections_after(body: &Body) -> Result<Option<Corrections>, EngineError
 }
 
 impl Clock {
-    /// Its corrections.
+    /// The recorded corrections.
     pub fn corrections(&self) -> Corrections {
         let read = |one: &proto::ClockCorrection| Correction {
             from: Stamp(one.from_stamp),
@@ -47,15 +47,15 @@ impl Clock {
         Corrections(self.corrections.iter().map(read).collect())
     }
 
-    /// Ends the doubt.
+    /// Marks the whole log clock as confirmed.
     pub fn confirm(&mut self) {
         (self.unconfirmed_ms, self.since_stamp, self.confirm_time_ms) = (0, 0, 0);
     }
 }
 
 impl Record<Clock> {
-    /// The mutation that stores the value, whatever the row has. An entry moves the log clock even
-    /// if a guard fails, so the record of that move must not have one.
+    /// The mutation that stores the value unconditionally. A log entry advances the log clock even
+    /// if a guard fails, so the write that records the advance must have no guard.
     pub fn overwrite(&self) -> Mutation {
         Mutation {
             guards: Vec::new(),
@@ -63,7 +63,7 @@ impl Record<Clock> {
         }
     }
 
-    /// The command that makes a correction and records it. It lowers the floor of request ids to
+    /// The command that makes a correction and records it. It lowers the request floor to
     /// `request_floor`.
     pub fn set_clock(mut self, correction: Correction, request_floor: Millis) -> Body {
         self.value.corrections.push(proto::ClockCorrection {
@@ -79,7 +79,7 @@ impl Record<Clock> {
     }
 }
 
-/// Corrects the lifetimes in a row that were counted from a wrong time.
+/// Corrects the expiries in a row that were computed from a wrong clock.
 pub(super) fn correct(
     view: &dyn View,
     realm: &Realm,
@@ -103,8 +103,8 @@ pub(super) fn correct(
     Ok(())
 }
 
-/// Corrects the lifetime of an item whose row has `stamp`, if it was counted from a wrong time.
-/// Then completes it if it is a session.
+/// Corrects the expiry of an item whose row has `stamp`, if it was computed from a wrong clock. If
+/// the item is a session, also fills in its session data.
 pub(super) fn correct_item(
     view: &dyn View,
     realm: &Realm,
@@ -123,7 +123,8 @@ pub(super) fn correct_item(
             (item.expire_time, item.counted_from) = (Some(end.minus(error_ms)), Some(corrected));
         }
     } else if corrections.was_believed(stamp) && !key.place.is_internal() {
-        // The item does not say whether its end was counted. A session must not outlive its `ttl`.
+        // The item does not record whether its expiry was computed from the wrong clock. Assume so,
+        // because a session must not outlive its `ttl`.
         item.expire_time = Some(corrections.end_of(stamp, end));
     }
     session::complete(realm, &corrections, (key, stamp), item);

@@ -1,4 +1,4 @@
-//! The collections and shares in the record of a realm.
+//! The collections, rate limits and quotas in a realm's record.
 
 use holdfast_types::{Collection, Family, Millis, OfRealm, OnMerge, Raise, SessionRules, Share, Stamp};
 

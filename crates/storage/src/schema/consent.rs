@@ -1,5 +1,5 @@
-//! The decisions of a person, and the purpose keys. Key: that of the account's credentials,
-//! followed by `/k`.
+//! A person's consent decisions and purpose keys. Key: that of the account's credentials, followed
+//! by `/k`.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,10 @@
-//! Requests that create accounts. Their records are a part of the account's row, so that a new
-//! account takes one row less.
+//! The request records of account creations. They are embedded in the account's row, which saves
+//! one row per new account.
 //!
 //! A retry is recognised by the request's key, as with any other record. Later changes of the
-//! account keep the record until requests of its age are refused for good
-//! ([`State::request_floor`]). The account rules know nothing of this: [`RowView`] finds the record
-//! where it is, and the encoding of a plan puts it there.
+//! account keep the record until its request id is below the request floor
+//! ([`State::request_floor`]). This is transparent to the account rules: [`RowView`] finds the
+//! embedded record, and encoding a plan embeds it.
 
 use bytes::Bytes;
 use holdfast_accounts::{Outcome, Plan, RequestKey, RequestRecord, Row, RowKey, Versioned};
@@ -16,14 +16,14 @@ use super::account::Header;
 use super::{Damaged, RowView, array, request};
 use crate::proto;
 
-/// What the view of a request knows of creations.
+/// The state with which a request's view reads and writes embedded request records.
 pub(super) struct Creations {
-    /// Whether new accounts may contain such records, because all members know them.
+    /// Whether new accounts may embed request records, because all members support that.
     may_write: bool,
-    /// Requests that were born before this are refused for good.
+    /// Request ids created before this time are refused permanently.
     floor: Millis,
-    /// Records of requests that were born before this are not used any more. Like other records,
-    /// they are kept a little longer than promised.
+    /// Records of request ids created before this time are ignored. Like other records, they are
+    /// kept a little longer than promised.
     oldest: Millis,
     /// The accounts that were read, so that each is read once.
     read: Mutex<Vec<(AccountId, Option<Header>)>>,
@@ -83,8 +83,8 @@ impl Creations {
         }))
     }
 
-    /// The request of a plan that creates an account, if the account may contain its record. Then
-    /// the record need not be written.
+    /// The creation record to embed, if the plan creates an account and embedding is allowed. The
+    /// separate request record is then not written.
     pub(super) fn of_plan(&self, view: &RowView, plan: &Plan) -> Option<proto::Creation> {
         let creates = |id: &AccountId| {
             let mut rows = plan.writes.iter().filter_map(|(_, row)| row.as_ref());
@@ -104,7 +104,7 @@ impl Creations {
         })
     }
 
-    /// The creation that a changed account keeps.
+    /// The embedded creation record that a changed account keeps.
     pub(super) fn kept(&self, id: &AccountId) -> Option<proto::Creation> {
         let creation = self.account(id)??.value.creation?;
         let is_needed = !is_born_before(&creation.request_key, self.floor);
@@ -112,7 +112,7 @@ impl Creations {
     }
 }
 
-/// Whether the request with this key was born before this time.
+/// Whether the request id in this key was created before this time.
 fn is_born_before(request_key: &[u8], time: Millis) -> bool {
     let Some(bucket) = request_key.first_chunk::<2>() else {
         return true;

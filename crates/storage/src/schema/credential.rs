@@ -1,4 +1,4 @@
-//! Credentials. The key is that of the account, in a family of its own, so that reads of accounts
+//! Credentials. The row has the account's key, in a separate family, so that reads of accounts
 //! never load credentials. One row has all credentials of an account.
 
 use bytes::Bytes;
@@ -13,8 +13,8 @@ use crate::proto;
 const KIND: RowKind = RowKind::Credentials;
 const FAMILY: Family = KIND.family();
 
-/// The key of another row beside an account's credentials. `suffix` begins with a `/`, which no
-/// account id contains, so no credentials have the same key.
+/// The key of an auxiliary row next to an account's credentials. `suffix` begins with `/`, which no
+/// account id contains, so it cannot collide with a credentials key.
 pub(super) fn key_beside(realm: &Realm, account: &AccountId, suffix: &[u8]) -> Bytes {
     account::key_with(realm, account, &[suffix])
 }
@@ -83,7 +83,8 @@ fn from_proto(credential: proto::Credential) -> Result<Credential, Damaged> {
         create_time: Millis(credential.create_time_ms),
         update_time: Millis(credential.update_time_ms),
         last_use_time: credential.last_use_time_ms.map(Millis),
-        // Release 0.2.0 did not record this. Its imports may continue, but undo no replacement.
+        // Release 0.2.0 did not record this. Treating only revision 1 as imported lets its imports
+        // continue without undoing a replacement.
         imported: credential.imported.unwrap_or(credential.revision == 1),
         password_set: credential.password_set.map(|set| PasswordSet {
             revision: set.revision,

@@ -35,7 +35,7 @@ pub struct DueRow {
 }
 
 impl DueRow {
-    /// The write that removes it without carrying it out, once its realm is gone.
+    /// The write that deletes the deadline without running its action, once its realm is gone.
     pub fn removal(&self) -> Write {
         row::delete(KIND, self.stored_key.clone())
     }

@@ -1,4 +1,4 @@
-//! The index of the realm's items by expiry, beside those items. Key: that of the account `-`,
+//! The expiry index of the realm's items, stored next to them. Key: the key of the account `-`,
 //! `/e`, the stamp (8 bytes), the collection, `/` and the item's key.
 
 use std::ops::Bound;
@@ -36,7 +36,7 @@ fn start(realm: &Realm, end: Stamp) -> Bytes {
     credential::key_beside(realm, &AccountId::realm(), &rest)
 }
 
-/// Decodes a key from its stamp on.
+/// Decodes the part of a key that starts with the stamp.
 fn decode_key(rest: &[u8]) -> Option<ExpiryKey> {
     let (end, place) = rest.split_first_chunk()?;
     let (collection, key) = str::from_utf8(place).ok()?.split_once('/')?;
@@ -70,8 +70,8 @@ pub fn entries<'v>(
     })
 }
 
-/// Up to `count` steps that remove what has expired until `now`. They do not depend on each other.
-/// There is at least one, unless the realm has no inventory.
+/// Up to `count` independent steps that remove the items that have expired by `now`. There is at
+/// least one, unless the realm has no inventory.
 pub fn steps(view: &dyn View, realm: &Realm, now: Stamp, count: usize) -> Result<Vec<Expire>, EngineError> {
     let Some(inventory) = item::inventory(view, realm, &AccountId::realm())? else {
         return Ok(Vec::new());

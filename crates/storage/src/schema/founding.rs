@@ -24,7 +24,8 @@ const KEY: [u8; 5] = KIND.prefix(SHARD);
 /// The number of the realm that exists from the start.
 pub const DEFAULT: RealmNumber = RealmNumber(1);
 
-/// The log index that the rows of a load count as. In other clusters, it is before all changes.
+/// The log index that bulk-loaded rows are attributed to. In a cluster that was not loaded, it
+/// precedes all changes.
 pub const LOADED_INDEX: u64 = 1;
 
 /// The proposal that creates the default realm, with new keys, and records with which feature level
@@ -37,7 +38,7 @@ pub fn default_realm(oldest_normalizer: u32, feature_level: u32) -> Result<Mutat
     };
     let mut mutation = realm::mutation(&realm, Expect::Absent);
     mutation.writes.push(write(feature_level));
-    // Then all members run this release, which counts every account.
+    // In that case all members run this release, which tracks usage from the first account on.
     if oldest_normalizer == NORMALIZER_VERSION {
         mutation
             .writes
@@ -81,7 +82,7 @@ pub fn read(view: &dyn View) -> Result<u32, EngineError> {
     Ok(founding.map_or(Feature::Accounts.level(), |founding| founding.value))
 }
 
-/// When the cluster was created, or its load ended.
+/// When the cluster was created, or its bulk load finished.
 pub(super) fn stamp(view: &dyn View) -> Result<Option<Stamp>, EngineError> {
     Ok(row::get(view, KIND, &KEY, decode)?.map(|founding| founding.stamp))
 }

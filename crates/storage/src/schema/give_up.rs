@@ -1,9 +1,9 @@
-//! Deletes all secrets after the loss of their root key, and keeps the accounts. A leader and a
-//! restore take the same steps.
+//! Deletes all secrets after the loss of their root key, and keeps the accounts. The leader and a
+//! restore run the same steps.
 //!
-//! While [`Keys::giving_up`](keys::Keys::giving_up) is set, no node has the key that seals, so no
-//! secret is written behind the steps. A read of a sealed row fails until a step has restricted its
-//! account. Each step does only what is left, so a new leader simply begins again.
+//! While [`Keys::giving_up`](keys::Keys::giving_up) is set, no node has the current data key, so no
+//! new secret can be written where the steps have already passed. Reading a sealed row fails until
+//! a step has restricted its account. The steps are idempotent, so a new leader simply starts over.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -23,9 +23,9 @@ use super::cursor::Cursor;
 use super::{Damaged, RowView, account, claim, encode_plan, item, keys, realm, row, usage};
 use crate::engine::{EngineError, Row, View};
 
-/// The kinds of rows, in the order in which they are treated. The remains of merges go first, so
-/// that no undo returns only some of an account's factors. An account has one row of each kind that
-/// changes it, so it changes at most once in a step.
+/// The row kinds, in the order in which they are processed. The undo data of merges goes first, so
+/// that no undo restores only some of an account's authentication factors. An account has only one
+/// row of each kind that changes it, so it changes at most once per step.
 const KINDS: [RowKind; 11] = [
     RowKind::Remains,
     RowKind::VerificationCodes,
@@ -39,7 +39,7 @@ const KINDS: [RowKind; 11] = [
     RowKind::Claim,
     RowKind::Usage,
 ];
-/// A step ends once it has read this many rows, has this many writes, or has met this many bytes.
+/// A step ends once it has read this many rows, has this many writes, or has read this many bytes.
 const ROWS_MAX: usize = 4_096;
 const WRITES_MAX: usize = 256;
 const BYTES_MAX: u64 = 1024 * 1024;
@@ -52,7 +52,7 @@ pub struct Progress {
 }
 
 /// The next step, and the progress once it has taken effect. `state` is that of the view. `None`:
-/// no secrets are being given up.
+/// no secrets are being discarded.
 pub fn step(
     view: &Arc<dyn View>,
     state: &State,
@@ -69,7 +69,7 @@ pub fn step(
     let mut step = Step {
         view,
         state,
-        // A late step must not delete the secrets that were written after the end.
+        // A delayed step must not delete secrets that were written after the discarding finished.
         mutation: Mutation {
             guards: keys.mutation().guards,
             ..Mutation::default()
@@ -102,7 +102,8 @@ pub fn step(
     Ok(Some((step.mutation, next)))
 }
 
-/// The account that this one is merged into, and stays merged into without the secrets.
+/// The survivor that this account is merged into. The merge remains after the secrets are
+/// discarded.
 pub fn survivor_of(view: &dyn View, realm: &Realm, id: &AccountId) -> Result<Option<AccountId>, EngineError> {
     let decode = |record| account::decode(id.clone(), record);
     let found = row::get(view, RowKind::Account, &account::key(realm, id), decode)?;
@@ -142,7 +143,7 @@ impl Step<'_> {
         Ok(realm.map(|realm| RowView::new(self.view.clone(), Arc::new(realm)).for_a_plan(self.state, 0)))
     }
 
-    /// Lets the account rules give up the row with this key.
+    /// Runs the account rules to discard the secret row with this key.
     fn change(&mut self, kind: RowKind, key: &Bytes, lost: Lost) -> Result<(), EngineError> {
         let suffix_bytes = if lost == Lost::Credentials {
             0
@@ -188,8 +189,8 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Deletes a claim if it is that of a passkey or a unique key. Those look like the claims of
-    /// external identifiers, but their owners do not list them.
+    /// Deletes a claim if it belongs to a passkey or a unique key. Such claims look like those of
+    /// external identifiers, but are not among their owner's identifiers.
     fn free_claim(&mut self, key: &Bytes, value: &Bytes) -> Result<(), EngineError> {
         const KIND: RowKind = RowKind::Claim;
         let Some(&[_, _, _, _, a, b, c, d, namespace]) = key.first_chunk::<9>() else {

@@ -122,7 +122,7 @@ pub struct Found {
     pub account: AccountId,
     /// The position of the row in the results, after which a search can continue.
     pub position: Bytes,
-    /// Whether the search has found the account before, by another value.
+    /// Whether the search has already found the account under another value.
     pub is_repeated: bool,
 }
 

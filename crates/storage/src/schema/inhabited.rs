@@ -1,10 +1,10 @@
 //! Records which realms have had an account. Key: shard 0 (4 bytes), `a`, realm (4), in the meta
 //! family.
 //!
-//! Some rules of a realm determine the keys of its claims. They may change only before the realm's
-//! first account is created. The realm's own row does not show whether there was an account,
-//! because creating one does not write it. So the first create writes this row in the same batch,
-//! and the row remains when the account is purged. A change of such a rule is guarded by the
+//! Some of a realm's rules determine the keys of its claims. They may change only before the
+//! realm's first account is created. The realm's own row does not show whether there was an
+//! account, because creating one does not write it. So the first create writes this row in the same
+//! batch, and the row remains when the account is purged. A change of such a rule is guarded by the
 //! absence of this row (see [`super::realm::change`]).
 //!
 //! Only the existence of the row matters; its record is empty.

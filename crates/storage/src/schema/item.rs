@@ -1,6 +1,6 @@
-//! Items and inventories, in the family of logins. The key of an inventory is that of its account,
-//! followed by `/c`. That of an item has `/i`, the collection, `/` and the item's key instead. So
-//! an account's rows are neighbours, and a collection is sorted by its keys.
+//! Items and inventories, in the activity family. An inventory's key is its account's key followed
+//! by `/c`. An item's key is its account's key followed by `/i`, the collection, `/` and the item's
+//! own key. So an account's rows are adjacent, and a collection is sorted by key.
 
 mod scan;
 

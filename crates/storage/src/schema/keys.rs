@@ -3,7 +3,7 @@
 //!
 //! The leader seals a record just before it enters the log. So all replicas store the same bytes,
 //! and no row is sealed with an older key once a newer one is in the log. The row's key is the
-//! associated data, so a sealed record opens in no other row.
+//! associated data, so a sealed record cannot be decrypted under another row's key.
 
 use holdfast_keys::{Keyring, ReceiptKey, Wrapped};
 use holdfast_machine::Write;
@@ -23,21 +23,21 @@ pub fn read(view: &dyn View) -> Result<Record<Keys>, EngineError> {
 }
 
 impl Keys {
-    /// The id of the key that seals what is written.
+    /// The id of the data key that seals new writes.
     pub fn current(&self) -> Option<u8> {
         self.keys.last().map(WrappedKey::key_id)
     }
 
-    /// Names the root key that the secrets need. Empty: they are not sealed.
+    /// The name of the root key that the secrets depend on. Empty: they are not sealed.
     pub fn root_key(&self) -> String {
-        // A transit key may be rotated between two of its answers.
+        // The names may differ, because a transit key can be rotated between two wrap calls.
         let mut names: Vec<&str> = self.keys.iter().map(|key| key.root_key.as_str()).collect();
         names.dedup();
         names.join(" and ")
     }
 
-    /// The id of a data key of this generation. A key that was proposed in vain may be in some
-    /// rings, so its id is not used again soon.
+    /// The id of a data key of this generation. A key whose proposal failed may still be in some
+    /// keyrings, so its id is not reused soon.
     pub fn id_of_generation(&self) -> u32 {
         ((self.generation - 1) % 255 + 1) as u32
     }
@@ -75,7 +75,7 @@ impl Keys {
         self.keys = ids.into_iter().zip(wrapped).map(stored).collect();
     }
 
-    /// Replaces keys that are lost, and begins to [give up](super::give_up) the secrets. `wrapped`
+    /// Replaces keys that are lost, and begins to [discard](super::give_up) the secrets. `wrapped`
     /// has the seed of `receipt_key`, and then a new data key.
     pub fn give_up(&mut self, receipt_key: &ReceiptKey, wrapped: Vec<Wrapped>, now: Millis) {
         self.replace_all(wrapped, now);
@@ -92,7 +92,7 @@ impl WrappedKey {
         self.id as u8
     }
 
-    /// What the root key opens.
+    /// The wrapped key, which the root key can decrypt.
     pub fn to_wrapped(&self) -> Wrapped {
         Wrapped {
             root_key: self.root_key.clone(),
@@ -127,7 +127,7 @@ pub fn seal(writes: &mut [Write], current: Option<u8>, ring: &Keyring) -> Result
 /// Whether any account has credentials, codes or purpose keys.
 pub fn has_secrets(view: &dyn View) -> Result<bool, EngineError> {
     use std::ops::Bound::Unbounded;
-    // Only the copies of legal holds are in this family without being secret.
+    // Every row of this family is a secret, except the account copies that legal holds keep.
     for row in view.scan(Family::Credential, Unbounded, Unbounded, Direction::Forward) {
         if RowKind::is_sealed(Family::Credential, &row?.0) {
             return Ok(true);

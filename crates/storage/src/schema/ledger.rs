@@ -1,4 +1,4 @@
-//! The ledger of erasures, and how far they have come.
+//! The erasure ledger, and the progress of erasures.
 //!
 //! | row | family | key after shard 0 (4 bytes) |
 //! |---|---|---|
@@ -103,7 +103,7 @@ impl Entry {
     }
 }
 
-/// 16 bytes that tell realms apart, also those of different clusters.
+/// 16 bytes that identify a realm, even across clusters.
 pub fn fingerprint(realm: &Realm) -> Bytes {
     let hash = blake3::derive_key("holdfast 2026 realm fingerprint v1", &realm.slot_key);
     Bytes::copy_from_slice(&hash[..16])
@@ -237,13 +237,13 @@ pub fn purge_of(
     )
 }
 
-/// How far the erasures have come.
+/// The progress of erasures through their stages.
 pub fn stages(view: &dyn View) -> Result<Record<Stages>, EngineError> {
     Record::single(view, RowKind::Stages)
 }
 
 impl Stages {
-    /// The newest order. Its number is 0 if there is none.
+    /// The newest order for an erasure compaction. Its number is 0 if there is none.
     pub fn order(&self) -> Order {
         self.orders.last().copied().unwrap_or_default()
     }

@@ -26,7 +26,7 @@ pub struct Member {
     pub joined: bool,
     /// The node was removed. This is permanent.
     pub retired: bool,
-    /// What its configuration last said.
+    /// The node's location, as its configuration last reported it.
     pub location: Location,
 }
 

@@ -1,5 +1,4 @@
-//! Merged accounts: the data with which a merge can be undone, and the parts of other records that
-//! are about merges.
+//! Merged accounts: the undo data of merges, and the merge fields of other records.
 //!
 //! The key is that of the survivor's credentials, followed by `/m`.
 
@@ -14,19 +13,19 @@ const KIND: RowKind = RowKind::Remains;
 const FAMILY: Family = KIND.family();
 const SUFFIX: &[u8] = &KIND.suffix();
 
-/// The key of the data with which merges into this account can be undone.
+/// The key of the undo data of the merges into this account.
 pub fn key(realm: &Realm, survivor: &AccountId) -> Bytes {
     credential::key_beside(realm, survivor, SUFFIX)
 }
 
-/// Encodes the data with which merges into one account can be undone.
+/// Encodes the undo data of the merges into one account.
 pub fn encode(remains: &[Remains]) -> Bytes {
     bytes(&proto::Merges {
         remains: remains.iter().map(to_proto).collect(),
     })
 }
 
-/// Decodes the data with which merges into one account can be undone.
+/// Decodes the undo data of the merges into one account.
 pub fn decode(record: Bytes) -> Result<Vec<Remains>, Damaged> {
     let row: proto::Merges = message(FAMILY, record)?;
     row.remains.into_iter().map(from_proto).collect()

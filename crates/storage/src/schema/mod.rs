@@ -158,8 +158,8 @@ struct Codec<K: Kind> {
 /// Decodes the record of the row with this key.
 type Decode<Key, Value> = fn(&Key, Bytes) -> Result<Value, Damaged>;
 
-/// Makes the three functions that treat all rows of the account rules alike. They do not compile
-/// while a kind is missing.
+/// Generates the three functions that handle all row kinds of the account rules. They fail to
+/// compile if a kind is missing.
 macro_rules! codecs {
     ($($kind:ident: $key:expr, $encode:expr, $decode:expr;)*) => {
         $(impl Stored for kind::$kind {
@@ -191,7 +191,7 @@ macro_rules! codecs {
     };
 }
 
-/// A kind of row that has a line in the table below.
+/// A kind of row that has an entry in the table below.
 trait Stored: Kind + Sized {
     const CODEC: Codec<Self>;
 }

@@ -2,8 +2,8 @@
 //! (4 bytes), `p`, in the meta family. The record is the last row visited.
 //!
 //! From that level on, a passkey gets its claim when it is stored. So each account is visited once.
-//! If several accounts have the same passkey, the first gets the claim, and the others keep theirs
-//! without one.
+//! If several accounts have the same passkey, the first gets the claim, and the others keep the
+//! passkey without a claim.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

@@ -34,8 +34,8 @@ pub fn encode_plan(view: &RowView, plan: &Plan) -> Result<Mutation, EngineError>
     Ok(Mutation { guards, ..changes })
 }
 
-/// The mutation of a plan, without guards. For the sequencer, whose commands name the state that
-/// they were evaluated on.
+/// The mutation of a plan, without guards. For the sequencer, whose commands identify the state
+/// that they were evaluated on.
 pub fn encode_changes(view: &RowView, plan: &Plan) -> Result<Mutation, EngineError> {
     changes(view, plan, &mut Vec::new())
 }

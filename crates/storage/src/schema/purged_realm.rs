@@ -49,7 +49,7 @@ fn key(name: &RealmId, realm: u32) -> Bytes {
     .into()
 }
 
-/// The write that records a purge. It belongs into the mutation that adds the ledger's entry.
+/// The write that records a purge. It must be in the mutation that adds the ledger entry.
 pub(super) fn write(name: &RealmId, record: &proto::PurgedRealm) -> Write {
     row::put(REALM, key(name, record.realm), bytes(record))
 }

@@ -86,7 +86,7 @@ pub fn change(before: &Versioned<Realm>, after: &Realm) -> Mutation {
     mutation
 }
 
-/// The realm with another state of its deletion, and the mutation that changes it.
+/// The realm with its deletion set or cleared, and the mutation that stores it.
 pub fn with_deletion(before: &Versioned<Realm>, deletion: Option<Deletion>) -> (Realm, Mutation) {
     let mut after = Realm {
         deletion,
@@ -94,7 +94,7 @@ pub fn with_deletion(before: &Versioned<Realm>, deletion: Option<Deletion>) -> (
         ..before.value.clone()
     };
     if let (None, Some(deletion)) = (before.value.deletion, deletion) {
-        // Its undoing must bring back no session.
+        // Deleting a realm ends its sessions, so that undeleting it does not revive them.
         let material = [&after.session_seed[..], &deletion.request_time.0.to_be_bytes()].concat();
         let next = blake3::derive_key("holdfast 2027 next session seed", &material);
         after.session_seed.copy_from_slice(&next[..16]);
@@ -104,7 +104,7 @@ pub fn with_deletion(before: &Versioned<Realm>, deletion: Option<Deletion>) -> (
 }
 
 /// The mutation that ends all sessions of a realm, and its codes before `code_generation`. The seed
-/// is random, because another generation of the cluster must not come to the same one.
+/// is random, because another generation of the cluster must not arrive at the same seed.
 pub fn end_sessions(before: &Versioned<Realm>, code_generation: u64) -> Result<Mutation, getrandom::Error> {
     let mut after = Realm {
         code_generation,

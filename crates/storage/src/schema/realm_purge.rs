@@ -1,8 +1,9 @@
 //! The purge of a deleted realm: removes its rows in small steps, and its own row last.
 //!
 //! No request writes to such a realm. So the steps need no guards, and a new leader simply begins
-//! again. Three kinds of rows are left to the duties that delete them anyway: request records,
-//! the deadlines of accounts, and the change log. None of them can be read without the realm.
+//! again. Three kinds of rows are left to the background tasks that delete them anyway: request
+//! records, the deadlines of accounts, and the change log. None of them can be read without the
+//! realm.
 //!
 //! From feature level 4 on, the ids of its accounts and its consumers remain ([`purged_realm`]).
 
@@ -23,7 +24,7 @@ use super::{SHARD, access, account, consumer, ledger, realm};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
-/// A part of the keys in which a realm has rows.
+/// A key range in which a realm has rows.
 #[derive(Clone, Copy)]
 enum Region {
     /// A family whose keys begin with slot and realm.
@@ -99,7 +100,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// The part of the slots that is purged, from 0 to 1. The other regions are small.
+    /// The fraction of slots that is purged, from 0 to 1. The other regions are small.
     pub fn ratio(&self) -> f64 {
         let slotted = |regions: &[Region]| {
             regions

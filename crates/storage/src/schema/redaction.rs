@@ -1,8 +1,9 @@
 //! Deletes the free text about erased people from the change log and the audit log: reasons, the
 //! keys of items, and audited requests. Who did what and when stays.
 //!
-//! Both logs are scanned, and each account with such text is looked up. So this needs no list of
-//! the erased, and also finds what was written after a purge or about a merged account.
+//! Both logs are scanned, and each account with such text is looked up. So no list of erased
+//! accounts is needed. The scan also finds what was written after a purge or about a merged
+//! account.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -73,8 +74,9 @@ pub fn step(view: &Arc<dyn View>, progress: &mut Progress) -> Result<Option<Muta
     Ok(Some(step))
 }
 
-/// Takes the text about erased people out of new records of the audit log. A node may store its
-/// records long after the calls, when the scan has passed. The guard fails if a round begins first.
+/// Redacts text about erased people from new audit records. A node may store its records long after
+/// the calls, when the scan has already passed. The guard fails if another erasure round begins
+/// first.
 pub fn of_new_records(
     view: &Arc<dyn View>,
     kind: AuditKind,
@@ -88,16 +90,15 @@ pub fn of_new_records(
     Ok((if changes { bytes(&decoded) } else { records.clone() }, guards))
 }
 
-/// Whether rows are left that the erasures up to this number have still to delete: those of a
-/// realm, or items.
+/// Whether any realm rows or items remain that the erasures up to this number must delete.
 pub fn rows_are_left(view: &Arc<dyn View>, number: u64, log_clock: Millis) -> Result<bool, EngineError> {
     let people = People::of(view, None)?;
-    // A realm's row has the stamp of its entry. Later purges must not keep a round from beginning.
+    // A purged realm's row has the stamp of its ledger entry. Later purges must not delay a round.
     let stamp = ledger::entry(&**view, number)?.map(|entry| entry.stamp);
     if people.oldest_purge.is_some_and(|oldest| Some(oldest) <= stamp) {
         return Ok(true);
     }
-    // The items of a purged account are due at once, and stay so until they are gone.
+    // The cleanup of a purged account's items is due at once, and stays due until they are gone.
     for row in due::dues_until(&**view, log_clock, Bucket(0)) {
         let row = row?;
         if let Some(rows) = people
@@ -116,7 +117,7 @@ pub fn rows_are_left(view: &Arc<dyn View>, number: u64, log_clock: Millis) -> Re
 /// The realms that are not purged.
 struct People {
     realms: BTreeMap<RealmNumber, RowView>,
-    /// When the oldest purge of a realm began that has not ended.
+    /// The start of the oldest realm purge that is still running.
     oldest_purge: Option<Stamp>,
     /// Only the purges up to this entry of the ledger count. `None`: all do.
     through: Option<u64>,
@@ -154,7 +155,7 @@ impl People {
         })
     }
 
-    /// The record without its text, if it has to change.
+    /// The redacted record of a change event, or `None` if it needs no redaction.
     fn change(&self, (key, value): &Row) -> Result<Option<Versioned<Bytes>>, EngineError> {
         const KIND: RowKind = RowKind::Change;
         let mut found = row::open(KIND, key, value, |record| {
@@ -173,7 +174,7 @@ impl People {
         Ok(changes.then(|| found.map(|event| bytes(&event))))
     }
 
-    /// The same for a row of the audit log.
+    /// The redacted record of an audit log row, or `None` if it needs no redaction.
     fn audit(&self, (key, value): &Row) -> Result<Option<Versioned<Bytes>>, EngineError> {
         const KIND: RowKind = RowKind::Audit;
         let mut found = row::open(KIND, key, value, |record| {
@@ -226,7 +227,8 @@ impl People {
             .realms
             .values()
             .find(|rows| rows.realm().id.as_str() == realm);
-        // The account may have been in an earlier realm of this name. The first is never purged.
+        // An absent account may have been in a purged realm of the same name. The default realm is
+        // never purged.
         self.is_erased(rows, account, rows.is_some_and(|rows| rows.realm().number.0 > 1))
     }
 }

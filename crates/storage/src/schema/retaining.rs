@@ -1,5 +1,5 @@
-//! How far a realm's rules for retention have been applied. Key: shard 0 (4 bytes), `t`, realm (4),
-//! in the meta family.
+//! The progress of applying a realm's retention rules. Key: shard 0 (4 bytes), `t`, realm (4), in
+//! the meta family.
 
 use holdfast_types::{RealmNumber, Retention, RowKind};
 

@@ -1,9 +1,9 @@
-//! The way of every record into and out of storage, whatever its kind.
+//! The common path by which records of every kind are written and read.
 //!
-//! [`put`] makes the write of a record, and [`open`] takes a record out of a stored value. Both
-//! get the row's kind and key, so a rule for all secret or personal rows needs no other place.
-//! Only change events are written without [`put`]: their keys are not known until they are applied.
-//! Secrets are sealed after that ([`super::keys::seal`]), and only [`unseal`] opens them.
+//! [`put`] builds the write of a record, and [`open`] extracts a record from a stored value. Both
+//! get the row's kind and key, so any rule for secret or personal rows can be enforced here. Only
+//! change events bypass [`put`], because their keys are unknown until they are applied. Secrets are
+//! sealed afterwards ([`super::keys::seal`]), and only [`unseal`] decrypts them.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ pub(super) fn put(kind: RowKind, key: Bytes, record: Bytes) -> Write {
     }
 }
 
-/// The write that stores another record with the stamp that the row has.
+/// The write that replaces a row's record but keeps its stamp.
 pub(super) fn replace(kind: RowKind, key: Bytes, stamp: Stamp, record: Bytes) -> Mutation {
     let (family, body) = (kind.family(), record);
     Mutation {
@@ -106,7 +106,7 @@ pub(super) fn unseal<T>(
     }
 }
 
-/// A row whose record is used as it is stored. An absent row has the default value.
+/// A row whose protobuf record is used without conversion. An absent row has the default value.
 #[derive(Debug, Clone)]
 pub struct Record<M> {
     /// The record, which [`mutation`](Self::mutation) stores.
@@ -139,7 +139,7 @@ impl<M: prost::Message + Default> Record<M> {
         put_if(self.kind, self.key.clone(), expect, super::bytes(&self.value))
     }
 
-    /// The mutation that removes the row, on the same condition.
+    /// The mutation that removes the row, unless it has changed since it was read.
     pub fn removal(&self) -> Mutation {
         Mutation {
             writes: vec![delete(self.kind, self.key.clone())],
@@ -154,13 +154,13 @@ pub(super) fn delete(kind: RowKind, key: Bytes) -> Write {
     Write::Delete { family, key }
 }
 
-/// The guard that holds while a row is as `expect` says.
+/// The guard that holds while a row matches `expect`.
 pub(super) fn guard(kind: RowKind, key: Bytes, expect: Expect) -> Guard {
     let family = kind.family();
     Guard { family, key, expect }
 }
 
-/// The mutation that stores a record if its row is as `expect` says.
+/// The mutation that stores a record if its row matches `expect`.
 pub(super) fn put_if(kind: RowKind, key: Bytes, expect: Expect, record: Bytes) -> Mutation {
     Mutation {
         guards: vec![guard(kind, key.clone(), expect)],

@@ -27,13 +27,13 @@ pub struct RowView {
     older_claims: Mutex<BTreeMap<Vec<u8>, Bytes>>,
     /// Whether the realm is known to have had an account.
     inhabited: Arc<AtomicBool>,
-    /// The keys that were computed, if this view keeps them.
+    /// The cache of computed storage keys, if this view has one.
     keys: Option<Mutex<Keys>>,
-    /// What the view of a plan knows of the requests that created accounts.
+    /// The state for request records that are embedded in accounts, if this is the view of a plan.
     creations: Option<Creations>,
     /// The feature level of the state, if this is the view of a plan.
     feature_level: u32,
-    /// Opens sealed rows.
+    /// The keyring that decrypts sealed rows.
     keyring: Option<Arc<Keyring>>,
     /// How much of each account is decoded.
     detail: Detail,
@@ -69,11 +69,11 @@ impl RowView {
         RowView { keyring, ..self }
     }
 
-    /// Makes this the view of a plan. `state` decides where the records of requests are. They last
-    /// `unconfirmed_ms` longer than its clock says.
+    /// Makes this the view of a plan. `state` determines where request records are stored. They are
+    /// valid for `unconfirmed_ms` longer than its clock indicates.
     ///
-    /// The view keeps the keys of the rows that are read. A plan guards and writes most of them,
-    /// and computing a key takes hashing.
+    /// The view caches the storage keys of the rows that are read. A plan guards and writes most of
+    /// them, and computing a key needs hashing.
     pub fn for_a_plan(self, state: &State, unconfirmed_ms: u64) -> Self {
         RowView {
             keys: Some(Mutex::new(Vec::with_capacity(USUAL_ROWS))),
@@ -84,8 +84,8 @@ impl RowView {
         }
     }
 
-    /// Tells the view of a plan that this id only places the record of its request. It then does
-    /// not look for an account with that id.
+    /// Tells the view of a plan that this id is only a placeholder that locates the request record,
+    /// so that the view does not look for such an account.
     pub fn without_account(self, id: &AccountId) -> Self {
         self.creations
             .iter()
@@ -114,7 +114,7 @@ impl RowView {
     }
 
     /// The storage key of a row; for a claim, the one under the newest claim key. If this view
-    /// keeps keys, each is computed once.
+    /// caches keys, each is computed once.
     pub(super) fn key(&self, row: &RowKey) -> (Family, Bytes) {
         let Some(keys) = &self.keys else {
             return key(self.realm(), row);
@@ -162,15 +162,15 @@ impl RowView {
         Ok(None)
     }
 
-    /// Reads the record of a request, which may be a part of the account that it created.
+    /// Reads the record of a request, which may be embedded in the account that it created.
     fn read_request(
         &self,
         name: &RowKey,
         request: &RequestKey,
     ) -> Result<Option<Versioned<Row>>, EngineError> {
         let (_, key) = self.key(name);
-        // The account comes first: if the ID was used again, for another account of the bucket, the
-        // row is about that use.
+        // Check the embedded record first: if the request ID was reused for another account of the
+        // same bucket, the separate row belongs to that use.
         if let Some(creations) = &self.creations
             && let Some(account) = self.account_header(&request.home)?
             && let Some(record) = creations.record(request, &key, account)?
@@ -180,7 +180,7 @@ impl RowView {
         self.read(name, &key)
     }
 
-    /// What this view knows of the requests that created accounts, if it is that of a plan.
+    /// The state for request records that are embedded in accounts, if this is the view of a plan.
     pub(super) fn creations(&self) -> Option<&Creations> {
         self.creations.as_ref()
     }
@@ -196,7 +196,7 @@ impl RowView {
         }
         let key = match self.keys {
             Some(_) => self.key(&RowKey::Account(id.clone())).1,
-            // Most reads come this way, which does not copy the id.
+            // The common path, which avoids copying the id.
             None => account::key(self.realm(), id),
         };
         let value = self.view.get(Family::Account, &key)?;
@@ -223,8 +223,8 @@ impl RowView {
         &self.realm
     }
 
-    /// Reads a row without decoding it. If the view guesses, the row is then fetched with those
-    /// that are needed before it.
+    /// Prefetches a row without decoding it. On a guessing view, the row is then fetched in the
+    /// same batch as the rows that are needed before it.
     pub fn mention(&self, name: &RowKey) -> Result<(), EngineError> {
         let (family, key) = self.key(name);
         self.view.get(family, &key).map(drop)

@@ -1,8 +1,8 @@
-//! Sessions: the part of an item's record that only they have, and their deadlines.
+//! Sessions: the session fields of an item's record, and session deadlines.
 //!
 //! The key of a deadline is the prefix, realm (4 bytes), time (8), account id, `/`, collection, `/`
-//! and the session's key. These rows lie behind the other deadlines, and have no bucket. So the due
-//! ones of a realm are neighbours, and a sweep reads no block of the later ones.
+//! and the session's key. These rows sort after the other deadlines, and have no bucket. So a
+//! realm's due sessions are adjacent, and a scan reads no blocks of later deadlines.
 
 use std::ops::Bound;
 
@@ -52,8 +52,8 @@ pub(super) fn from_proto(stored: proto::Session) -> Result<Session, Damaged> {
     })
 }
 
-/// Completes an item that was read from a row with the stamp `row`, if it is a session. Its expiry
-/// then obeys the absolute timeout. Every read passes here, so no kind of write gets round that.
+/// Fills in the session data of an item that was read from a row with the stamp `row`, and caps its
+/// expiry at the absolute timeout. Every read goes through this, so no write can bypass the cap.
 pub(super) fn complete(
     realm: &Realm,
     corrections: &Corrections,
@@ -67,12 +67,13 @@ pub(super) fn complete(
     let written = row.era().at(item.update_time);
     // A last use in the future would keep checks from sliding the session.
     item.update_time = corrections.time_of(written);
-    // Release 0.6.0 stored none of this. The next write does.
+    // Release 0.6.0 stored no session data, so it is derived here. The next write stores it.
     let session = item.session.get_or_insert_with(|| Session {
         id: SessionId::derive(realm, &key.account, &key.place, 0),
         start: written,
         idle: match expiry.minus(item.update_time.0).0 {
-            // A write of only the value leaves less than the `ttl` between the two times.
+            // After a write of only the value, the time from update to expiry is less than the
+            // `ttl`.
             ms if Some(ms) <= rules.default_ttl_ms => IdleTimeout::OfCollection,
             ms => IdleTimeout::Own(ms),
         },

@@ -1,5 +1,5 @@
 //! Scans of one realm in a family whose keys begin with placement (2 bytes), slot (2) and realm
-//! (4). The realms take turns there, so a scan jumps over the rows of the others.
+//! (4). Realms are interleaved there, so a scan seeks past the rows of other realms.
 
 use std::ops::Bound;
 
@@ -10,11 +10,11 @@ use super::cursor::Cursor;
 use super::{Damaged, PLACEMENT};
 use crate::engine::{EngineError, Row, View};
 
-/// What a scan has met.
+/// A row that a scan has encountered.
 pub(super) enum Met {
     /// A row of the realm.
     Own(Row),
-    /// The key of another realm's row. The scan has jumped, which may cost a disk read.
+    /// The key of another realm's row. The scan has made a seek, which may cost a disk read.
     Foreign(Bytes),
 }
 
@@ -47,7 +47,7 @@ pub(super) fn scan<'v>(
     })
 }
 
-/// If the row belongs to another realm, jumps to the next position where this one can have a row.
+/// If the row belongs to another realm, seeks to the next position where this realm can have a row.
 fn meet(family: Family, realm: RealmNumber, row: Row, rows: &mut Cursor<'_>) -> Result<Met, EngineError> {
     let Some(&[_, _, s0, s1, r0, r1, r2, r3]) = row.0.first_chunk::<8>() else {
         return Err(Damaged::new(family, "its key has the wrong format").into());

@@ -5,14 +5,14 @@
 //! a sweep only has to visit each account once. It does the same whether an index was added or
 //! dropped.
 //!
-//! A sweep proceeds in *rounds*. A round lists the next accounts, in portions. The *steps* for
-//! these portions may be made in any order, and at the same time. After all of them, the round's
+//! A sweep proceeds in *rounds*. A round lists the next accounts, in batches (`portions`). The
+//! *steps* for these batches may run in any order, and concurrently. After all of them, the round's
 //! end stores the position.
 //!
 //! A step guards the realm, and the rows that it has read for the accounts whose index rows it
-//! changes. If a request came first, the step is made again. That account then has its index rows,
-//! so it cannot make the step fail again. The end of a round guards the realm and the sweep's row.
-//! A change of the indexes deletes this row, and the sweep begins again.
+//! changes. If a request changed such an account first, the step is retried. That account then has
+//! its index rows, so it cannot make the step fail again. The end of a round guards the realm and
+//! the sweep's row. A change of the indexes deletes this row, and the sweep begins again.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::Versioned;
@@ -80,9 +80,11 @@ pub fn percent(view: &dyn View, realm: &Realm) -> Result<u32, EngineError> {
 pub struct Round {
     /// The rules for which they are visited.
     pub realm: Versioned<Realm>,
-    /// Accounts that are created later get their index rows with that write.
+    /// The accounts, in batches. Accounts that are created later get their index rows when they are
+    /// written.
     pub portions: Vec<Vec<AccountId>>,
-    /// Stores the position, or ends the sweep. Only for when all these accounts have been visited.
+    /// Stores the position, or ends the sweep. Propose it only after all these accounts have been
+    /// visited.
     pub end: Mutation,
 }
 
@@ -125,8 +127,8 @@ fn round_of(view: &dyn View, number: RealmNumber, portions_max: usize) -> Result
     Ok(Some(Round { realm, portions, end }))
 }
 
-/// The lists of these accounts that need a file. Lists are in another order than accounts, so a
-/// step would wait for the disk once for each.
+/// The keys of these accounts' index lists that are not in memory, for prefetching. The lists are
+/// sorted differently from the accounts, so a step would otherwise wait for the disk once for each.
 pub fn lists_on_disk(
     view: &dyn View,
     realm: RealmNumber,
@@ -142,11 +144,11 @@ pub fn lists_on_disk(
     Ok(rows)
 }
 
-/// What gives some accounts their index rows.
+/// The mutation that updates the index rows of some accounts.
 pub struct SweepStep {
     /// It has no writes if the index rows are right already.
     pub mutation: Mutation,
-    /// For how many of the accounts it is, from the first one on.
+    /// The number of accounts that the step covers, starting from the first.
     pub visited: usize,
 }
 

@@ -1,5 +1,5 @@
-//! What realms and callers store. Key: shard 0 (4 bytes), `u`, realm (4), and the part, in the meta
-//! family.
+//! The storage usage of realms and callers. Key: shard 0 (4 bytes), `u`, realm (4), and the part,
+//! in the meta family.
 //!
 //! From feature level 3 on, the sequencer adds the growth of each change to the part `r` for the
 //! realm, and to `c` with the name of a caller. The part `b`, the *base*, has what a realm stored
@@ -48,13 +48,14 @@ pub fn grown(view: &dyn View, realm: RealmNumber, payer: &Payer) -> Result<Usage
 /// The write that stores a new sum of a payer's growth.
 pub fn write(realm: RealmNumber, payer: &Payer, sum: Usage) -> Write {
     match key(realm, payer) {
-        // Callers without a certificate choose their names, so their rows must not stay.
+        // Delete empty rows: callers without a certificate choose their own names, so the rows
+        // could pile up.
         key if sum == Usage::default() && *payer != Payer::Realm => row::delete(KIND, key),
         key => row::put(KIND, key, encode(sum)),
     }
 }
 
-/// What a realm stored before its growth was counted. `None`: that is not known yet.
+/// The realm's usage before growth was tracked. `None`: not known yet.
 pub fn base(view: &dyn View, realm: RealmNumber) -> Result<Option<Usage>, EngineError> {
     read(view, &key_of_part(realm, BASE, ""))
 }
@@ -64,13 +65,13 @@ pub fn set_base(realm: RealmNumber, base: Usage) -> Mutation {
     row::put_if(KIND, key_of_part(realm, BASE, ""), Expect::Absent, encode(base))
 }
 
-/// What a realm stores. `None`: that is not known yet.
+/// The realm's total usage. `None`: not known yet.
 pub fn of_realm(view: &dyn View, realm: RealmNumber) -> Result<Option<Usage>, EngineError> {
     let grown = grown(view, realm, &Payer::Realm)?;
     Ok(base(view, realm)?.map(|base| base + grown))
 }
 
-/// What the callers of a realm store, by name.
+/// The usage of a realm's callers, by name.
 pub fn of_callers(view: &dyn View, realm: RealmNumber) -> Result<BTreeMap<String, Usage>, EngineError> {
     let (from, end) = (key_of_part(realm, b"c", ""), key_of_part(realm, b"d", ""));
     let name_at = from.len();
@@ -83,8 +84,8 @@ pub fn of_callers(view: &dyn View, realm: RealmNumber) -> Result<BTreeMap<String
     read.collect()
 }
 
-/// The mutation that adds to what a realm stores, without the sequencer. It changes the base if
-/// there is one, because a guard on the growth would hardly ever hold in a busy realm.
+/// The mutation that adjusts a realm's usage outside the sequencer. It changes the base if there is
+/// one, because a guard on the growth row would rarely hold in a busy realm.
 pub(super) fn correct(view: &dyn View, realm: RealmNumber, by: Usage) -> Result<Mutation, EngineError> {
     let key = match base(view, realm)? {
         Some(_) => key_of_part(realm, BASE, ""),
@@ -97,13 +98,13 @@ pub(super) fn correct(view: &dyn View, realm: RealmNumber, by: Usage) -> Result<
     Ok(row::put_if(KIND, key, expect, encode(sum)))
 }
 
-/// The mutation after which the row with this key counts no items.
+/// The mutation that resets the item usage in the row with this key.
 pub(super) fn without_items(view: &dyn View, key: &Bytes) -> Result<Mutation, EngineError> {
     let parts = key[PREFIX.len()..].split_first_chunk::<4>();
     let (realm, part) = parts.ok_or_else(|| Damaged::new(FAMILY, "its key has the wrong format"))?;
     let (realm, mut mutation) = (RealmNumber(u32::from_be_bytes(*realm)), Mutation::default());
     match part {
-        // Callers pay only for items.
+        // A caller's usage consists only of items.
         [b'c', ..] => mutation.writes.push(row::delete(KIND, key.clone())),
         b"r" => {
             let sum = base(view, realm)?.unwrap_or_default() + grown(view, realm, &Payer::Realm)?;

@@ -1,14 +1,14 @@
-//! The visit of all rows that belong to accounts. Its progress has the key shard 0 (4 bytes), `v`,
-//! in the meta family. A visit
+//! The *visit*, a periodic scan of all rows that belong to accounts. Its progress has the key shard
+//! 0 (4 bytes), `v`, in the meta family. A visit
 //!
-//! - writes secrets again that the newest data key has not sealed,
+//! - re-seals secrets that are not sealed with the newest data key,
 //! - deletes the keyed hashes that are no longer needed: claims whose quarantine is over, and the
 //!   digests of creations in tombstones,
 //! - and adds the purges and merges from before feature level 3 to the ledger, once. The same goes
 //!   for the pending deletions and legal holds from before level 4.
 //!
-//! It takes place every week, and whenever there is a new data key. Older keys are dropped only
-//! after a whole visit has met none of their rows.
+//! A visit runs every week, and whenever there is a new data key. An older key is dropped only
+//! after a complete visit has found no row sealed with it.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -57,20 +57,20 @@ impl Visit {
         }
     }
 
-    /// The part of the secrets that it has visited, from 0 to 1.
+    /// The fraction of the secrets that has been visited, from 0 to 1.
     pub fn ratio(&self) -> f64 {
-        // They are in the first half of the families.
+        // Secrets are in the first half of the families.
         (self.ratio_of_all() * 2.0).min(1.0)
     }
 
-    /// The same for all rows.
+    /// The fraction of all rows that has been visited, from 0 to 1.
     pub fn ratio_of_all(&self) -> f64 {
         (f64::from(self.family) + f64::from(self.slot) / 65_536.0) / FAMILIES.len() as f64
     }
 }
 
-/// The next step, and the key of the last row that it has visited. `after` is that key of the step
-/// before, if that is known and has taken effect. `None`: there is nothing to do.
+/// The next step, and the key of the last row that it visits. `after` is the previous step's last
+/// key, if that step is known to have been applied. `None`: there is nothing to do.
 pub fn step(
     view: &dyn View,
     ring: &Keyring,
@@ -305,7 +305,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Asks for a pass, once in each step.
+    /// Adds a ledger entry that triggers an erasure compaction, at most once per step.
     fn replaced(&mut self) {
         let entry = (RealmNumber(0), Erasure::Replaced);
         if !self.erasures.contains(&entry) {

@@ -30,7 +30,8 @@ pub(crate) fn after_change<V: View>(
             open_at_rest(draft, id)?;
             draft.clear_items(id, |_| true);
         }
-        // An inventory that never had items is deleted with its account.
+        // Mark an existing inventory as changed, so that it is deleted with its account if it has
+        // no items.
         if draft.inventory(&after.id).revision > 1 {
             draft.inventory_mut(&after.id);
         }

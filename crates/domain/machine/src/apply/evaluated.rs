@@ -2,8 +2,8 @@
 //!
 //! A sequenced command has no guards. So if the leader has evaluated a request on wrong rows, all
 //! replicas store the result without noticing. In simulated builds and in tests, the leader adds
-//! the changes that the command was made of, with their guards. Each replica then carries them out
-//! one after the other, like ordinary mutations, and compares the result with the command's rows.
+//! the changes that the command was made of, with their guards. Each replica then applies them in
+//! sequence, like ordinary mutations, and compares the result with the command's rows.
 
 use std::collections::BTreeMap;
 
@@ -13,13 +13,13 @@ use holdfast_types::Family;
 use super::{ApplyError, Reply, mutate};
 use crate::{Sequenced, State, Tables};
 
-/// A log index after all real ones. So new events sort after those that are replaced.
+/// A log index above all real ones, so that new events sort after stored ones that are replaced.
 const LATE: u64 = 1 << 62;
 
 /// Rows by their keys. `None`: deleted.
 type Rows = BTreeMap<(Family, Bytes), Option<Bytes>>;
 
-/// Tables that keep what is written to them apart.
+/// An overlay that buffers writes without changing the underlying tables.
 struct Trial<'t, T> {
     tables: &'t T,
     rows: Rows,
@@ -70,8 +70,8 @@ impl<T: Tables> Tables for Trial<'_, T> {
 /// Checks a command that is about to take effect on this state.
 ///
 /// # Panics
-/// If a change was evaluated on other rows than those that it finds, or if the command's rows are
-/// not those of its changes.
+/// If a change was evaluated on rows that differ from the current ones, or if the command's rows do
+/// not match its changes.
 pub(crate) fn check<T: Tables>(
     sequenced: &Sequenced,
     state: &State,

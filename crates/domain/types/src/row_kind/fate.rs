@@ -1,5 +1,5 @@
-//! What a purge and an export for a person do with each kind of row. The match has no wildcard, so
-//! a new kind does not compile without an answer.
+//! What a purge and a personal data export do with each kind of row. The match has no wildcard, so
+//! a new kind does not compile until it is classified.
 
 use super::RowKind;
 
@@ -8,20 +8,20 @@ use super::RowKind;
 pub enum Fate {
     /// The purge deletes it, or takes the personal data out of it.
     Deleted,
-    /// Steps after the purge delete it. A pass waits for them.
+    /// Cleanup deletes it after the purge. Erasure compaction waits for that.
     Tidied,
-    /// Its free text is deleted before a pass.
+    /// Its free text is redacted before erasure compaction.
     Redacted,
-    /// It has a keyed hash or no account, and is deleted when its time is over.
+    /// It contains only a keyed hash, or no account, and is deleted when it expires.
     Expires,
-    /// A pass removes it from the files of a node.
+    /// Erasure compaction removes it from a node's files.
     Rewritten,
     /// It has nothing about a person but the account's id and times.
     Kept,
 }
 
 impl RowKind {
-    /// The row's fate, and whether the export for a person shows what it has.
+    /// The row's fate, and whether a personal data export includes its content.
     pub const fn privacy(self) -> (Fate, bool) {
         use RowKind::*;
         match self {

@@ -25,7 +25,7 @@ pub struct ChangeLog<'v> {
     pub applied: u64,
 }
 
-/// The place of a change.
+/// The position of a change in the change log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
     /// Log index.
@@ -39,11 +39,11 @@ pub struct Place {
 /// The result of looking for an account's previous change.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Found {
-    /// The change, and the place of the one before it. `None`: it is the account's first.
+    /// The change, and the position of the one before it. `None`: it is the account's first.
     Change(Box<ChangeRow>, Option<OlderChange>),
     /// The search has read as many rows as allowed. It can continue here.
     NotYet(OlderChange),
-    /// It is no longer kept.
+    /// The change is no longer retained.
     Expired,
 }
 
@@ -64,7 +64,7 @@ impl<'v> ChangeLog<'v> {
         self.state.change_floor..self.applied + 1
     }
 
-    /// The earliest time from which on all changes are kept.
+    /// The earliest time since which all changes are retained.
     pub fn complete_from(&self) -> Result<Millis, EngineError> {
         let floor = self.state.change_floor;
         if floor == 0 {
@@ -80,7 +80,7 @@ impl<'v> ChangeLog<'v> {
         Ok(oldest.millis().plus(1))
     }
 
-    /// The changes in log order, from this place on.
+    /// The changes in log order, from this position on.
     pub fn changes_from(
         &self,
         index: u64,
@@ -89,7 +89,7 @@ impl<'v> ChangeLog<'v> {
         changes_from(self.view, self.state.shard, index, sequence)
     }
 
-    /// The newest stamp that is older than all changes from this place on.
+    /// The newest stamp that is older than all changes from this position on.
     pub fn stamp_before(&self, index: u64, sequence: u32) -> Result<Stamp, EngineError> {
         let next = self.changes_from(index, sequence).next().transpose()?;
         Ok(next.map_or(self.state.stamp, |next| Stamp(next.event.stamp.0 - 1)))
@@ -111,8 +111,8 @@ impl<'v> ChangeLog<'v> {
     pub fn first_at(&self, stamp: Stamp) -> Result<Option<Place>, EngineError> {
         let Range { mut start, mut end } = self.kept();
         let mut found = None;
-        // Only the first change of each entry is compared. Before `start` they are all older. At
-        // `end` or after it, `found` is the first one.
+        // Binary search over the first change of each entry. Invariant: those before `start` are
+        // older than the stamp, and `found` is the first one at or after `end`.
         while start < end {
             let middle = start + (end - start) / 2;
             match self.first_from(middle)? {
@@ -124,7 +124,7 @@ impl<'v> ChangeLog<'v> {
                 _ => end = middle,
             }
         }
-        // The entry before may have more changes, some of them not older.
+        // The previous entry may have later changes that are not older than the stamp.
         match self.last_before(start)? {
             Some(last) if last.stamp >= stamp => {
                 let mut places = self.rows(last.index..start, Direction::Forward).map(place_of);
@@ -173,7 +173,7 @@ impl<'v> ChangeLog<'v> {
         Ok(bytes)
     }
 
-    /// Finds the previous change of an account, or with `of_items` that of its items. If `place`
+    /// Finds the previous change of an account, or of its items if `of_items` is set. If `place`
     /// has no stamp, at most `rows_max` rows are read.
     pub fn older(
         &self,

@@ -1,4 +1,4 @@
-//! Scans of items: for lists, and for the passes that remove and move them.
+//! Scans of items: for listing them, and for the cleanup that removes and moves them.
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
@@ -22,33 +22,33 @@ const SCAN_BYTES_MAX: u64 = 1024 * 1024;
 /// Which rows a scan reads.
 #[derive(Debug, Clone, Copy)]
 pub enum Scope<'a> {
-    /// Those of all accounts, and the realm's own.
+    /// The items of all accounts, and of the realm itself.
     Realm,
-    /// Those of all accounts.
+    /// The items of all accounts.
     Accounts,
     /// The items of one account.
     Account(&'a AccountId),
-    /// The same, from the last to the first.
+    /// The items of one account, in reverse order.
     AccountBackwards(&'a AccountId),
     /// Some items of one account in one collection.
     Keys(&'a AccountId, &'a str, KeyRange<'a>),
 }
 
-/// Some keys of a collection, and their order. An empty text sets no limit.
+/// A range of keys in a collection, and their order. An empty string means no bound.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct KeyRange<'a> {
-    /// All begin with this.
+    /// The prefix of all keys.
     pub prefix: &'a str,
-    /// None is less than this.
+    /// The lower bound, inclusive.
     pub start: &'a str,
-    /// All are less than this.
+    /// The upper bound, exclusive.
     pub end: &'a str,
-    /// Whether the greatest comes first.
+    /// Whether keys are returned in descending order.
     pub descending: bool,
 }
 
 impl KeyRange<'_> {
-    /// Whether it has this key.
+    /// Whether the range contains this key.
     pub fn has(&self, key: &str) -> bool {
         key.starts_with(self.prefix) && key >= self.start && (self.end.is_empty() || key < self.end)
     }
@@ -58,12 +58,12 @@ impl KeyRange<'_> {
 pub struct Scanned {
     /// A later scan can continue after this key.
     pub position: Bytes,
-    /// `None`: the row is no item of the realm.
+    /// The item. `None`: the row is not an item in this realm.
     pub item: Option<(ItemKey, Item)>,
 }
 
-/// The rows of a scope, after the [position](Scanned::position) `after`. That may come from a
-/// caller, and never leads out of the scope. The items may have expired or have been deleted.
+/// The rows of a scope after the [position](Scanned::position) `after`. The position may come from
+/// a caller, but cannot lead outside the scope. The items may be expired or deleted.
 pub fn scan<'v>(
     view: &'v dyn View,
     keys: &'v Keyring,
@@ -111,12 +111,13 @@ pub fn scan<'v>(
     Box::new(rows.map(move |row| read(row.map(Met::Own))))
 }
 
-/// A key after all that continue this one with a text. UTF-8 has no such byte.
+/// An upper bound for all keys that consist of `prefix` and a text. It ends in a byte that UTF-8
+/// never uses.
 fn end_of(prefix: &[u8]) -> Bytes {
     [prefix, &[0xff]].concat().into()
 }
 
-/// The rows of all accounts. It jumps over those of the realm, which may be many more.
+/// The rows of all accounts. Skips the realm's own items, which may be far more numerous.
 fn of_accounts<'v>(
     view: &'v dyn View,
     realm: &Realm,
@@ -180,11 +181,11 @@ pub fn find_session(
 /// The collections in which accounts have items.
 #[derive(Debug, Clone, Default)]
 pub struct Census {
-    /// All of them.
+    /// All collections with items.
     pub used: BTreeSet<String>,
-    /// Those with items that have no claim.
+    /// The collections with items that have no claim.
     pub unclaimed: BTreeSet<String>,
-    /// Those with items that are no sessions.
+    /// The collections with items that are not sessions.
     pub unstamped: BTreeSet<String>,
 }
 
@@ -234,7 +235,8 @@ pub fn inventory(
     Ok(row::get(view, RowKind::Inventory, &key, decode_inventory)?.map(|row| row.value))
 }
 
-/// What a pass reads, in the order of the rows. That of the realm only clears deleted collections.
+/// The scopes that a cleanup reads, in key order. The realm's cleanup reads only deleted
+/// collections.
 fn scopes_of_pass<'a>(owner: &'a AccountId, inventory: &'a Inventory) -> Vec<Scope<'a>> {
     if !owner.is_realm() {
         return vec![Scope::Account(owner)];
@@ -252,7 +254,7 @@ fn scopes_of_pass<'a>(owner: &'a AccountId, inventory: &'a Inventory) -> Vec<Sco
         .collect()
 }
 
-/// The next step of the pass over an account's items. `None`: it has no inventory.
+/// The next step of the cleanup of an account's items. `None`: the account has no inventory.
 pub fn tidy_step(
     view: &dyn View,
     keys: &Keyring,
@@ -299,8 +301,8 @@ pub fn tidy_step(
     Ok(Some(step))
 }
 
-/// The next step of the move in which this account's items take part, and the account whose pass
-/// makes it. `None`: they are at rest.
+/// The next step of the move that involves this account's items, and the account whose cleanup runs
+/// it. `None`: no items are moving.
 pub fn next_move(
     rows: &RowView,
     keys: &Keyring,
