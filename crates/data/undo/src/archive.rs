@@ -1,7 +1,7 @@
 //! A full backup of a running cluster, and its archived log up to the present.
 //!
-//! An archived entry may have had no effect, so each goes through the state machine. That needs
-//! only the rows of the meta family. The digests in the archive prove the result.
+//! An archived entry may have had no effect, so each entry is replayed through the state machine.
+//! The replay needs only the rows of the meta family, and is verified against the archived digests.
 
 use std::time::Duration;
 
@@ -20,18 +20,18 @@ use tokio::time::{Instant, sleep};
 
 use crate::{Cluster, Error};
 
-/// Time between two looks at the end of the archive.
+/// How often the end of the archived log is polled.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Where the backups are, and what opens them.
+/// The backup location, and the keys that decrypt its contents.
 pub struct Backups {
-    /// The place of the cluster's scheduled backups.
+    /// The location of the cluster's scheduled backups.
     pub place: Place,
-    /// The keys of its files.
+    /// The keys that decrypt the backup files.
     pub keys: Keys,
-    /// The key of credentials and items.
+    /// The root keys, which are needed to read credentials and items.
     pub root: Option<RootKeys>,
-    /// How long the archived log may take to reach the present.
+    /// How long to wait for the archived log to catch up with the cluster.
     pub wait: Duration,
 }
 
@@ -47,7 +47,8 @@ pub(crate) struct Archive {
 }
 
 impl Archive {
-    /// Begins with the newest backup until this time, or else the oldest that the log continues.
+    /// Opens the newest backup taken at or before `time`. Without a time, opens the oldest backup
+    /// from which the archived log has no gap.
     pub(crate) async fn open(
         cluster: &Cluster,
         backups: Backups,
@@ -77,7 +78,8 @@ impl Archive {
         Ok(found.corrections)
     }
 
-    /// Gives `take` the rows of the full backup that have these sorted heads.
+    /// Calls `take` for each row of the full backup whose family and key prefix are in `heads`,
+    /// which must be sorted.
     pub(crate) async fn search(
         &mut self,
         heads: &[Head],
@@ -88,8 +90,8 @@ impl Archive {
         Ok(())
     }
 
-    /// Gives `visit` the index and the rows of each entry, and the meta family after it. Returns
-    /// the last such family, and the last state.
+    /// Replays the archived log. For each entry, calls `visit` with its index, the rows that it
+    /// writes and the resulting meta family. Returns the final meta family and state.
     pub(crate) async fn replay(
         &self,
         mut visit: impl FnMut(u64, &[SequencedRow], &Rows) -> Result<(), Error>,
@@ -123,7 +125,7 @@ impl Archive {
                 })?;
                 visit(index, &tables.rows, &tables.meta)?;
                 tables.rows.clear();
-                // Open connections must answer their pings.
+                // Yield, so that open connections can answer keepalive pings.
                 tokio::task::yield_now().await;
             }
             if index != file.last || content.state_digest.is_some_and(|digest| digest != state.digest) {
@@ -133,7 +135,7 @@ impl Archive {
         Ok((tables.meta, state))
     }
 
-    /// Refuses a cluster whose nodes may ignore etags, and a place that has lost erasures.
+    /// Fails if the cluster's nodes may ignore etags, or if the erasure ledger is incomplete.
     pub(crate) async fn check(&self, meta: &Rows, state: &State) -> Result<(), Error> {
         if !state.has(Feature::Undo) {
             return Err(Error::NotCovered(
@@ -150,7 +152,7 @@ impl Archive {
     }
 }
 
-/// Leaves out the guards that test builds add, because their rows are not here.
+/// Removes the guards that test builds add, because the replay lacks the rows that they check.
 fn unchecked(mut command: holdfast_machine::Command) -> holdfast_machine::Command {
     if let holdfast_machine::Body::Sequenced(sequenced) = &mut command.body {
         sequenced.evaluated.clear();
@@ -158,7 +160,7 @@ fn unchecked(mut command: holdfast_machine::Command) -> holdfast_machine::Comman
     command
 }
 
-/// The cluster's id, and a position after all that it has acknowledged.
+/// The cluster's ID, and a consistency token that covers every write acknowledged so far.
 async fn present(cluster: &Cluster) -> Result<(String, ConsistencyToken), Error> {
     let request = v1::BatchGetAccountsRequest {
         parent: cluster.realm.clone(),
@@ -194,7 +196,7 @@ async fn choose(backups: &Backups, cluster: &str, time: Option<Millis>) -> Resul
         )));
     };
     let Some(time) = time else {
-        // A backup that was made by hand may outlive its log.
+        // A manual backup may be kept longer than the log files that follow it.
         let log = LogArchive::new(place, cluster).files().await?;
         let is_continued = |one: &&Manifest| {
             one.shard()
@@ -212,7 +214,8 @@ async fn choose(backups: &Backups, cluster: &str, time: Option<Millis>) -> Resul
     }
     let mut moment = Moment::Time(time);
     if !own.iter().any(|one| one.is_until(moment)) {
-        // A backup from a time that was set back shows the wrong one.
+        // A backup taken while the clock was wrong has a wrong time, so look the time up in the
+        // log.
         moment = match LogArchive::new(place, cluster)
             .moment_at(time, &backups.keys)
             .await
@@ -226,7 +229,7 @@ async fn choose(backups: &Backups, cluster: &str, time: Option<Millis>) -> Resul
         .ok_or(Error::NotCovered(why))
 }
 
-/// The files that continue the backup at least up to this index.
+/// Waits until the archived log reaches `index`, and returns the log files that follow the backup.
 async fn await_log(backups: &Backups, manifest: &Manifest, index: u64) -> Result<Vec<LogFile>, Error> {
     let archive = LogArchive::new(&backups.place, &manifest.cluster_id);
     let (start, began) = (manifest.shard()?.log_index, Instant::now());
@@ -290,6 +293,6 @@ impl Tables for Written {
         self.write(family, key, None);
     }
 
-    /// Only old requests and old events are deleted in ranges.
+    /// Ignored: range deletions only remove old request records and old events.
     fn delete_range(&mut self, _: Family, _: Bytes, _: Bytes) {}
 }

@@ -1,12 +1,13 @@
-//! Decides which fields of an account can go back.
+//! Decides which fields of an account can be reverted.
 //!
-//! The job's first change of a field *marks* it with the value before. Any other change of a marked
-//! field is a conflict, because it may rest on the job's value. But if it brings the old value
-//! back, the mark goes. That is how a repeated undo skips what is done. If the job's value then
-//! returns, as after the undo of an undo, that is a conflict.
+//! The job's first change of a field *marks* the field with its previous value. A later change by
+//! anyone else is a conflict, because it may depend on the job's value. But a change that restores
+//! the previous value clears the mark, so a rerun of an undo skips what is already reverted. If the
+//! job's value then returns, as after the undo of an undo, that is a conflict.
 //!
-//! A change that is tied to others is a *step* of its own in the mark, because it may only go back
-//! with them. A step goes when the value before it is back.
+//! A change that is tied to other changes is a separate *step* in the mark, because it may only be
+//! reverted together with them. A step is removed once the field has the value from before the
+//! step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,28 +25,28 @@ use crate::{Change, Conflict, Edit, Error, Field, Job, Outcome, Value};
 
 const EXPIRED: Conflict = Conflict::NotAtomic("a transaction has used an expiry that has passed");
 
-/// What an undo wants for an account, and what that rests on.
+/// The changes that an undo plans for an account, and the archived state that they are based on.
 pub(crate) struct Plan {
     pub(crate) edit: Edit,
     /// The account at the end of the archive.
     pub(crate) account: v1::Account,
-    /// The last archived event about its items.
+    /// The last archived event about the account's items.
     pub(crate) item_event: Option<Event>,
     /// Whether the job has created the account.
     pub(crate) is_new: bool,
-    /// The time of its last archived event.
+    /// The time of the account's last archived event.
     pub(crate) last_event: Millis,
-    /// By their numbers in the changes.
+    /// Indexed by [`Change::knot`] until the knots are built.
     pub(crate) shares: Vec<Share>,
 }
 
-/// What one log entry did to the account, as far as it goes back in one request.
+/// The part of one log entry's changes to the account that must be reverted in a single request.
 #[derive(Default)]
 pub(crate) struct Share {
     pub(crate) index: u64,
     pub(crate) ties: Vec<Tie>,
     pub(crate) conflict: Option<Conflict>,
-    /// The fields that it changed. In a plan, only those whose step has gone.
+    /// The changed fields. In a [`Plan`], only those whose step has been removed from its mark.
     pub(crate) fields: Vec<Field>,
 }
 
@@ -53,7 +54,7 @@ pub(crate) struct Share {
 struct FieldStep {
     before: Option<Value>,
     index: u64,
-    /// The position of its share. `None`: it stands for any number of changes without ties.
+    /// The index of the step's [`Share`]. `None`: the step covers any number of untied changes.
     share: Option<usize>,
 }
 
@@ -72,12 +73,13 @@ pub(crate) struct Blame<'b> {
     account: String,
     now: Millis,
     marks: BTreeMap<Field, Mark>,
-    /// For each field whose mark has gone: the value that was taken back.
+    /// For each field whose mark was cleared: the job's value, which was reverted.
     repaired: BTreeMap<Field, Option<Value>>,
     pub(crate) shares: Vec<Share>,
-    /// The fields of all shares.
+    /// The fields that belong to any [`Share`].
     tied: BTreeSet<Field>,
-    /// The items whose expiry keeps a transaction. All their other steps must stay with it.
+    /// Items whose expiry prevents reverting a transaction. None of their other steps may be
+    /// reverted either.
     lapsed: BTreeSet<Field>,
     is_new: bool,
     /// Whether anyone but the job has done something with the account.
@@ -132,7 +134,7 @@ pub(crate) fn plan(
     if let Some(conflict) = survey.ties.why_kept(&timeline.id) {
         edit.leave(&conflict, |one| one.to == Some(Value::Pending));
     }
-    // A hold keeps the new account from being purged.
+    // A legal hold prevents the purge of the new account.
     if blame.is_new && has_held {
         edit.changes
             .push(Change::left("legal_holds", Conflict::NotUndone));
@@ -140,7 +142,7 @@ pub(crate) fn plan(
     if account.state() == AccountState::PendingDeletion
         && !edit.planned().any(|one| one.field == Field::Deletion)
     {
-        // Its owner may bring it back at any time, so its restrictions must be right.
+        // The owner may undelete the account at any time, so its restrictions are still reverted.
         edit.leave(&Conflict::Deleted, |one| {
             !matches!(one.field, Field::Restriction(_))
         });
@@ -155,7 +157,7 @@ pub(crate) fn plan(
     })
 }
 
-/// Whether an event is one of the job that an undo may take back.
+/// Whether an event belongs to the job and can be reverted. Merges cannot.
 pub(crate) fn is_own(job: &Job, event: &Event) -> bool {
     job.has(event) && !is_merge(event)
 }
@@ -175,10 +177,10 @@ pub(crate) fn names(event: &Event, field: &Field) -> bool {
     }
 }
 
-/// The fields that an event names: its items, or else its groups.
+/// The fields that an event reports as changed: single items if it lists them, else field groups.
 fn named(realm: &Realm, event: &ChangeEvent) -> BTreeSet<Field> {
     if event.items.is_empty() || event.items.iter().any(|item| item.place.key.is_empty()) {
-        // No undo brings a session back, so their end is no conflict.
+        // An undo never restores sessions, so ending them is not a conflict.
         let fields = event.fields.iter().filter(|field| *field != SESSIONS_FIELD);
         return fields.cloned().map(Field::Other).collect();
     }
@@ -189,8 +191,8 @@ fn named(realm: &Realm, event: &ChangeEvent) -> BTreeSet<Field> {
         .collect()
 }
 
-/// Whether an entry may have taken this item. Strangers share the realm's items, so there only the
-/// requests count that name it.
+/// Whether an entry may have taken (read and deleted) this item. The realm's items are shared by
+/// unrelated users, so for them only requests whose events name the item count.
 fn may_take(entry: &Entry, field: &Field) -> bool {
     let naming = || entry.events.iter().filter(|event| names(event, field));
     let is_shared = naming().any(|event| event.value.account.is_realm());
@@ -200,8 +202,8 @@ fn may_take(entry: &Entry, field: &Field) -> bool {
         .any(|take| !is_shared || take.is_none_or(|stamp| naming().any(|event| event.stamp == stamp)))
 }
 
-/// The events of one entry, in groups that can go back without each other. All requests meet in the
-/// realm's items, so there only a common item joins them.
+/// Splits the events of one entry into groups that can be reverted independently. Only events on
+/// the realm's own items are split: they belong together only if they touch the same item.
 fn independent<'e>(events: &[&'e Event]) -> Vec<Vec<&'e Event>> {
     let places = |event: &'e Event| event.value.items.iter().map(|item| &item.place);
     if events
@@ -243,13 +245,13 @@ impl<'b> Blame<'b> {
         }
     }
 
-    /// Turns the marks into changes: one for each step, newest first. `fields` are those of now.
+    /// Turns the marks into changes, one per step, newest first. `fields` holds the current values.
     pub(crate) fn changes(&mut self, mut fields: BTreeMap<Field, Value>) -> Vec<Change> {
         let mut changes = Vec::new();
         for (field, Mark { steps, conflict }) in std::mem::take(&mut self.marks) {
             let conflict = conflict.or(self.lapsed.contains(&field).then_some(EXPIRED));
             let has_ties = steps.iter().any(|step| step.share.is_some());
-            // The other fields of a new account go with it.
+            // A new account is deleted as a whole, so its untied fields need no change.
             if self.is_new && !has_ties {
                 continue;
             }
@@ -265,7 +267,8 @@ impl<'b> Blame<'b> {
                 }
                 let from = std::mem::replace(&mut from, before.clone());
                 let change = match conflict.clone() {
-                    // The values, and the key of an item, may be those of another person.
+                    // After a merge, the values and item keys may be another person's, so hide
+                    // them.
                     Some(Conflict::Merged) => Change::left(field.group(), Conflict::Merged),
                     conflict => Change {
                         outcome: conflict.map_or(Outcome::Planned, Outcome::Left),
@@ -280,7 +283,8 @@ impl<'b> Blame<'b> {
         changes
     }
 
-    /// Notes the share of these events in an entry. Returns its position, if they have ties.
+    /// Records the [`Share`] of the events `own` in an entry. Returns its index, or `None` if the
+    /// events have no ties.
     fn share(&mut self, entry: &Entry, own: &[&Event], others: &[&Event]) -> Option<usize> {
         let (mut share, mut tying, mut is_mixed) = (Share::default(), Vec::new(), false);
         for event in own {
@@ -303,7 +307,8 @@ impl<'b> Blame<'b> {
                     false => share.fields.push(change.field.clone()),
                 }
             }
-            // It cannot come back, and a gift card may have been spent before its end.
+            // An expired item cannot be restored, and it may have been spent before it expired,
+            // like a gift card.
             let mut values = change.from.iter().chain(&change.to);
             if any(&tying, &change.field)
                 && values.any(|one| matches!(one, Value::Item(_)) && !one.lasts(self.now))
@@ -325,7 +330,7 @@ impl<'b> Blame<'b> {
         Some(self.shares.len() - 1)
     }
 
-    /// The values before and after a change, unless they have ended by now.
+    /// The values before and after a change. A value that has expired counts as absent.
     fn lasting<'c>(&self, change: &'c Change) -> [Option<&'c Value>; 2] {
         [&change.from, &change.to].map(|value| value.as_ref().filter(|one| one.lasts(self.now)))
     }
@@ -337,8 +342,8 @@ impl<'b> Blame<'b> {
             .iter()
             .filter_map(|own| self.share(entry, own, &others))
             .collect();
-        // Holdfast removes what has expired without a request id. That only completes the job's
-        // change.
+        // Events without a request ID are expiries. They follow from the job's change, so they are
+        // not conflicts.
         let asked: Vec<_> = others
             .iter()
             .copied()
@@ -358,7 +363,7 @@ impl<'b> Blame<'b> {
         for event in entry.events.iter().filter(|event| is_merge(event)) {
             self.merge(event);
         }
-        // An interrupted undo has not used a new account by taking its knots back.
+        // Changes by which an interrupted undo reverted knots do not count as use of a new account.
         let mut unwound = 0;
         for change in &entry.changes {
             let has_expired =
@@ -374,7 +379,8 @@ impl<'b> Blame<'b> {
                 (true, true) => self.give_up(change.field.clone(), Conflict::SameEntry),
                 (false, _)
                     if has_expired && !may_take(entry, &change.field) && !any(&asked, &change.field) => {}
-                // A gift card that was spent is as absent as before the job, but not repaired.
+                // The job created this item and someone spent it, like a gift card. It is absent as
+                // before the job, but the job's effect remains.
                 (false, _)
                     if change.to.is_none()
                         && self.has_made(&change.field)
@@ -395,7 +401,7 @@ impl<'b> Blame<'b> {
         }
     }
 
-    /// Gives up the job's changes that no row of the timeline shows.
+    /// Records conflicts for the job's changes that appear in events but in no row of the timeline.
     fn give_up_unseen(&mut self, own: &[&Event], others: &[&Event]) {
         for event in own.iter().map(|event| &event.value) {
             // Two changes may have cancelled each other, so that no row shows them.
@@ -427,7 +433,8 @@ impl<'b> Blame<'b> {
 
     fn by_job(&mut self, change: &Change, entry: &Entry, share: Option<usize>) {
         let [from, to] = self.lasting(change);
-        // Its earlier expiry would end an item whose sale may have to stay.
+        // The item's previous expiry has passed, so reverting would delete an item whose
+        // transaction may not be revertible.
         if matches!(change.from, Some(Value::Item(_))) && from.is_none() && self.tied.contains(&change.field)
         {
             self.lapsed.insert(change.field.clone());
@@ -458,7 +465,7 @@ impl<'b> Blame<'b> {
         }
     }
 
-    /// Returns whether the change has taken steps back.
+    /// Records a change that the job did not make. Returns whether it reverted any steps.
     fn by_other(&mut self, change: &Change) -> bool {
         let [from, to] = self.lasting(change);
         let Some(mark) = self.marks.get_mut(&change.field) else {
@@ -529,7 +536,7 @@ impl<'b> Blame<'b> {
     }
 }
 
-/// Whether a survivor's field decides what a merge moves.
+/// Whether the survivor's value of this field affects what a merge moves into it.
 fn may_move(field: &Field) -> bool {
     !matches!(field, Field::Text(_) | Field::Label(_) | Field::Other(_))
 }

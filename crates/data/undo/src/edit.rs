@@ -16,9 +16,9 @@ pub struct Edit {
     pub ends_sessions: bool,
     /// Whether someone added an identifier or a credential after the job had added one.
     pub(crate) has_later_way_in: bool,
-    /// The revision that the account must have.
+    /// The revision that the account must have when the edit is written.
     pub(crate) revision: u64,
-    /// Its labels at that revision. A request can only replace all of them.
+    /// The account's labels at that revision. A request can only replace the labels as a whole.
     pub(crate) labels: BTreeMap<String, String>,
 }
 
@@ -30,24 +30,25 @@ pub struct Change {
     pub from: Option<Value>,
     /// The value after.
     pub to: Option<Value>,
-    /// What became of it.
+    /// The result of the change.
     pub outcome: Outcome,
-    /// The number of its knot, if its field has ties. Until the knots are made, that of its share.
+    /// The number of the change's knot, if the field has ties. Until the knots are built, the index
+    /// of its share.
     pub(crate) knot: Option<u64>,
 }
 
-/// What became of a change.
+/// The result of a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// It has not been sent.
+    /// The change has not been sent.
     Planned,
-    /// It was made.
+    /// The change was written.
     Done,
-    /// The field stays as it is.
+    /// The field is left unchanged because of a conflict.
     Left(Conflict),
 }
 
-/// Why a field stays as it is.
+/// Why a field is left unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages say it")]
 pub enum Conflict {
@@ -130,7 +131,7 @@ impl Change {
         }
     }
 
-    /// Whether it removes or shortens a restriction.
+    /// Whether the change removes or shortens a restriction.
     pub(crate) fn lifts(&self) -> bool {
         match (&self.from, &self.to) {
             (Some(Value::Restriction(from)), Some(Value::Restriction(to))) => end_of(to) < end_of(from),
@@ -138,12 +139,12 @@ impl Change {
         }
     }
 
-    /// Whether it sets a restriction without shortening it.
+    /// Whether the change sets a restriction without shortening it.
     pub(crate) fn bans(&self) -> bool {
         matches!(self.to, Some(Value::Restriction(_))) && !self.lifts()
     }
 
-    /// Makes this change in a list of labels, if it is about one.
+    /// Applies the change to `labels`, if its field is a label.
     pub(crate) fn relabel(&self, labels: &mut BTreeMap<String, String>) {
         match (&self.field, &self.to) {
             (Field::Label(name), Some(Value::Text(to))) => drop(labels.insert(name.clone(), to.clone())),
@@ -152,7 +153,7 @@ impl Change {
         }
     }
 
-    /// A conflict that shows no value.
+    /// A skipped change that reports only a name and a conflict, without values.
     pub(crate) fn left(name: impl Into<String>, conflict: Conflict) -> Self {
         Change {
             outcome: Outcome::Left(conflict),
@@ -168,21 +169,21 @@ impl Edit {
             .filter(|change| change.outcome == Outcome::Planned)
     }
 
-    /// Follows the account through a request that has made the changes at these positions.
+    /// Updates the expected revision and labels after a request wrote the changes at `positions`.
     pub(crate) fn note_written(&mut self, positions: &[usize]) {
         let written = || positions.iter().map(|at| &self.changes[*at]);
         self.revision += u64::from(written().any(|change| !matches!(change.field, Field::Item(..))));
         written().for_each(|change| change.relabel(&mut self.labels));
     }
 
-    /// Gives up some of the planned changes.
+    /// Skips the planned changes that match `is_hit`, with `conflict` as the reason.
     pub(crate) fn leave(&mut self, conflict: &Conflict, is_hit: impl Fn(&Change) -> bool) {
         for change in self.planned().filter(|change| is_hit(change)) {
             change.outcome = Outcome::Left(conflict.clone());
         }
     }
 
-    /// Gives up the whole account. No value remains, because the person may be erased.
+    /// Skips the whole account. All values are dropped, because the person may have been erased.
     pub(crate) fn leave_all(&mut self, conflict: Conflict) {
         self.changes = vec![Change::left("account", conflict)];
     }

@@ -9,10 +9,10 @@ use holdfast_storage::schema::Damaged;
 /// Why a run cannot begin, or cannot go on.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The request is wrong.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// The caller with this name lacks the role.
+    /// The named caller lacks the operator role.
     #[error("an undo needs the role operator, which {0} does not have")]
     NoOperator(String),
     /// What was asked for does not exist, or was erased.
@@ -21,7 +21,7 @@ pub enum Error {
     /// The backups do not cover the time, or are not those of this cluster.
     #[error("{0}")]
     NotCovered(String),
-    /// The archived log has not reached the present in time.
+    /// The archived log did not catch up with the cluster in time.
     #[error("{0}")]
     Behind(String),
     /// The root key with this name is needed.
@@ -30,13 +30,13 @@ pub enum Error {
     /// The root key is not the right one, or cannot be reached.
     #[error("the sealed rows cannot be opened: {0}")]
     RootKey(#[from] RootKeyError),
-    /// A file cannot be read.
+    /// A backup file cannot be read.
     #[error(transparent)]
     Backup(#[from] BackupError),
-    /// A row in a file cannot be read.
+    /// A row in a backup file cannot be decoded.
     #[error(transparent)]
     Row(#[from] EngineError),
-    /// A call has failed.
+    /// A call to the cluster failed.
     #[error(transparent)]
     Cluster(#[from] ClientError),
 }

@@ -9,7 +9,7 @@ use holdfast_types::{Credential, CredentialValue, Item, ItemPlace, Millis, Realm
 use holdfast_wire::convert::{items, time};
 use serde_json::json;
 
-/// A part of an account. Its text has no secret.
+/// A field of an account. Its displayed name never contains a secret.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Field {
     /// `display_name`, `locale` or `time_zone`.
@@ -18,17 +18,18 @@ pub enum Field {
     Attribute(String),
     /// A label.
     Label(String),
-    /// All identifiers of a kind. They are one field, because each may have replaced another.
+    /// All identifiers of one kind. They form one field, because one may have replaced another.
     Identifiers(v1::IdentifierKind),
     /// A restriction.
     Restriction(String),
     /// The pending deletion.
     Deletion,
-    /// A credential. Its name does not depend on its id, which a restored one does not keep.
+    /// A credential. The name does not use the credential's ID, because a restored credential gets
+    /// a new ID.
     Credential(String),
     /// An item. In a secret collection, an alias is shown instead of its key.
     Item(ItemPlace, Option<String>),
-    /// Something that is never written, by its name in events.
+    /// A field that an undo never writes, by the name that events use for it.
     Other(String),
 }
 
@@ -54,7 +55,7 @@ pub enum Value {
 }
 
 impl Field {
-    /// The name that events have for it.
+    /// The name of the field's group, as events report it.
     pub(crate) fn group(&self) -> String {
         match self {
             Field::Label(_) => "labels".into(),
@@ -79,7 +80,7 @@ impl Field {
         )
     }
 
-    /// A value of this field as it may be shown.
+    /// A value of this field as JSON for display, with secrets redacted.
     pub fn shown(&self, value: Option<&Value>) -> serde_json::Value {
         match value.cloned() {
             None => serde_json::Value::Null,
@@ -130,7 +131,7 @@ impl fmt::Display for Field {
 }
 
 impl Value {
-    /// Leaves out what no request can set, and what logins change.
+    /// A copy without the parts that no request can set or that logins change.
     fn essence(&self) -> Value {
         let mut value = self.clone();
         match &mut value {
@@ -156,7 +157,7 @@ impl Value {
         value
     }
 
-    /// Whether it has not ended by itself.
+    /// Whether the value has not expired at `now`.
     pub(crate) fn lasts(&self, now: Millis) -> bool {
         match self {
             Value::Restriction(one) => {
@@ -187,8 +188,8 @@ pub(crate) fn is_same(one: Option<&Value>, other: Option<&Value>) -> bool {
     }
 }
 
-/// Whether two values differ at most in what logins change. One by a mailed link also renews the
-/// verification of its address.
+/// Whether two values differ only in what logins change. A login by an emailed link also renews the
+/// verification of the email address.
 pub(crate) fn is_same_after_logins(one: Option<&Value>, other: Option<&Value>) -> bool {
     let without_proofs = |all: &[v1::Identifier]| {
         let mut all = all.to_vec();
@@ -205,7 +206,7 @@ pub(crate) fn is_same_after_logins(one: Option<&Value>, other: Option<&Value>) -
     }
 }
 
-/// The fields of an account's record. An empty text is absent.
+/// The fields of an account's record. An empty string counts as absent.
 pub(crate) fn of_account(account: v1::Account) -> BTreeMap<Field, Value> {
     let mut fields = BTreeMap::new();
     let texts = TEXTS
@@ -256,7 +257,7 @@ pub(crate) fn of_credentials(realm: &Realm, all: Vec<Credential>) -> BTreeMap<Fi
     fields
 }
 
-/// A name for a secret that tells nothing about it.
+/// A keyed hash that identifies a secret without revealing it.
 fn alias(realm: &Realm, secret: &[u8]) -> String {
     let key = blake3::derive_key("holdfast 2026 alias of a secret v1", &realm.slot_key);
     format!("#{}", &blake3::keyed_hash(&key, secret).to_hex()[..16])

@@ -1,7 +1,7 @@
-//! Joins tied changes into *knots*. One request takes a knot back, or all its changes stay.
+//! Groups tied changes into *knots*. A knot is reverted atomically by one request, or not at all.
 //!
-//! A field with a tie has one change for each step of the job, newest first. So a long chain of
-//! transfers goes back one transfer at a time, and every state on the way has the right sum.
+//! A tied field has one change for each step of the job, newest first. So a long chain of transfers
+//! is reverted one transfer at a time, and the balances add up in every intermediate state.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -13,23 +13,23 @@ use crate::sets::Sets;
 use crate::write::{find, identifiers, is_updated, only_in};
 use crate::{Change, Conflict, Edit, Field, Outcome};
 
-/// Changes that go back together.
+/// A set of changes that must be reverted atomically.
 #[derive(Default)]
 pub(crate) struct Knot {
-    /// The log index of its last change.
+    /// The log index of the knot's last change.
     pub(crate) index: u64,
-    /// The positions of its plans.
+    /// The indexes of the plans that have a change in this knot.
     pub(crate) plans: BTreeSet<usize>,
-    /// Why it cannot go back, whatever its fields are now.
+    /// Why the knot cannot be reverted, regardless of the current values of its fields.
     pub(crate) conflict: Option<Conflict>,
-    /// The identifiers that it takes from accounts.
+    /// The identifiers that reverting the knot removes from accounts.
     pub(crate) freed: Vec<v1::Identifier>,
 }
 
-/// The knots, by the numbers in their changes.
+/// The knots, keyed by [`Change::knot`].
 pub(crate) type Knots = BTreeMap<u64, Knot>;
 
-/// Makes the knots. `plans` must have all accounts that are tied to any of them.
+/// Builds the knots. `plans` must include every account that is tied to one of its accounts.
 pub(crate) fn tie(plans: &mut [Plan]) -> Knots {
     let (mut sets, mut first, mut count) = (Sets::default(), HashMap::new(), 0);
     for plan in plans.iter_mut() {
@@ -58,13 +58,14 @@ pub(crate) fn tie(plans: &mut [Plan]) -> Knots {
     let mut numbers = (0..).map(|share| sets.root(share));
     for (at, plan) in plans.iter_mut().enumerate() {
         for (share, number) in std::mem::take(&mut plan.shares).into_iter().zip(&mut numbers) {
-            // Without any change, all of it is back already.
+            // A knot without changes has been reverted completely already.
             let Some(knot) = knots.get_mut(&number) else {
                 continue;
             };
             knot.index = knot.index.max(share.index);
             knot.conflict = knot.conflict.take().or(share.conflict);
-            // These have their earlier value, but not through the reversal of this knot.
+            // These fields have their previous value again, but not because this knot was reverted.
+            // That is a conflict.
             for field in share.fields {
                 knot.plans.insert(at);
                 plan.edit.changes.push(Change {
@@ -82,8 +83,8 @@ fn is_next_step(one: &Change, next: &Change) -> bool {
     one.knot.is_some() && next.knot.is_some() && one.field == next.field
 }
 
-/// Drops the chains of knots after which each field is as before. That is so if the job's selection
-/// includes an earlier undo.
+/// Drops chains of knots that leave every field with its original value. Such chains occur if the
+/// selected job includes an earlier undo.
 fn drop_cancelled(plans: &mut [Plan], mut chains: Sets) {
     let mut needed = Vec::new();
     for steps in plans
@@ -110,8 +111,9 @@ fn drop_cancelled(plans: &mut [Plan], mut chains: Sets) {
         .for_each(|plan| plan.edit.changes.retain(is_needed));
 }
 
-/// Gives up the tied fields that could let someone in. Restrictions and credentials have an order
-/// of their own. And a run may end after any step, so none may revive what only the job had given.
+/// Skips tied changes that could give someone unauthorized access. Restrictions and credentials
+/// must be written in their own order. And a run may stop after any step, so no step may restore an
+/// identifier or a secret that only the job had added.
 fn leave_unsafe(edit: &mut Edit) {
     for steps in edit.changes.chunk_by_mut(is_next_step) {
         let (newest, oldest) = (&steps[0], &steps[steps.len() - 1]);
@@ -137,7 +139,7 @@ fn leave_unsafe(edit: &mut Edit) {
     }
 }
 
-/// Makes one change of the steps of a field that went back, and one of those that stay.
+/// Collapses the steps of a field into one change for the reverted steps and one for the skipped.
 pub(crate) fn sum_up(edit: &mut Edit) {
     let stays = |change: &Change| matches!(change.outcome, Outcome::Left(_));
     edit.changes.dedup_by(|older, newer| {

@@ -1,7 +1,8 @@
-//! Looks back into the backups, undoes a job, and changes the accounts that match a condition.
+//! Reads an account's history from the backups, undoes a job, and bulk-updates the accounts that
+//! match a condition.
 //!
-//! The archived log has the rows of each change, and its event with caller and actor. The value
-//! before is in the earlier log, or in the full backup. So an undo needs no stored row of its own.
+//! The archived log has the rows of each change, and its event with caller and actor. The previous
+//! value is earlier in the log or in the full backup. So the cluster stores nothing extra for undo.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -17,8 +18,8 @@
 //! | `sessions` | ends those of the accounts that lose an identifier or a credential |
 //! | `undo`, `past`, `matching` | the three uses |
 //!
-//! This crate prints nothing and writes no file. An interrupted run is simply repeated: a field
-//! that has its old value again needs no change.
+//! This crate prints nothing and writes no file. An interrupted run can simply be run again,
+//! because fields that already have their old value are skipped.
 #![forbid(unsafe_code)]
 
 mod archive;

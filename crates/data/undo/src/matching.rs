@@ -1,5 +1,5 @@
-//! Counts or changes the accounts that match conditions. It reads all accounts, page by page. If
-//! one changes before it is written, it is read again, and must still match.
+//! Counts or updates the accounts that match conditions, by scanning all accounts page by page. An
+//! account that changes before it is written is read again, and must still match.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::str::FromStr;
@@ -19,7 +19,7 @@ const STATES: [AccountState; 2] = [AccountState::Active, AccountState::Suspended
 #[derive(Clone)]
 pub struct Condition {
     field: Field,
-    /// `None`: any.
+    /// `None` matches any value.
     value: Option<String>,
     is_negated: bool,
 }
@@ -82,7 +82,7 @@ impl Condition {
 
 fn is_written_as(value: &Value, text: &str) -> bool {
     use v1::attribute::Value::{DoubleValue, StringListValue, StringValue};
-    // The output and `--set` write texts as JSON.
+    // Also accept a JSON string, because the output and `--set` use that form.
     let is_equal = |own: &String| {
         own == text
             || (text.starts_with('"') && serde_json::from_str::<String>(text).is_ok_and(|text| *own == text))
@@ -104,7 +104,7 @@ fn is_written_as(value: &Value, text: &str) -> bool {
     }
 }
 
-/// A walk over the active and suspended accounts of a realm.
+/// A scan over the active and suspended accounts of a realm.
 pub struct Matching {
     writer: Writer,
     conditions: Vec<Condition>,
@@ -117,7 +117,7 @@ pub struct Matching {
 }
 
 impl Matching {
-    /// `values` has the names of fields and their new values; `None` removes one. The walk ends
+    /// `values` has the names of fields and their new values; `None` removes one. The scan ends
     /// once `limit` accounts have needed a change.
     ///
     /// # Errors
@@ -156,7 +156,8 @@ impl Matching {
         })
     }
 
-    /// Changes some more accounts, and returns an edit for each that matches. `None`: all are done.
+    /// Updates the next batch of accounts, and returns an edit for each match. `None`: the scan is
+    /// complete.
     ///
     /// # Errors
     /// If the cluster fails. Some of these accounts may have changed.

@@ -1,4 +1,5 @@
-//! Looks back at one account. The running cluster says who has been erased since.
+//! Reads the history of one account from the backups. The running cluster is asked which accounts
+//! have been erased since, so that their data is not shown.
 
 use std::collections::BTreeSet;
 
@@ -17,17 +18,17 @@ use crate::timeline::{Entry, Timeline};
 use crate::trails::Trails;
 use crate::{Backups, Change, Cluster, Error, Field, Job, Outcome};
 
-/// An account at some moment, and what has happened to it since.
+/// An account at a point in time, and its changes since then.
 pub struct Past {
-    /// The account at that moment.
+    /// The account at that point in time.
     ///
     /// An error if it did not exist, or had the data of a person who is erased.
     pub account: Result<v1::Account, Error>,
-    /// Oldest first.
+    /// The changes since then, oldest first.
     pub steps: Vec<PastChange>,
     /// The steps begin after this time.
     pub since: Millis,
-    /// Whether the cluster was made by a restore. Its steps then begin after that.
+    /// Whether the cluster was restored from a backup. The steps then begin after the restore.
     pub is_restored: bool,
     /// How many files of the full backup were read.
     pub files_read: u64,
@@ -35,18 +36,18 @@ pub struct Past {
 
 /// What one log entry did to an account.
 pub struct PastChange {
-    /// Who did it, and why. The keys of items are left out.
+    /// Who made the change, and why. Item keys are omitted.
     pub events: Vec<v1::AccountChange>,
-    /// The values. `None`: some may be those of a person who is erased.
+    /// The changed values. `None`: they are hidden, because some may belong to an erased person.
     pub changes: Option<Vec<Change>>,
 }
 
 impl Past {
-    /// Reads the past of an account after a moment, or after the oldest backup. `with_sealed`: the
-    /// steps also have its credentials and items.
+    /// Reads the history of an account since `moment`, or else since the oldest backup. With
+    /// `with_sealed`, the steps include credentials and items.
     ///
     /// # Errors
-    /// If the person was erased, or the backups do not reach from that moment to the present.
+    /// If the person was erased, or the backups do not reach from `moment` to the present.
     pub async fn read(
         cluster: &Cluster,
         backups: Backups,
@@ -117,7 +118,7 @@ impl Past {
         Ok(past)
     }
 
-    /// Hides the values back to the merge with this account.
+    /// Hides all values since the merge with the account `other`.
     fn hide_merge(&mut self, other: &str) {
         for step in self.steps.iter_mut().rev() {
             step.changes = None;
@@ -134,7 +135,8 @@ impl Past {
     }
 }
 
-/// Drops the changes of only a time, and adds an end of sessions, which no field shows.
+/// Drops changes that affect only timestamps, and adds a change if sessions were ended, because no
+/// field shows that.
 fn show_changes(entry: &mut Entry) {
     entry
         .changes
@@ -148,7 +150,7 @@ fn show_changes(entry: &mut Entry) {
     }
 }
 
-/// Whether an account was purged, or the one that it is merged into.
+/// Whether an account, or the survivor that it was merged into, has been purged.
 async fn is_erased(cluster: &Cluster, id: &str) -> Result<bool, Error> {
     let (mut id, mut seen) = (id.to_owned(), BTreeSet::new());
     while seen.insert(id.clone())

@@ -1,4 +1,4 @@
-//! The one transaction that takes a knot back.
+//! Builds and sends the transaction that reverts a knot.
 
 use std::collections::BTreeMap;
 
@@ -18,15 +18,15 @@ pub(crate) struct Party<'p> {
 
 pub(crate) struct Reversal {
     request: v1::TransactRequest,
-    /// The accounts that it names, in order.
+    /// The accounts in the request, in the order of its parts.
     accounts: Vec<String>,
-    /// The accounts from which it moves identifiers, and the revisions that they must have.
+    /// The accounts from which the request moves identifiers, with their expected revisions.
     givers: Vec<(String, u64)>,
     has_secret: bool,
 }
 
 impl Reversal {
-    /// The error says why no single request can make these changes.
+    /// Builds the request. The error says why no single request can make these changes.
     pub(crate) fn new(cluster: &Cluster, realm: &Realm, parties: &[Party<'_>]) -> Result<Self, &'static str> {
         let changes = || parties.iter().flat_map(|party| &party.changes);
         let sizes = changes().filter_map(|change| match (&change.field, &change.to) {
@@ -58,7 +58,8 @@ impl Reversal {
         Ok(reversal)
     }
 
-    /// A transaction that changes identifiers is about one account. Others can only give it some.
+    /// Builds a transaction that changes identifiers. It can change only one account, so the other
+    /// accounts can only have identifiers moved away to that one.
     fn move_back(
         &mut self,
         cluster: &Cluster,
@@ -98,7 +99,7 @@ impl Reversal {
         Ok(())
     }
 
-    /// Returns the outcome of all changes, and the etag of the written items of each account.
+    /// Sends the request. Returns its outcome, and for each account the etag of the written items.
     pub(crate) async fn send(
         mut self,
         writer: &Writer,
@@ -107,7 +108,7 @@ impl Reversal {
         if writer.context.is_none() {
             return Ok((Outcome::Planned, etags));
         }
-        // A move has no etag for the account that gives.
+        // Moving an identifier takes no etag for the source account, so check its revision here.
         for (id, revision) in &self.givers {
             let giver = Box::pin(cluster.account(id)).await?;
             if giver.is_none_or(|giver| giver.revision != *revision) {
@@ -142,7 +143,8 @@ impl<'p> Party<'p> {
             .flat_map(|change| only_in(&change.to, &change.from))
     }
 
-    /// The identifiers that it gives to `taker`, if their move makes all its changes.
+    /// The identifiers that move from this account to `taker`. Fails if the account needs any other
+    /// change.
     fn gives(&self, taker: &Party<'_>) -> Result<Vec<&'p v1::Identifier>, &'static str> {
         const MORE: &str =
             "an identifier would have to move, and the account that has it would have to change, too";
@@ -172,7 +174,7 @@ impl<'p> Party<'p> {
         Ok(given)
     }
 
-    /// All its changes but those of identifiers.
+    /// The transaction part for all of this account's changes except those of identifiers.
     fn part(&self, cluster: &Cluster, realm: &Realm) -> Result<v1::TransactionPart, &'static str> {
         let updated = self.changes.iter().copied().filter(|change| is_updated(change));
         let update = updating(self.edit.labels.clone(), updated);
@@ -215,7 +217,8 @@ fn item_write(realm: &Realm, place: &ItemPlace, change: &Change) -> Result<v1::I
     let Some(Value::Item(to)) = change.to.clone() else {
         return Ok(write);
     };
-    // A put without an end would get the collection's. An update keeps the item's.
+    // A put without an expiry would get the collection's default TTL. An update keeps the item's
+    // expiry.
     let rules = realm.config.collections.get(&place.collection);
     let updates = to.expire_time.is_none() && rules.is_some_and(|rules| rules.usual_ttl_ms().is_some());
     if updates && !matches!(&change.from, Some(Value::Item(from)) if from.expire_time.is_none()) {

@@ -1,10 +1,11 @@
-//! Ends the sessions that may have begun with an identifier or a credential of the job.
+//! Ends sessions that may have been opened with an identifier or a credential that the job added.
 //!
-//! That follows the removal, or a stranger could log in between the two. A run may be interrupted
-//! there, so the next one reads from the timeline whether the end is still owed.
+//! Sessions are ended after the removal. Otherwise an attacker could log in between the two steps.
+//! A run may be interrupted between them, so the next run reads from the timeline whether the
+//! sessions must still be ended.
 //!
-//! Such a session can also add credentials and identifiers. The undo cannot tell those from the
-//! owner's, so it keeps them and names the account.
+//! Such a session can also add credentials and identifiers. The undo cannot tell them from the
+//! owner's, so it keeps them and reports the account.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,21 +18,23 @@ use crate::timeline::Entry;
 use crate::write::{find, identifiers};
 use crate::{Change, Edit, Field, Job, Outcome, Value, Writer};
 
-/// What has become of the identifiers and credentials that the job gave to one account.
+/// Tracks the identifiers and credentials that the job added to one account.
 #[derive(Default)]
 pub(crate) struct Given {
     identifiers: Vec<v1::Identifier>,
-    /// Whether one has left or lost its verification, and no sessions have ended since.
+    /// True if an identifier that the job added was removed or lost its verification, and the
+    /// sessions have not been ended since.
     pub(crate) is_end_owed: bool,
     /// Whether the job has added an identifier, a verification or a credential.
     has_opened: bool,
-    /// The identifiers and credentials before their first change, by the job or after it opened
-    /// the account.
+    /// The original value of each identifier or credential field that the job changed, or that
+    /// others changed after `has_opened` became true.
     originals: BTreeMap<Field, Option<Value>>,
-    /// Those to which others have added something after the job opened the account.
+    /// The fields to which others added an identifier or a credential after the job had added one.
     added_by_others: BTreeSet<Field>,
-    /// Whether only an event shows that others have changed credentials since then. The undo reads
-    /// their rows, which need the root key, only if the job has changed credentials too.
+    /// True if an event shows that others changed credentials after `has_opened` became true, but
+    /// the rows were not read. They need the root key, so the undo reads them only if the job
+    /// changed credentials too.
     has_unread_credential: bool,
 }
 
@@ -75,7 +78,7 @@ impl Given {
     }
 
     /// Whether the account still has an identifier or a credential that someone added after the job
-    /// opened it. `fields` are its current ones.
+    /// had added one. `fields` holds the account's current values.
     pub(crate) fn has_later_way_in(&self, fields: &BTreeMap<Field, Value>) -> bool {
         self.has_unread_credential
             || self.originals.iter().any(|(field, original)| {
@@ -89,7 +92,7 @@ fn is_verified(identifier: &v1::Identifier) -> bool {
     state == Some(v1::VerificationState::Verified)
 }
 
-/// The identifiers of the first value that the second lacks, or has without their verification.
+/// The identifiers in `from` that are missing from `to`, or have lost their verification there.
 fn lost<'v>(from: &'v Option<Value>, to: &'v Option<Value>) -> impl Iterator<Item = &'v v1::Identifier> {
     identifiers(from.as_ref()).iter().filter(|old| {
         let new = find(identifiers(to.as_ref()), old);
@@ -114,21 +117,21 @@ fn adds_a_way_in(from: &Option<Value>, to: &Option<Value>) -> bool {
 }
 
 impl Edit {
-    /// Whether a stranger may still be able to log in: with an identifier or a credential of the
-    /// job that a conflict leaves, or with one that was added after those.
+    /// Whether an attacker may still be able to log in: either a conflict kept an identifier or a
+    /// credential that the job added, or someone added another one afterwards.
     pub fn keeps_a_way_in(&self) -> bool {
         let is_left = |change: &&Change| matches!(change.outcome, Outcome::Left(_));
         self.has_later_way_in || self.changes.iter().filter(is_left).any(takes_a_way_in)
     }
 }
 
-/// Notes whether the sessions of an account end, once all its changes have their outcomes.
+/// Decides whether the account's sessions must end. Call it once all changes have their outcomes.
 pub(crate) fn decide(edit: &mut Edit) {
     let made = || {
         let all = edit.changes.iter();
         all.filter(|change| !matches!(change.outcome, Outcome::Left(_)))
     };
-    // A deletion ends them by itself.
+    // Deleting the account ends its sessions anyway.
     let is_deleted = made().any(|change| change.to == Some(Value::Pending));
     edit.ends_sessions = !is_deleted && (edit.ends_sessions || made().any(takes_a_way_in));
 }

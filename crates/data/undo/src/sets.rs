@@ -10,7 +10,7 @@ pub(crate) struct Sets {
 }
 
 impl Sets {
-    /// The number that stands for the set of this one.
+    /// The representative of the set that contains `member`.
     pub(crate) fn root(&self, mut member: u64) -> u64 {
         while let Some((parent, _)) = self.nodes.get(&member).filter(|node| node.0 != member) {
             member = *parent;

@@ -1,5 +1,5 @@
-//! The first pass over the log: which accounts a job has changed, and which of their rows matter.
-//! It reads the whole log and opens the keys, so a problem with either shows before any write.
+//! The first scan of the log: finds the accounts that a job changed, and which of their rows are
+//! needed. It reads the whole log and unwraps the data keys, so either fails before any write.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -22,22 +22,23 @@ use crate::ties::Ties;
 
 pub(crate) type Event = Versioned<ChangeEvent>;
 
-/// Selects changes. All parts that are set must match.
+/// A filter that selects the changes of a job. All fields that are set must match.
 #[derive(Debug, Clone, Default)]
 pub struct Job {
-    /// The actor in the context of its requests.
+    /// The actor in the context of the job's requests.
     pub actor: Option<String>,
-    /// Its caller.
+    /// The caller that sent the requests.
     pub caller: Option<String>,
-    /// The id of its import.
+    /// The ID of the import that made the changes.
     pub import: Option<RequestId>,
     /// Only these accounts. Empty: all.
     pub accounts: BTreeSet<AccountId>,
-    /// Its changes are of this time or later.
+    /// Only changes at or after this time.
     pub since: Millis,
-    /// Its changes are before this time.
+    /// Only changes before this time.
     pub until: Option<Millis>,
-    /// What turns stamps into true times. It is read from the archived log.
+    /// The clock corrections that convert stamps to real times. They are read from the archived
+    /// log.
     pub corrections: Corrections,
 }
 
@@ -76,24 +77,24 @@ pub(crate) fn new_event(realm: RealmNumber, index: u64, row: &SequencedRow) -> R
 /// The hash of an account's key, and its placement and slot.
 pub(crate) type Member = (u64, [u8; 4]);
 
-/// The rows that matter.
+/// The rows that must be read from the backups.
 #[derive(Default)]
 pub(crate) struct Wanted {
-    /// Hashes of their keys, to save memory. A collision only reads another account in vain.
+    /// Hashes of the account keys, to save memory. A collision only causes a needless read.
     accounts: HashSet<u64>,
     hasher: RandomState,
     /// The placements and slots of the accounts.
     pub(crate) slots: BTreeSet<[u8; 4]>,
     /// The accounts that have ties to each other, by their hashes. They are read together.
     groups: Sets,
-    /// The placements and slots of those.
+    /// The placements and slots of the accounts in `groups`.
     pub(crate) grouped_slots: BTreeSet<[u8; 4]>,
     pub(crate) credentials: bool,
     pub(crate) collections: BTreeSet<String>,
-    /// The realm's items that the job has changed, because it may have millions of others. An empty
-    /// key stands for a whole collection.
+    /// The realm's own items that the job changed. Only these are read, because the realm may have
+    /// millions. An empty key stands for a whole collection.
     pub(crate) of_realm: HashSet<ItemPlace>,
-    /// Whether logins matter, because they show that a new account is in use.
+    /// Whether logins must be read, to detect that an account created by the job is in use.
     pub(crate) uses: bool,
     /// The log index of the job's first change.
     pub(crate) first: Option<u64>,
@@ -152,7 +153,7 @@ impl Wanted {
     }
 }
 
-/// What the rules of the collections have been since the full backup.
+/// Which collections were secret or had no change feed in earlier versions of the realm.
 #[derive(Default)]
 struct PastRules {
     secret: BTreeSet<String>,
@@ -160,7 +161,7 @@ struct PastRules {
 }
 
 impl PastRules {
-    /// Takes the versions of the realm in order.
+    /// Records one version of the realm. Versions must be passed in log order.
     fn note(&mut self, job: &Job, realm: Option<Versioned<Realm>>) {
         let Some(Versioned { value, stamp }) = realm else {
             return;
@@ -181,9 +182,9 @@ impl PastRules {
 }
 
 pub(crate) struct Survey {
-    /// The collections that had no feed at some time of the job.
+    /// The collections that had no change feed at some time during the job.
     pub(crate) unseen: BTreeSet<String>,
-    /// The realm as it is now, except that a collection which was secret still is.
+    /// The current realm, except that every collection that was ever secret is marked as secret.
     pub(crate) realm: Arc<Versioned<Realm>>,
     pub(crate) wanted: Wanted,
     pub(crate) ties: Ties,
@@ -191,7 +192,8 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// `with_sealed`: whether credentials and items matter, if the job has changed any.
+    /// Scans the log for the job's changes. With `with_sealed`, credentials and items are wanted
+    /// too, if the job changed any.
     pub(crate) async fn of(archive: &Archive, job: &Job, with_sealed: bool) -> Result<Self, Error> {
         let (mut wanted, mut wrapped, mut found) = (Wanted::default(), BTreeMap::new(), None);
         let mut note_keys = |meta: &Rows| {

@@ -1,8 +1,8 @@
-//! Finds the changes of a job that may only go back together.
+//! Finds the changes of a job that may only be reverted together.
 //!
-//! Two things tie changes. One is a request that has changed several accounts, or an item and
-//! anything else. Its events have the same stamp. The other is a *handover*: the job takes an
-//! identifier or a unique key from one account and gives it to another, perhaps in two requests.
+//! Changes are *tied* in two cases. First, one request changed several accounts, or an item and
+//! anything else. The events of a request have the same stamp. Second, in a *handover*, the job
+//! moved an identifier or a unique key from one account to another, perhaps in two requests.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -20,18 +20,18 @@ use crate::trails::{Trails, item_in, split_key};
 use crate::write::only_in;
 use crate::{Change, Conflict, Error, Field, Job};
 
-/// What changes have in common if they go back together.
+/// The request or handover that makes changes revertible only together.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Tie {
     Request(Stamp),
     Handover(usize),
 }
 
-/// An account gets or loses an identifier or a unique key. In this order, a loss comes directly
-/// before the gain that follows it.
+/// An account gains or loses an identifier or a unique key. The sort order puts each loss directly
+/// before the next gain of the same claim.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Turn {
-    /// A hash, to save memory. A collision only ties changes in vain.
+    /// A hash of the identifier or key, to save memory. A collision only ties changes needlessly.
     claim: u64,
     index: u64,
     is_gain: bool,
@@ -40,9 +40,10 @@ struct Turn {
 /// The ties of a job.
 #[derive(Default)]
 pub(crate) struct Ties {
-    /// Each request that ties changes, and why it cannot go back if that is known already.
+    /// Each request that ties changes, and why it cannot be reverted, if that is already known.
     requests: HashMap<Stamp, Option<Box<Conflict>>>,
-    /// The accounts that must not be deleted. They may have one side of a request that stays.
+    /// Accounts that must not be deleted, because they may hold one side of a request that is not
+    /// reverted.
     kept: HashMap<AccountId, Conflict>,
     handovers: HashMap<Turn, usize>,
     hasher: RandomState,
@@ -53,7 +54,7 @@ pub(crate) struct Ties {
 }
 
 impl Ties {
-    /// Notes the job's requests in one log entry. `events` are all those of the realm.
+    /// Records the job's requests in one log entry. `events` holds all of the realm's events in it.
     pub(crate) fn note(
         &mut self,
         (realm, job): (&Realm, &Job),
@@ -71,7 +72,7 @@ impl Ties {
                 self.lost_in
                     .extend(lost.map(|item| item.place.collection.clone()));
             }
-            // Expiries have no request id, and each of their items stands alone.
+            // Expiries have no request ID, and do not tie their items to each other.
             let Some(first) = own.first().filter(|event| event.value.request_id.is_some()) else {
                 continue;
             };
@@ -82,7 +83,7 @@ impl Ties {
             let created = request
                 .iter()
                 .find(|event| parts > 0 && event.value.kind == ChangeKind::Created);
-            // A new account's own items go with it.
+            // A new account's own items are deleted with the account, so they need no tie.
             if created.is_some_and(|new| {
                 parts == 1
                     && request
@@ -101,7 +102,8 @@ impl Ties {
                 .extend(created.map(|new| (new.value.account.clone(), Conflict::NotUndone)));
             let conflict = match others.first() {
                 Some(other) => Some(Conflict::NotSelected(other.value.account.to_string())),
-                // No single request deletes an account and gives its invitation back.
+                // No single request can both delete an account and restore the invitation that it
+                // used.
                 None if created.is_some() => Some(Conflict::NotUndone),
                 None => unseen.first().map(|item| Conflict::NoFeed(item.1.clone())),
             };
@@ -119,13 +121,13 @@ impl Ties {
         Ok(())
     }
 
-    /// The tie of an event's request, if it has one, and why that request cannot go back.
+    /// The tie of an event's request, if it has one, and why that request cannot be reverted.
     pub(crate) fn of_event(&self, event: &Event) -> Option<(Tie, Option<&Conflict>)> {
         let conflict = self.requests.get(&event.stamp)?;
         Some((Tie::Request(event.stamp), conflict.as_deref()))
     }
 
-    /// Why an account must not be deleted: it may have one side of a transfer that stays.
+    /// Why an account must not be deleted: it may hold one side of a transfer that is not reverted.
     pub(crate) fn why_kept(&self, account: &AccountId) -> Option<Conflict> {
         self.kept.get(account).cloned()
     }
@@ -167,7 +169,7 @@ fn is_unique(realm: &Realm, collection: &str) -> bool {
     rules.is_some_and(|rules| rules.unique_keys)
 }
 
-/// Finds the handovers. Events do not have identifiers, so this reads the rows of all accounts.
+/// Finds the handovers. Events do not contain identifiers, so this reads the rows of all accounts.
 pub(crate) async fn find_handovers(
     archive: &mut Archive,
     survey: &mut Survey,
@@ -190,7 +192,7 @@ pub(crate) async fn find_handovers(
                     }
                 }
             }
-            // Open connections must answer their pings.
+            // Yield, so that open connections can answer keepalive pings.
             tokio::task::yield_now().await;
         }
         from = trails.rest;
@@ -206,12 +208,13 @@ pub(crate) async fn find_handovers(
     Ok(())
 }
 
-/// What a log entry has done to items without an event, because their collection had no feed.
+/// The item changes of a log entry that have no event, because their collection had no change feed.
 #[derive(Default)]
 struct Silent {
     /// The account, the collection and the stamp of each such item. A deletion has no stamp.
     items: Vec<(AccountId, String, Option<Stamp>)>,
-    /// The results of its transactions, if it has such items or creates an account.
+    /// The results of the entry's transactions. Filled only if the entry has such items or creates
+    /// an account.
     records: HashMap<Stamp, ItemsDone>,
 }
 
@@ -252,8 +255,8 @@ impl Silent {
         Ok(silent)
     }
 
-    /// The accounts and collections that the request with these events may have changed silently.
-    /// An entry has only the last version of a row, so a later stamp does not rule that out.
+    /// The accounts and collections that the request with these events may have changed without an
+    /// event. An entry has only the last version of a row, so rows with a later stamp count too.
     fn items_of(&self, events: &[Event]) -> Vec<(AccountId, String)> {
         let stamp = events[0].stamp;
         let Some(done) = self.records.get(&stamp).filter(|done| !done.is_all_announced) else {

@@ -23,7 +23,7 @@ use crate::{Change, Error, Field, Outcome, Value, field};
 pub(crate) struct Entry {
     pub(crate) index: u64,
     pub(crate) events: Vec<Event>,
-    /// Also the fields in which only a time has changed.
+    /// The changed fields, including those in which only a timestamp changed.
     pub(crate) changes: Vec<Change>,
     pub(crate) takes: Vec<Option<Stamp>>,
     pub(crate) has_use: bool,
@@ -36,7 +36,7 @@ pub(crate) struct Timeline<'s> {
     inventory: Inventory,
     sessions_ended_ms: u64,
     pub(crate) id: AccountId,
-    /// The record after the entries so far.
+    /// The account's record after the entries read so far.
     pub(crate) account: Option<v1::Account>,
     pub(crate) fields: BTreeMap<Field, Value>,
 }
@@ -100,7 +100,8 @@ impl<'s> Timeline<'s> {
                     let inventory = self
                         .open::<kind::Inventory>(&self.id, stored)?
                         .unwrap_or_default();
-                    // The deletion of a collection writes only its floor.
+                    // Deleting a collection writes no item rows. It only raises the collection's
+                    // `floor` in the inventory.
                     if inventory
                         .collections
                         .values()
@@ -146,7 +147,7 @@ impl<'s> Timeline<'s> {
         gone.map(|(field, _)| (field.clone(), None))
     }
 
-    /// Reads a row as a node would.
+    /// Decodes and decrypts a stored row as a node would.
     fn open<K: Kind>(&self, key: &K::Key, stored: Option<Bytes>) -> Result<Option<K::Value>, Error> {
         let Survey { realm, ring, .. } = self.survey;
         let mut rows = Rows::default();

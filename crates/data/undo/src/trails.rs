@@ -1,6 +1,6 @@
-//! Collects all versions of the wanted rows, by account. If they exceed the memory, the accounts
-//! with the last keys are dropped, and another pass begins with them. So no personal data is ever
-//! written to a disk. Accounts with ties to each other are kept or dropped together.
+//! Collects all versions of the wanted rows, by account. If they exceed the memory limit, the
+//! accounts with the highest keys are dropped and read in a later scan. So personal data is never
+//! spilled to disk. Accounts that are tied to each other are kept or dropped together.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,18 +14,18 @@ use crate::Error;
 use crate::archive::Archive;
 use crate::survey::{Survey, Wanted, new_event};
 
-/// The memory of a version besides its bytes.
+/// The memory overhead of one row version.
 const OVERHEAD_BYTES: usize = 256;
-/// The part of an account's key before its id.
+/// The length of an account key's prefix, before the account ID.
 const HEAD_BYTES: usize = 8;
-/// The rows of a group are stored under these bytes, its number, and the keys of its accounts. No
-/// account has this placement, so groups come last.
+/// The rows of a group are keyed by this prefix, the group's number and the account's key. No
+/// account has this placement, so groups sort last.
 const GROUP: [u8; 4] = [u8::MAX; 4];
 const GROUP_BYTES: usize = GROUP.len() + size_of::<u64>();
 /// Stands for all log indexes before the job.
 pub(crate) const BEFORE: u64 = 0;
 
-/// What a row is to its account, in the order in which an entry's rows are read.
+/// The kinds of an account's rows, in the order in which the rows of one entry are read.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Part {
     /// An event, with its position in the entry.
@@ -36,7 +36,7 @@ pub(crate) enum Part {
     Item(Box<ItemPlace>),
     /// The request with this stamp took an item. `None`: the stamp cannot be read.
     Take(Option<Stamp>),
-    /// A login, or any other item.
+    /// A login, or an item outside the wanted collections. Either shows that the account is in use.
     Use,
 }
 
@@ -54,7 +54,8 @@ pub(crate) struct Trails {
 }
 
 impl Trails {
-    /// Reads the units from this one on. The first one is kept whatever its size.
+    /// Reads units, starting at `from`, until `bytes_max` is reached. The first unit is kept
+    /// whatever its size.
     pub(crate) async fn read(
         archive: &mut Archive,
         survey: &Survey,
@@ -123,7 +124,7 @@ impl Trails {
         Some((owner[start..].to_vec(), trail))
     }
 
-    /// Takes the next account, and all that have ties to it. Empty: there is none.
+    /// Takes the next account and all accounts tied to it. Empty if none is left.
     pub(crate) fn pop_unit(&mut self) -> Vec<(Vec<u8>, Trail)> {
         let next = |trails: &Self| Some(unit(&trails.versions.first_key_value()?.0.0).to_vec());
         let (first, mut all) = (next(self), Vec::new());
@@ -133,7 +134,8 @@ impl Trails {
         all
     }
 
-    /// The name under which an account's rows are stored. `None`: it is not for this pass.
+    /// The key under which an account's rows are kept. `None`: this scan does not cover the
+    /// account.
     fn name(&self, wanted: &Wanted, owner: &[u8]) -> Option<Vec<u8>> {
         if !wanted.has(owner) {
             return None;
@@ -147,7 +149,7 @@ impl Trails {
         is_covered.then_some(name)
     }
 
-    /// The name of a row's account, and what the row is. `None`: it does not matter.
+    /// The key under which a row is kept, and the kind of the row. `None`: the row is not needed.
     fn part(&self, wanted: &Wanted, family: Family, key: &[u8]) -> Option<(Vec<u8>, Part)> {
         if !matches!(family, Family::Account | Family::Credential | Family::Activity) {
             return None;
@@ -215,7 +217,7 @@ impl Trails {
     }
 }
 
-/// The part of a name that is kept or dropped as one: a group, or an account outside of any.
+/// The prefix of `name` that is kept or dropped as a whole: a group, or an account without a group.
 fn unit(name: &[u8]) -> &[u8] {
     if name.starts_with(&GROUP) {
         &name[..GROUP_BYTES]
@@ -230,7 +232,7 @@ pub(crate) fn split_key(key: &[u8]) -> Option<(&[u8], &[u8])> {
     Some(key.split_at(HEAD_BYTES + id.len()))
 }
 
-/// The item that such a rest names.
+/// Parses an item's collection and key from the suffix that [`split_key`] returns.
 pub(crate) fn item_in(suffix: &[u8]) -> Option<ItemPlace> {
     let name = suffix.strip_prefix(&RowKind::Item.suffix())?;
     let (collection, key) = str::from_utf8(name).ok()?.split_once('/')?;

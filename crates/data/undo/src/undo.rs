@@ -1,8 +1,8 @@
-//! Undoes a job, a few accounts at a time. The archive ends when the run begins, so each plan is
-//! compared with the cluster before it is shown or written.
+//! Undoes a job, a few accounts at a time. The archive is read only up to the start of the run, so
+//! each plan is checked against the live cluster before it is shown or written.
 //!
-//! Changes without ties go first, so that a deleted account is back before its knots need it.
-//! Deletions and the ends of restrictions wait for the knots.
+//! Untied changes are written first, so that a deleted account is undeleted before its knots need
+//! it. Deletions and the lifting of restrictions wait until the knots are reverted.
 
 use futures::future::try_join_all;
 use holdfast_client::v1::{self, AccountState, ChangeKind};
@@ -28,11 +28,11 @@ use crate::{Backups, Change, Cluster, Conflict, Edit, Error, Field, Job, Outcome
 pub struct Options {
     /// Remove or shorten restrictions.
     pub lifts_restrictions: bool,
-    /// Bring back credentials, and items of secret collections.
+    /// Restore credentials, and items of secret collections.
     pub restores_secrets: bool,
-    /// The memory for rows. If they need more, the log is read several times.
+    /// The memory limit for rows. If the rows need more, the log is read several times.
     pub memory_bytes: usize,
-    /// What has expired until this time does not come back.
+    /// Items and restrictions that have expired by this time are not restored.
     pub now: Millis,
 }
 
@@ -50,8 +50,8 @@ impl Undo {
     /// Finds the job's accounts. Nothing is written yet.
     ///
     /// # Errors
-    /// If the job selects everything or nothing, the caller is no operator, or the backups cannot
-    /// tell all that has happened since the job began.
+    /// If the job selects everything or nothing, the caller is not an operator, or the backups do
+    /// not cover everything since the job began.
     pub async fn begin(
         writer: Writer,
         backups: Backups,
@@ -68,7 +68,8 @@ impl Undo {
         }
         Box::pin(require_operator(&writer.cluster)).await?;
         for id in std::mem::take(&mut job.accounts) {
-            // A mistyped id must not pass for an account that needs no repair.
+            // A mistyped ID must fail. Otherwise it would look like an account that needs no
+            // repair.
             let stored = writer
                 .cluster
                 .account(id.as_str())
@@ -117,15 +118,16 @@ impl Undo {
         self.survey.unseen.iter().cloned().collect()
     }
 
-    /// The collections that the end of an account's sessions reaches, and those that it does not.
+    /// The collections that are affected when an account's sessions are ended, and those that are
+    /// not.
     pub fn reach(&self) -> SessionReach {
         SessionReach::of_account(&self.survey.realm.value.config)
     }
 
-    /// Undoes some more accounts. `None`: all are done.
+    /// Undoes the next batch of accounts. `None`: all accounts are done.
     ///
     /// # Errors
-    /// If the cluster or the place fails. Some of these accounts may have changed.
+    /// If the cluster or the backup location fails. Some of these accounts may have changed.
     pub async fn next_round(&mut self) -> Result<Option<Vec<Edit>>, Error> {
         let mut plans = Vec::new();
         while plans.len() < self.writer.round() {
@@ -134,7 +136,7 @@ impl Undo {
                 for trail in unit {
                     let timeline = Timeline::new(&self.survey, trail)?;
                     plans.push(blame::plan(timeline, &self.job, &self.survey, self.options.now)?);
-                    // Open connections must answer their pings.
+                    // Yield, so that open connections can answer keepalive pings.
                     tokio::task::yield_now().await;
                 }
             } else if let Some(rest) = self.trails.rest.clone() {
@@ -185,7 +187,8 @@ impl Undo {
             !options.lifts_restrictions && change.lifts()
         });
         if !options.restores_secrets {
-            // Half of a replacement might leave an account without its second factor.
+            // If the old credential is not restored, keep its replacement too. Otherwise the
+            // account might be left without a second factor.
             let kind = |value: &Option<Value>| match value {
                 Some(Value::Credential(one)) => Some(one.value.kind()),
                 _ => None,
@@ -214,7 +217,8 @@ impl Undo {
     }
 }
 
-/// With a lesser role, an undo might stop halfway, and would not see all items of an account.
+/// Requires the operator role. With a lesser role, an undo might stop halfway, and would not see
+/// all items of an account.
 async fn require_operator(cluster: &Cluster) -> Result<(), Error> {
     let request = v1::GetCallerRequest::default();
     let caller = cluster.client.get_caller(request, &cluster.call).await?;
@@ -236,7 +240,8 @@ fn undeletes(change: &Change) -> bool {
     change.field == Field::Deletion && change.to.is_none()
 }
 
-/// Whether this is a restriction or deletion that should come back, or may have to, and does not.
+/// Whether a conflict prevents restoring a restriction or a deletion that the job removed or
+/// shortened, or may have.
 fn is_lost_ban(change: &Change) -> bool {
     match (&change.outcome, &change.from, &change.to) {
         // The earlier value is not known.
@@ -249,7 +254,7 @@ fn is_lost_ban(change: &Change) -> bool {
     }
 }
 
-/// Gives up an undeletion, and the changes that need it.
+/// Skips a planned undeletion, and the changes that depend on it.
 fn keep_deleted(edit: &mut Edit, why: &Conflict) {
     if edit.planned().any(|change| undeletes(change)) {
         edit.leave(why, undeletes);
@@ -257,7 +262,8 @@ fn keep_deleted(edit: &mut Edit, why: &Conflict) {
     }
 }
 
-/// Gives up a deletion while a knot stays. The purge would take one side of a transfer or a move.
+/// Skips the deletion of an account if one of its knots is not reverted. Otherwise the purge would
+/// remove one side of a transfer or handover.
 fn keep_tied(edit: &mut Edit) {
     let stays = |change: &Change| change.knot.is_some() && matches!(change.outcome, Outcome::Left(_));
     if edit.changes.iter().any(stays) {
@@ -266,7 +272,8 @@ fn keep_tied(edit: &mut Edit) {
     }
 }
 
-/// Whether the account has a credential of the job, or lacks a second factor, until this change.
+/// Whether, until this change is made, the account has a credential set by the job or lacks a
+/// second factor.
 fn is_unsafe(change: &Change) -> bool {
     match (&change.from, &change.to) {
         (None, Some(Value::Credential(lost))) => !matches!(lost.value, CredentialValue::PasswordHash(_)),
@@ -279,8 +286,8 @@ fn is_merge(change: &Change) -> bool {
     matches!(&change.field, Field::Other(name) if name.starts_with("merge."))
 }
 
-/// Without a lasting restriction, an undeleted account would for a while have the job's
-/// credentials, or lack its second factor.
+/// Skips an undeletion that no permanent restriction protects, if the account would briefly have
+/// the job's credentials or lack its second factor.
 fn keep_unprotected_deleted(edit: &mut Edit) {
     let lasts =
         |change: &mut Change| matches!(&change.to, Some(Value::Restriction(to)) if to.expire_time.is_none());
@@ -291,8 +298,8 @@ fn keep_unprotected_deleted(edit: &mut Edit) {
     }
 }
 
-/// Keeps the job's deletion, restrictions and credentials while what they may have replaced is not
-/// back.
+/// Keeps the job's deletion, restrictions and credentials if what they may have replaced cannot be
+/// restored.
 fn keep_replacements(edit: &mut Edit) {
     let (lacks_ban, mut lost) = (edit.changes.iter().any(is_lost_ban), Vec::new());
     for change in &edit.changes {
@@ -316,14 +323,14 @@ fn keep_replacements(edit: &mut Edit) {
                 let is_factor = !matches!(from.value, CredentialValue::PasswordHash(_));
                 lost.contains(&from.value.kind()) || (is_factor && lacks_factor)
             }
-            // A password must not come back without its second factor.
+            // A password must not be restored without its second factor.
             (None, Some(Value::Credential(_))) => !lost.is_empty() && !is_unsafe(change),
             _ => (lacks_ban || stays_unsafe) && change.lifts(),
         }
     });
 }
 
-/// Whether an account has a login or an item from after this time. Neither changes its etag.
+/// Whether the account has a login or an item write after `after`. Neither changes its etag.
 async fn is_used_after(cluster: &Cluster, account: &str, after: Millis) -> Result<bool, Error> {
     let (Cluster { client, call, .. }, name) = (cluster, cluster.name(account));
     let after = time::timestamp(after);
@@ -348,7 +355,7 @@ async fn is_used_after(cluster: &Cluster, account: &str, after: Millis) -> Resul
     }
 }
 
-/// Gives up the fields that have changed since the plan was made, and takes the new etag.
+/// Skips the fields that have changed since the plan was made, and adopts the current etag.
 async fn catch_up(cluster: &Cluster, plan: &mut Plan) -> Result<(), Error> {
     let edit = &mut plan.edit;
     let account = match cluster.account(&edit.account).await? {
@@ -390,7 +397,7 @@ async fn catch_up(cluster: &Cluster, plan: &mut Plan) -> Result<(), Error> {
     Ok(())
 }
 
-/// Gives up the fields that the account's history names after a known change.
+/// Skips the fields that, by the account's history, have changed since the change `is_known`.
 async fn leave_touched(
     cluster: &Cluster,
     edit: &mut Edit,
@@ -422,7 +429,7 @@ async fn leave_touched(
             });
         }
         if page.next_page_token.is_empty() {
-            // The known change has left the history, and later ones may have, too.
+            // The known change is no longer in the history, so later changes may be missing too.
             edit.leave(&Conflict::Meanwhile, |_| !of_items);
             return Ok(());
         }
@@ -430,7 +437,8 @@ async fn leave_touched(
     }
 }
 
-/// Gives up identifiers that another account has now. A verified one might take them away from it.
+/// Skips identifiers that now belong to another account. Adding a verified identifier might take it
+/// away from that account.
 async fn look_up(cluster: &Cluster, edit: &mut Edit, knots: &Knots) -> Result<(), Error> {
     let own = edit.account.clone();
     for change in edit.planned() {

@@ -1,5 +1,5 @@
-//! Takes knots back, newest first. A knot waits for the later steps of its fields, and stays if one
-//! of those stays. This is Kahn's topological sort.
+//! Reverts knots, newest first, in topological order (Kahn's algorithm). A knot waits for the later
+//! steps of its fields, and is skipped if one of those steps is skipped.
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
@@ -11,19 +11,20 @@ use crate::knots::Knots;
 use crate::reversal::{Party, Reversal};
 use crate::{Conflict, Error, Outcome, Value, Writer};
 
-/// The positions of a knot's changes, by the position of their plan.
+/// The indexes of a knot's changes, keyed by the index of their plan.
 type Members = BTreeMap<usize, Vec<usize>>;
 
 struct Unwinding<'u> {
     plans: &'u mut [Plan],
     knots: &'u Knots,
-    /// The knots that have no outcome yet, and for how many later steps each waits.
+    /// The knots without an outcome, each with the number of later steps that it waits for.
     open: BTreeMap<u64, (Members, usize)>,
-    /// The log indexes and numbers of those that wait for none.
+    /// The log index and number of each knot that waits for no other step.
     ready: BinaryHeap<(u64, u64)>,
 }
 
-/// Gives each tied change its outcome. In a dry run, those that could go back stay planned.
+/// Reverts the knots and records each change's outcome. In a dry run, revertible changes stay
+/// planned.
 pub(crate) async fn unwind(
     writer: &mut Writer,
     realm: &Realm,
@@ -82,8 +83,8 @@ impl<'u> Unwinding<'u> {
         }
     }
 
-    /// The next requests, and the number of their accounts. No two have the same account, because
-    /// each needs the etag that the one before leaves.
+    /// The next batch of requests, and how many accounts they change. No two requests share an
+    /// account, because the second would need the etag that results from the first.
     fn next_round(&mut self, writer: &Writer, realm: &Realm) -> (Vec<(u64, Reversal)>, usize) {
         let (mut round, mut busy) = (Vec::new(), BTreeSet::new());
         while let Some((_, number)) = self.ready.peek().copied()
@@ -115,12 +116,12 @@ impl<'u> Unwinding<'u> {
         Reversal::new(&writer.cluster, realm, &parties).map_err(Conflict::NotAtomic)
     }
 
-    /// Why the planned changes of a knot must stay.
+    /// Why a knot cannot be reverted, if there is a reason.
     fn obstacle(&self, number: u64) -> Option<Conflict> {
         let (knot, members) = (&self.knots[&number], &self.open[&number].0);
         let in_plan = |plan: &usize| {
             let (account, changes) = (&self.plans[*plan].edit.account, &self.plans[*plan].edit.changes);
-            // An account that was purged or merged has lost all its changes.
+            // The plan of a purged or merged account no longer has its changes.
             let Some(positions) = members.get(plan) else {
                 return Some(Conflict::Tied(account.clone()));
             };
@@ -138,7 +139,7 @@ impl<'u> Unwinding<'u> {
             .or_else(|| knot.plans.iter().find_map(in_plan))
     }
 
-    /// Notes the outcome of a knot. `etags` has those of the items that it wrote, by account.
+    /// Records the outcome of a knot. `etags` has the etag of the written items, by account.
     fn finish(&mut self, number: u64, outcome: &Outcome, etags: &BTreeMap<String, u64>) {
         let (members, _) = self.open.remove(&number).unwrap_or_default();
         for (plan, positions) in members {

@@ -1,5 +1,5 @@
-//! Carries out an edit with ordinary requests. So rules, roles, uniqueness, the feed and the audit
-//! log apply. Each request has an etag, and the requests of one account follow each other.
+//! Applies an edit through ordinary API requests, so rules, roles, uniqueness, the change feed and
+//! the audit log all apply. Each request has an etag, and one account's requests are sequential.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -13,16 +13,16 @@ use tonic::Code;
 
 use crate::{Change, Conflict, Edit, Field, Outcome, Value};
 
-/// The most accounts that change at once. Other requests wait behind them.
+/// The maximum number of accounts written concurrently. Other clients' requests queue behind them.
 const ROUND: usize = 32;
-/// How often an account is read again because its etag has changed.
+/// The maximum number of attempts for an account whose etag keeps changing.
 pub(crate) const ATTEMPTS: usize = 8;
-/// The [`rank`] of a deletion. From here on, changes wait for the account's knots.
+/// The [`rank`] of a deletion. Changes of this rank or higher wait for the account's knots.
 const AFTER_KNOTS: u8 = 7;
 
 /// A realm of a running cluster.
 pub struct Cluster {
-    /// Its client.
+    /// The client for the cluster.
     pub client: Client,
     /// `realms/{realm}`.
     pub realm: String,
@@ -51,7 +51,7 @@ impl Cluster {
     }
 }
 
-/// The realm owns items like an account that never changes.
+/// A placeholder account for the realm, which owns items like an account but has no record.
 pub(crate) fn realm_as_account() -> v1::Account {
     v1::Account {
         account_id: AccountId::realm().to_string(),
@@ -62,7 +62,7 @@ pub(crate) fn realm_as_account() -> v1::Account {
 /// Changes accounts at a limited rate.
 pub struct Writer {
     pub(crate) cluster: Cluster,
-    /// `None`: nothing is written.
+    /// `None` in a dry run.
     pub(crate) context: Option<v1::RequestContext>,
     rate: NonZeroU32,
     next_round: Instant,
@@ -92,8 +92,9 @@ impl Writer {
         }
     }
 
-    /// Sends the planned changes that are in no knot. `false`: the rest must be judged again,
-    /// because the account has changed, or a deletion, restriction or credential was refused.
+    /// Sends the planned changes that are in no knot. Returns `false` if the remaining changes must
+    /// be re-evaluated, because the account changed, or a deletion, restriction or credential was
+    /// refused.
     pub(crate) async fn write(&self, edit: &mut Edit) -> Result<bool, ClientError> {
         if self.context.is_none() {
             return Ok(true);
@@ -122,7 +123,8 @@ impl Writer {
             };
             let outcome = match sent {
                 Ok(revision) => {
-                    // A credential's own etag lets other changes of the account pass unseen.
+                    // A request under a credential's etag does not detect other changes of the
+                    // account. Advance by one at most, so that the next request does.
                     edit.revision = revision.min(edit.revision + 1);
                     changes.iter().for_each(|change| change.relabel(&mut edit.labels));
                     Outcome::Done
@@ -310,7 +312,7 @@ impl Writer {
                 ItemValue::Json(text) => v1::put_item_request::Value::Json(text),
             }),
             expire_time: to.expire_time.map(time::timestamp),
-            // Otherwise an item without an end would get the collection's.
+            // Without this, an item that has no expiry would get the collection's default TTL.
             restored_update_time: Some(time::timestamp(to.update_time)),
             ..Default::default()
         };
@@ -318,7 +320,8 @@ impl Writer {
     }
 }
 
-/// The request for these changes of an account with these labels, without its name and etag.
+/// Builds the update request for `changes`, without name and etag. `labels` holds the account's
+/// current labels.
 pub(crate) fn updating<'c>(
     labels: BTreeMap<String, String>,
     changes: impl Iterator<Item = &'c Change>,
@@ -339,7 +342,7 @@ pub(crate) fn updating<'c>(
             (Field::Text("display_name"), Some(Value::Text(to))) => account.display_name = to,
             (Field::Text("locale"), Some(Value::Text(to))) => account.locale = to,
             (Field::Text("time_zone"), Some(Value::Text(to))) => account.time_zone = to,
-            // The mask alone clears a text.
+            // A text field is cleared by listing it in the update mask without a value.
             _ => {}
         }
         if !matches!(change.field, Field::Attribute(_)) && !paths.contains(&change.field.group()) {
@@ -353,8 +356,8 @@ pub(crate) fn updating<'c>(
     request
 }
 
-/// What makes a change of identifiers. `moved` has those that come from other accounts, and the
-/// names of these.
+/// Converts a change into identifier operations. `moved` lists the identifiers that come from other
+/// accounts, each with the name of its source account.
 pub(crate) fn identifier_changes(
     change: &Change,
     moved: &[(&v1::Identifier, String)],
@@ -367,7 +370,8 @@ pub(crate) fn identifier_changes(
             .find(|(one, _)| is_one(one, new))
             .map(|(_, name)| name.clone())
     };
-    // A move cannot mark the primary one. The first that is not marked otherwise becomes it.
+    // A move cannot set the primary flag. The first identifier without an explicit flag becomes
+    // primary, so the primary one is sent first.
     let moves_primary = to.iter().any(|new| new.primary() && giver(new).is_some());
     let mut set: Vec<_> = to
         .iter()
@@ -400,8 +404,9 @@ pub(crate) fn is_updated(change: &Change) -> bool {
     )
 }
 
-/// The order of an account's changes. A run may end after any of them, so what protects the
-/// account is added first and removed last. Only the restrictions of a deleted account can change.
+/// The order in which an account's changes are written. A run may stop after any change, so
+/// protections are added first and removed last. On a deleted account, only restrictions can
+/// change.
 fn rank(change: &Change) -> u8 {
     match (&change.field, &change.to) {
         // The steps of a field must keep their order.
@@ -419,7 +424,8 @@ fn rank(change: &Change) -> u8 {
     }
 }
 
-/// The conflict, if the cluster has said no to this one request, so that the others can go on.
+/// Converts the refusal of a single request into a conflict, so that the run can continue. Any
+/// other error is returned.
 pub(crate) fn refusal(error: ClientError, has_secret: bool) -> Result<Conflict, ClientError> {
     let is_general = matches!(
         error.code,
@@ -452,7 +458,7 @@ pub(crate) fn is_one(one: &v1::Identifier, other: &v1::Identifier) -> bool {
     (one.kind, &one.issuer, &one.canonical_value) == (other.kind, &other.issuer, &other.canonical_value)
 }
 
-/// The identifiers of the first value that the second lacks.
+/// The identifiers that are in `has` but not in `lacks`.
 pub(crate) fn only_in<'v>(
     has: &'v Option<Value>,
     lacks: &'v Option<Value>,
@@ -466,7 +472,7 @@ pub(crate) fn reference(identifier: &v1::Identifier) -> v1::IdentifierReference 
         kind: identifier.kind,
         issuer: identifier.issuer.clone(),
         value: match identifier.kind() {
-            // The realm's region may have changed since the number was typed.
+            // The realm's region may have changed since the number was entered.
             v1::IdentifierKind::Phone => identifier.canonical_value.clone(),
             _ => identifier.value.clone(),
         },
