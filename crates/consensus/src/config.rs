@@ -19,8 +19,8 @@ pub struct PeerAddresses {
     pub client: String,
     /// The admin port.
     pub admin: String,
-    /// The data directory the member joined with. `None` for founders, whose directories the other
-    /// founders remember (see [`Group::initialize`](crate::Group::initialize)).
+    /// The data directory that the member joined with. `None` for the initial members, whose
+    /// directories are stored separately (see [`Group::initialize`](crate::Group::initialize)).
     pub directory: Option<Directory>,
 }
 
@@ -32,7 +32,7 @@ impl PeerAddresses {
 }
 
 /// Adds TLS to a connection to a peer, or says why it cannot. The node supplies it, because it
-/// knows which certificates to show and to accept.
+/// knows which certificates to present and to accept.
 #[derive(Clone)]
 pub struct PeerTls(pub Arc<dyn Fn(Endpoint) -> Result<Endpoint, String> + Send + Sync>);
 
@@ -77,17 +77,17 @@ pub struct ConsensusConfig {
     /// Timeout of one request to a peer in the same region, connecting included, milliseconds.
     pub rpc_timeout_ms: u64,
     /// Number of applied changes kept in the log, so that a follower needs no snapshot after a
-    /// short absence. Here and below, an entry counts as many as it has changes, and at least as
-    /// one.
+    /// short absence. Here and below, limits count changes, not entries; every entry counts as at
+    /// least one change.
     pub log_entries_kept: u64,
     /// If a member does not answer and is this many changes behind, the log is purged past its
     /// position, and it gets a snapshot later. For a member that answers or is receiving a
     /// snapshot, the log is kept as long as the disk has space.
     pub log_entries_kept_max: u64,
-    /// A snapshot is taken, and the memory tables are flushed, once applied changes have filled
-    /// about this much of them, bytes. It should be less than the size at which the engine flushes
-    /// by itself. Until the size of changes is known, a snapshot is taken each time
-    /// `log_entries_kept` of them have been applied.
+    /// A snapshot is taken, and the memtables are flushed, once applied changes fill about this
+    /// many bytes of them. It should be less than the size at which the engine flushes by itself.
+    /// Until the average size of a change is known, a snapshot is taken every `log_entries_kept`
+    /// changes.
     pub flush_bytes: u64,
     /// Free disk space required to keep more of the log than usual, bytes. With less, at most four
     /// times `log_entries_kept_max` changes are kept for members that are catching up.
@@ -102,13 +102,13 @@ pub struct ConsensusConfig {
     pub hot_rows_bytes: usize,
     /// Maximum number of entries in one replication request.
     pub append_entries_max: u64,
-    /// How often a follower that gets no reads passes a read barrier, milliseconds. So it always
-    /// knows the maximum age of its state. 0: never.
+    /// How often an idle follower runs a read barrier, milliseconds, so that it always has a bound
+    /// on its staleness. 0: never.
     pub staleness_probe_ms: u64,
 }
 
 impl ConsensusConfig {
-    /// Settings for a local network and this identity.
+    /// The default settings for this node, suited to a local network.
     pub fn new(cluster_id: ClusterId, node_id: NodeId) -> Self {
         ConsensusConfig {
             cluster_id,

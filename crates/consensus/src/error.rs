@@ -1,4 +1,4 @@
-//! Errors, divided by what the caller may conclude from them.
+//! Errors, grouped by what the caller may conclude from them.
 
 use holdfast_types::NodeId;
 
@@ -11,9 +11,9 @@ pub enum StartError {
          point it at its own directory, or at an empty one under a node id that was never used"
     )]
     OtherCluster {
-        /// What the directory says.
+        /// The cluster ID stored in the directory.
         found: String,
-        /// What the configuration says.
+        /// The configured cluster ID.
         configured: String,
     },
     /// The data directory belongs to another node.
@@ -23,9 +23,9 @@ pub enum StartError {
          or give node {configured} its own directory"
     )]
     OtherNode {
-        /// What the directory says.
+        /// The node ID stored in the directory.
         found: NodeId,
-        /// What the configuration says.
+        /// The configured node ID.
         configured: NodeId,
     },
     /// A newer release wrote the directory.
@@ -34,12 +34,12 @@ pub enum StartError {
          install the release that wrote it, or a newer one"
     )]
     NewerFormat {
-        /// What the directory says.
+        /// The format of the directory.
         found: u32,
-        /// The newest this build knows.
+        /// The newest format that this build supports.
         known: u32,
     },
-    /// The upgrade to a newer release is final.
+    /// The upgrade to a newer release has been finalized, so this release cannot use the data.
     #[error("{0}. The data is intact, so keep this directory")]
     NewerLevel(String),
     /// A restore into the directory was interrupted.
@@ -116,9 +116,9 @@ pub enum MembershipError {
     /// The membership is not the one the caller's decision was based on. Nothing happened.
     #[error("the membership changed: expected {expected}, found {found}")]
     Changed {
-        /// What the caller expected.
+        /// The membership ID that the caller expected.
         expected: String,
-        /// What it is.
+        /// The actual membership ID.
         found: String,
     },
     /// The change is invalid or would be unsafe. Nothing happened.

@@ -216,7 +216,7 @@ impl Rewriting for FailStop {
     }
 }
 
-/// A pass whose failures stop the node, and which ends when the node has failed.
+/// An erasure compaction whose failures stop the node, and which ends when the node has failed.
 struct FailStopRewrite {
     rewrite: Box<dyn Rewrite>,
     node: FailStop,

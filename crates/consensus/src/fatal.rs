@@ -1,4 +1,4 @@
-//! The place to report failures that must stop the node.
+//! The sink for failures that must stop the node.
 //!
 //! After a failed sync, damage, or an entry that does not decode, the node must not acknowledge,
 //! vote or retry. The module that notices reports the failure here once and does nothing more. The

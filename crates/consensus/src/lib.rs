@@ -15,7 +15,7 @@
 //! 4. Once a quorum has synced the entry, `apply` executes it by the machine's rules, in one atomic
 //!    batch. Then the proposer gets the reply.
 //!
-//! A folder uses only those above it:
+//! Each folder depends only on those listed above it:
 //!
 //! | folder | what it does |
 //! |---|---|
@@ -29,8 +29,8 @@
 //! | `restore` | the state and the log for backups, and a new cluster from a backup or a survivor |
 //! | `group` | puts all of this together, serves the peers, and does the background work |
 //!
-//! The single files are shared. Among them, `runtime` is the seam at which the simulator replaces
-//! tokio, and `trace` finds a request in the logs of all members.
+//! The top-level files are shared by all folders. `runtime` is where the simulator replaces tokio,
+//! and `trace` lets a request be traced through the logs of all members.
 
 mod apply;
 mod config;

@@ -84,8 +84,7 @@ pub(crate) fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static
     }
 }
 
-/// A queue from which several tasks, its *servers*, take items. One server at a time takes
-/// everything that is waiting.
+/// A queue shared by several consumer tasks. One consumer at a time drains all waiting items.
 pub(crate) struct Shared<T>(Arc<tokio_sync::Mutex<tokio_sync::mpsc::UnboundedReceiver<T>>>);
 
 impl<T> Clone for Shared<T> {
@@ -107,7 +106,7 @@ impl<T> Shared<T> {
     }
 
     /// Like [`take`](Self::take), but lets other tasks run after the first item has arrived, so
-    /// that they can add more. The queue stays locked until then, because another server would
+    /// that they can add more. The queue stays locked until then, because another consumer would
     /// take the new items.
     pub(crate) async fn take_after_others(&self) -> Option<Vec<T>> {
         let mut queue = self.0.lock().await;
@@ -116,7 +115,7 @@ impl<T> Shared<T> {
         Some(with_those_behind(first, &mut queue))
     }
 
-    /// Takes what is waiting now, if anything. Returns nothing while another server is taking
+    /// Takes what is waiting now, if anything. Returns nothing while another consumer is taking
     /// items.
     pub(crate) fn take_waiting(&self) -> Vec<T> {
         match self.0.try_lock() {

@@ -33,7 +33,7 @@ pub struct ReadPoint {
 /// A command that a quorum accepted and this node applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Committed {
-    /// Its place in the log.
+    /// The log index of the command.
     pub index: u64,
     /// The result of applying it.
     pub reply: holdfast_machine::Reply,
@@ -44,7 +44,7 @@ pub struct Committed {
 pub struct LogPosition {
     /// The leader's term.
     pub term: u64,
-    /// The place in the log.
+    /// The log index.
     pub index: u64,
 }
 
@@ -92,7 +92,7 @@ pub enum Role {
     Follower,
     /// Stands for election.
     Candidate,
-    /// Leads.
+    /// Is the leader.
     Leader,
     /// Stopped or stopping.
     Stopped,
@@ -115,11 +115,11 @@ pub struct MemberStatus {
     pub id: NodeId,
     /// Whether its vote counts.
     pub role: MemberRole,
-    /// Where it can be reached.
+    /// The member's addresses.
     pub addresses: PeerAddresses,
-    /// Where it runs.
+    /// The member's location.
     pub location: Location,
-    /// The last log index known to be stored there. Known only to the leader.
+    /// The last log index that the member is known to have stored. Known only to the leader.
     pub matched: Option<u64>,
     /// Time since its last answer, milliseconds. Known only to the leader.
     pub last_heard_ms: Option<u64>,
@@ -144,7 +144,7 @@ pub struct SnapshotStatus {
     pub step: SnapshotStep,
     /// Bytes of rows sent.
     pub sent_bytes: u64,
-    /// Approximate share of this step that is done, from 0 to 1.
+    /// Approximate fraction of this step that is done, from 0 to 1.
     pub share: f64,
     /// Estimated time until this step is done, milliseconds. `None` if it is too early for an
     /// estimate.

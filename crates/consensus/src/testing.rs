@@ -1,4 +1,4 @@
-//! Openraft's own suite for log stores and state machines, over any engine.
+//! Runs openraft's test suite for log stores and state machines on any engine.
 
 use std::future::Future;
 use std::sync::Arc;

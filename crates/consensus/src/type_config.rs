@@ -35,7 +35,7 @@ pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Type
 pub(crate) type Snapshot<Data> = openraft::type_config::alias::SnapshotOf<TypeConfig, Data>;
 /// A member's answer to a request with entries, or to a heartbeat.
 pub(crate) type AppendAnswer = openraft::raft::AppendResult<TypeConfig>;
-/// The same, or why there is none.
+/// An [`AppendAnswer`], or the error of the call.
 pub(crate) type AppendResult = Result<AppendAnswer, RPCError<TypeConfig>>;
 
 /// The log id of `index` in `term`.

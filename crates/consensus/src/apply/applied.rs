@@ -38,7 +38,8 @@ pub(crate) struct Applied {
     hot: Arc<HotRows>,
     /// The digests that the state had after recent entries.
     pub(super) digests: Mutex<RecentDigests>,
-    /// Digests from the last rehearsal. One suspect may have the entries that the other lacks.
+    /// The digests from the last rehearsal. They are shared with other members, because one suspect
+    /// may have entries that the other lacks.
     rehearsed: Mutex<Vec<StateDigest>>,
     events: Mutex<ChangeCount>,
     log_count: Mutex<LogCount>,
@@ -66,13 +67,13 @@ struct SharedView {
     /// True while a snapshot is being installed. Until it is complete, readers get the state before
     /// it.
     frozen: bool,
-    /// Grows with each write that readers can see. A new view gets this number, by which
-    /// [`HotRows`] knows the rows that are valid for the view.
+    /// Incremented by each write that becomes visible. A new view records this number, so that
+    /// [`HotRows`] can tell which cached rows are valid for the view.
     generation: u64,
 }
 
 impl Applied {
-    /// The state that a process begins with.
+    /// Creates the applied state from what is stored at startup.
     pub(super) fn open(
         engine: Arc<dyn Engine>,
         shard: ShardId,
@@ -93,7 +94,7 @@ impl Applied {
             rehearsed: Mutex::default(),
             events: Mutex::default(),
             log_count: Mutex::default(),
-            // The engine flushes what it recovers.
+            // The engine flushes the writes that it recovers at startup.
             flushed: Mutex::new(stored.last),
             doubts: Doubts::starting_at(last),
         };
@@ -185,7 +186,7 @@ impl Applied {
         }
     }
 
-    /// Tells [`HotRows`] of the rows that `batch` changes. This must happen before it is written.
+    /// Updates [`HotRows`] with the rows that `batch` changes. Call it before the batch is written.
     pub(super) fn writing(&self, batch: &Batch) {
         let generation = self.read_view().generation + 1;
         self.hot.writing(batch, generation);
@@ -201,8 +202,8 @@ impl Applied {
         }
     }
 
-    /// Closes the shared view once its readers are done. While nothing is applied, it would stay
-    /// open for ever, and a pass would wait for it.
+    /// Closes the shared view once its readers are done. On an idle node, the view would otherwise
+    /// stay open forever and block erasure compaction.
     pub(crate) fn release_view(&self) {
         let mut shared = self.lock_view();
         if !shared.frozen {
@@ -240,8 +241,8 @@ impl Applied {
         self.digests.lock().after(index)
     }
 
-    /// Some of the digests that the state had after recent entries, for other members to compare.
-    /// Those that it will have after rehearsed entries are included.
+    /// A sample of the state digests after recent entries, for other members to compare. It
+    /// includes the digests of rehearsed entries that are not applied yet.
     pub(crate) fn digests(&self) -> Vec<StateDigest> {
         let next_index = self.next_index();
         let mut rehearsed = self.rehearsed.lock();
@@ -264,7 +265,7 @@ impl Applied {
         MutexGuard::map(self.log_count.lock(), |log| &mut log.count)
     }
 
-    /// The same, but an entry counts only as many changes as it has events, and at least one.
+    /// Like [`Self::changes`], but an entry counts as its number of events, and at least as one.
     pub(crate) fn events(&self) -> MutexGuard<'_, ChangeCount> {
         self.events.lock()
     }
@@ -311,7 +312,7 @@ impl Applied {
     pub(super) fn publish(&self, state: &State, last: Option<LogId>) {
         if let Some(last) = last {
             let mut digests = self.digests.lock();
-            // At a start and after an install, nothing is known of the entries before.
+            // After a start or a snapshot install, no digest is recorded for this entry yet.
             if digests.after(last.index).is_none() {
                 digests.add(last.index, state.digest);
             }
@@ -339,7 +340,7 @@ impl Applied {
     }
 }
 
-/// The stored facts about the applied state.
+/// The stored metadata of the applied state.
 pub(crate) struct Stored {
     pub(crate) state: State,
     /// The last applied entry.
@@ -348,7 +349,7 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
-    /// Reads the shard's own state, even if this release does not support its feature level.
+    /// Reads the shard's [`State`], even if this release does not support its feature level.
     pub(crate) fn state(view: &dyn View, shard: ShardId) -> io::Result<State> {
         let stored = view.get(Family::Meta, &layout::state_key(shard));
         match stored.map_err(io::Error::other)? {

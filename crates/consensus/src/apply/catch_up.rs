@@ -22,7 +22,7 @@ impl CatchUp {
         READ.scope(self.clone(), read)
     }
 
-    /// Waits until the observed read has been waiting for this long. Never returns if it does not.
+    /// Returns once the observed read has waited for `patience`. Otherwise it never returns.
     pub async fn takes(&self, patience: Duration) {
         loop {
             let waited = self.0.lock().map_or(Duration::ZERO, |since| since.elapsed());

@@ -1,19 +1,21 @@
-//! Knows whether another member has confirmed this replica's state.
+//! Tracks whether another member has confirmed this replica's state.
 //!
-//! A sequenced entry takes effect only on the state that its leader had. A replica *skips* it
-//! otherwise. Nearly always all replicas do, because the leader has lost an earlier entry. But a
-//! damaged replica skips entries that the others apply, and so lacks acknowledged writes.
+//! A sequenced entry takes effect only on the state that its leader evaluated it on. On any other
+//! state, a replica *skips* the entry. Nearly always all replicas skip it, because the leader lost
+//! an earlier entry. But a damaged replica skips entries that the others apply, and so lacks
+//! acknowledged writes.
 //!
-//! So the state is in doubt after it has skipped an entry of another node. It is also in doubt
-//! after a start, because the last process may have ended in doubt. The doubt ends as soon as
-//! another member is known to have the same state: its entry takes effect here, or it reports the
-//! same digest.
+//! So the state is in doubt after the replica has skipped an entry of another node. It is also in
+//! doubt after a start, because the last process may have ended in doubt. The doubt ends as soon as
+//! another member is known to have the same state: that member's entry takes effect here, or it
+//! reports the same digest.
 
 use tokio::sync::{Notify, watch};
 
 use crate::apply::catch_up::Waiting;
 
-/// Each is the index after a log entry, or 0 for none.
+/// How far the state is in doubt, and how far it is confirmed. Each is a log index plus one, or 0
+/// for none.
 #[derive(Debug, Default, Clone, Copy)]
 struct Marks {
     doubted: u64,
@@ -23,7 +25,7 @@ struct Marks {
 /// The doubts about the state of this replica.
 #[derive(Debug, Default)]
 pub(crate) struct Doubts {
-    /// The index after the last entry that this process began with, or 0 for none.
+    /// The index after the last entry that was applied at startup, or 0 for none.
     start: u64,
     marks: watch::Sender<Marks>,
     /// Notified when there is a reason to compare this replica with the others.
@@ -31,7 +33,7 @@ pub(crate) struct Doubts {
 }
 
 impl Doubts {
-    /// No doubts yet, in a process that begins with the state after the entry at `last`.
+    /// Creates the tracker at startup, without doubts. `last` is the last applied entry.
     pub(crate) fn starting_at(last: Option<u64>) -> Self {
         Doubts {
             start: last.map_or(0, |index| index + 1),
@@ -39,9 +41,10 @@ impl Doubts {
         }
     }
 
-    /// Whether another member has had the state that this process began with. This differs from
-    /// [`Self::are_settled`] only at feature level 1. There a start raises no doubt, because
-    /// members with release 0.1.0 could not end it. Reads go on, but the archive must still wait.
+    /// Whether another member has confirmed the state that this process started with. This differs
+    /// from [`Self::are_settled`] only at feature level 1. At that level a start raises no doubt,
+    /// because members on release 0.1.0 cannot confirm a state. Reads are served, but log archiving
+    /// must still wait.
     pub(crate) fn is_start_confirmed(&self) -> bool {
         self.marks.borrow().confirmed >= self.start
     }
@@ -67,7 +70,7 @@ impl Doubts {
         marks.confirmed >= marks.doubted
     }
 
-    /// Waits until the present doubts have ended. Later ones do not prolong the wait.
+    /// Waits until the current doubts are settled. Doubts raised later do not prolong the wait.
     pub(crate) async fn settled(&self) {
         let Marks { doubted, confirmed } = *self.marks.borrow();
         if confirmed < doubted {

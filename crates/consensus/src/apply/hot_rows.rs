@@ -26,7 +26,7 @@ use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{Equivalent, OptionsBuilder, Weighter};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Number of locks, each for a part of the marks.
+/// Number of lock stripes for the marks.
 const LOCKS: usize = 64;
 /// Expected size of a row, for sizing the cache's tables.
 const ROW_BYTES: u64 = 512;
@@ -34,18 +34,19 @@ const ROW_BYTES: u64 = 512;
 const OVERHEAD_BYTES: u64 = 192;
 /// A larger row enters the cache only when it is read.
 const SESSION_BYTES_MAX: usize = 2 << 10;
-/// The share of the cache for rows that were used again. The rest is for new rows, which must stay
-/// until the next check of their session.
+/// The fraction of the cache for rows that were read more than once. The rest is for new rows,
+/// which must stay cached until their session is next checked.
 const PROVEN_SHARE: f64 = 0.7;
 
-/// Whether rows of this family are kept: the four rows of a login, and those that every call needs.
+/// Whether rows of this family are cached: the four families that a login reads, and `Meta`, which
+/// every call reads.
 fn is_kept(family: Family) -> bool {
     use Family::{Account, Activity, Claim, Credential, Meta};
     matches!(family, Account | Claim | Credential | Activity | Meta)
 }
 
-/// Whether a row enters the cache at its write: those of a session do, because checks follow. Apply
-/// cannot tell them from other small items. Those leave again after their probation.
+/// Whether a row is cached as soon as it is written. Session rows are, because session checks
+/// follow soon. Other small items look the same here, but are evicted early if nobody reads them.
 fn is_read_soon(family: Family, key: &[u8], value: &[u8]) -> bool {
     let is_kind = |kind: RowKind| kind.family() == family && kind.has_key(key);
     let is_of_item = is_kind(RowKind::Item) || is_kind(RowKind::Inventory);
@@ -77,7 +78,7 @@ fn mark_of(family: Family, key: &[u8]) -> u32 {
     (hash(family, key) % HOT_ROW_MARKS as u64) as u32
 }
 
-/// Passes on a hash that is complete already.
+/// A hasher that passes a precomputed hash through.
 #[derive(Default)]
 struct Hashed(u64);
 
@@ -127,7 +128,7 @@ impl Weighter<Key<Box<[u8]>>, Hot> for Weight {
 pub(crate) struct HotRows {
     rows: Cache<Key<Box<[u8]>>, Hot, Weight, BuildHasherDefault<Hashed>>,
     marks: Box<[AtomicU64]>,
-    /// Held while a mark is set, and from the check of a mark until the row is in memory.
+    /// Held while a mark is set, and from checking a mark until the row is inserted into the cache.
     locks: [Mutex<()>; LOCKS],
     /// For each family, a mark for all its keys.
     floors: [AtomicU64; Family::ALL.len()],
@@ -164,12 +165,12 @@ impl HotRows {
         &self.floors[at.expect("all families are listed")]
     }
 
-    /// No batch after this generation has written the row.
+    /// An upper bound on the generation in which the row was last written.
     fn last_written(&self, family: Family, key: &[u8]) -> u64 {
         self.last_marked(family, mark_of(family, key))
     }
 
-    /// The same for all rows with this mark.
+    /// An upper bound on the generation in which any row with this mark was last written.
     fn last_marked(&self, family: Family, mark: u32) -> u64 {
         let mark = self.marks[mark as usize].load(Ordering::Acquire);
         mark.max(self.floor(family).load(Ordering::Acquire))
@@ -191,22 +192,23 @@ impl HotRows {
         let (mark, lock) = self.mark(family, key);
         let _lock = lock.lock();
         mark.store(generation, Ordering::Release);
-        // Every call needs rows of `Meta`, so a bug with those would not be a subtle one.
+        // The planted bug excludes `Meta`: every call reads it, so stale rows there would be too
+        // easy to detect.
         if !is_kept(family) || (planted!("hot-row-outlives-its-write") && family != Family::Meta) {
             return;
         }
         let Some(value) = value else {
             return drop(self.rows.remove(&Key(family, key)));
         };
-        // Any other row that was not read recently would only push out those that were.
+        // Caching other rows on write would only evict rows that are being read.
         if is_read_soon(family, key, value) || self.rows.contains_key(&Key(family, key)) {
-            // The value is copied, because it is a part of a whole log entry.
+            // Copy the value, because a slice would keep the whole log entry in memory.
             let hot = Hot::new(generation, Some(Bytes::copy_from_slice(value)));
             self.rows.insert(Key(family, key.into()), hot);
         }
     }
 
-    /// Removes all rows of these families. Views before `generation` cannot bring them back.
+    /// Evicts all rows of these families. Views older than `generation` cannot cache them again.
     pub(crate) fn forget(&self, families: &[Family], generation: u64) {
         let _locks = self.locks.each_ref().map(Mutex::lock);
         for family in families {
@@ -230,7 +232,7 @@ impl HotView {
     /// The row, if it is in memory and valid for this view.
     fn kept(&self, family: Family, key: &[u8]) -> Option<Hot> {
         let hot = is_kept(family).then(|| self.hot.rows.get(&Key(family, key)))??;
-        // Simulated stores are so small that no row would ever be pushed out.
+        // Simulated stores are so small that no row would ever be evicted.
         if hot.generation > self.generation || unlucky!("hot.row-was-pushed-out") {
             return None;
         }
@@ -238,8 +240,8 @@ impl HotView {
         Some(hot)
     }
 
-    /// Puts a row that this view has read into memory, unless it has changed since. Only the few
-    /// rows of `Meta` are kept when they are absent.
+    /// Caches a row that this view has read, unless the row has changed since. Absent rows are
+    /// cached only for `Meta`, which has few keys.
     fn keep(&self, family: Family, key: &[u8], value: Option<&Bytes>) {
         if !is_kept(family) || (value.is_none() && family != Family::Meta) {
             return;
@@ -318,7 +320,7 @@ impl View for HotView {
         let hot = self.hot.rows.peek(&Key(family, key));
         if let Some(hot) = hot.filter(|hot| hot.generation <= self.generation) {
             let attached = Some(made);
-            // The row may have been pushed out just now.
+            // The row may just have been evicted.
             drop(
                 self.hot
                     .rows

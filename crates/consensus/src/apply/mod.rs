@@ -1,5 +1,4 @@
-//! Applies committed entries by the rules of `holdfast_machine`, in one atomic batch after the
-//! other.
+//! Applies committed entries by the rules of `holdfast_machine`, in a sequence of atomic batches.
 //!
 //! A batch holds the rows of many commands, the machine's own [`State`], the last applied log id
 //! and, if it changed, the membership. So a crash never leaves one without the others. A batch is
@@ -60,7 +59,7 @@ use crate::type_config::{
 const BATCH_ENTRIES_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// Raft with this state machine. The type is here, because it names the machine.
+/// The Raft instance. The alias is defined here because it depends on [`StateMachine`].
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// The decoded content of an entry.
@@ -130,9 +129,10 @@ struct Executed {
     /// reason is nearly always that its leader lost an entry. It may also be that this replica
     /// differs from the leader's.
     other_state: bool,
-    /// The last such command that another node has proposed.
+    /// The index of the last such command that another node proposed.
     skipped: Option<u64>,
-    /// The last sequenced command of another node that took effect. That node had the same state.
+    /// The index of the last sequenced command from another node that took effect. This proves that
+    /// the two nodes had the same state.
     shared: Option<u64>,
 }
 
@@ -148,8 +148,8 @@ pub(crate) struct StateMachine {
     fatal: FatalSink,
     shared: Arc<Applied>,
     stored: Stored,
-    /// The last index that the log had at the start. This node may have proposed these entries
-    /// itself, so they do not confirm its state.
+    /// The last log index at startup. This node may have proposed the entries up to it, so they do
+    /// not confirm its state.
     tail: Option<u64>,
 }
 
@@ -184,7 +184,7 @@ impl StateMachine {
         self.stored.last
     }
 
-    /// The shard's own state.
+    /// The shard's metadata, such as log clock and digest, without rows.
     pub(crate) fn state(&self) -> &State {
         &self.stored.state
     }
@@ -232,7 +232,7 @@ impl StateMachine {
             reached!("apply.silent-after-failure");
             return Err(io::Error::other(reason));
         }
-        // First, so that no reader gets the new state without the doubt.
+        // Raise the doubt before publishing, so that no reader sees the new state without it.
         if let Some(index) = executed.skipped
             && !planted!("state-used-without-confirmation")
         {
@@ -413,7 +413,7 @@ impl StateMachine {
     }
 }
 
-/// A planted bug: request ids expire by the local clock instead of the replicated one.
+/// A planted bug: request IDs expire by the local clock instead of the replicated one.
 fn expire_by_own_clock(command: &mut Command) {
     if let Body::ExpireRequests { before, .. } = &mut command.body {
         let window_ms = command.wall.0.saturating_sub(before.0);
@@ -475,11 +475,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMeta,
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
-        // The rows of a snapshot from the network are already staged. The turn keeps other
+        // The rows of a snapshot from the network are already staged. Holding `_turn` keeps other
         // snapshots from replacing them until they are installed.
         let (_turn, tables) = match snapshot {
             SnapshotData::Incoming { mut turn, tables } => {
-                // The install discards the tables, so this load cannot be continued.
+                // The install discards the staged tables, so the transfer cannot be resumed.
                 *turn = None;
                 (Some(turn), tables)
             }
@@ -493,7 +493,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 // get the old view.
                 self.shared.thaw();
                 *self.shared.digests.lock() = RecentDigests::default();
-                // A snapshot is installed as files.
+                // A snapshot is ingested as table files, so it needs no flush.
                 self.shared.note_flushed(self.stored.last);
                 self.shared.publish(&self.stored.state, self.stored.last);
                 reached!("snapshot.installed");

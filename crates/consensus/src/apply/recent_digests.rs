@@ -1,20 +1,20 @@
 //! The digests of the last states, so that members can find out whether they have the same state.
 //!
-//! Members apply the log at different speeds. So each remembers its digest after each of the last
-//! entries, and tells the others a selection: those after its newest entries, and those after every
-//! [`EVERY`]th entry before. The first reveal a difference at once if members are close to each
-//! other, and the second are the same entries on all members.
+//! Members apply the log at different speeds. So each member remembers its digest after each recent
+//! entry, and sends the others a sample: the digests after its newest entries, and after every
+//! [`EVERY`]th entry before them. The newest digests reveal a difference at once between members
+//! that are close. The others are at the same indexes on all members, however far apart they are.
 
 use std::collections::VecDeque;
 
-/// Number of states that are remembered. A member that is further behind cannot compare itself
-/// until it has caught up.
+/// Number of digests that are kept. A member that lags by more entries cannot be compared until it
+/// has caught up.
 const KEPT: usize = 4_096;
-/// Number of newest entries whose digests other members get.
+/// Number of newest entries whose digests are sent to other members.
 const NEWEST: u64 = 16;
-/// The distance between earlier entries whose digests other members get.
+/// The index distance between the earlier entries whose digests are sent.
 const EVERY: u64 = 64;
-/// Number of these earlier entries. They cover a fraction of a second of the highest load.
+/// Number of earlier entries whose digests are sent. At peak load they span a fraction of a second.
 const EARLIER: u64 = 32;
 
 /// The digest of everything that was applied up to a log entry.
@@ -56,7 +56,7 @@ impl RecentDigests {
         self.digests.get(place.checked_sub(1)?).copied()
     }
 
-    /// The digests that other members get, to compare them with their own.
+    /// The sample of digests that is sent to other members for comparison.
     pub(crate) fn to_compare(&self) -> Vec<StateDigest> {
         let Some(last) = self.next_index.checked_sub(1) else {
             return Vec::new();

@@ -1,12 +1,13 @@
-//! Finds out which digest this replica will have after entries that it has not applied.
+//! A *rehearsal* is a dry run of unapplied entries, to compute the digest that this replica will
+//! have after them.
 //!
-//! A voter that was down can judge between two suspects only once it has reached the entry after
-//! which they differ. No leader brings it there, because suspects do not stand for election and its
-//! own log is too short to win one. So a suspect sends it the committed entries, and it executes
-//! them in memory, on its own state. Nothing is stored, and Raft knows nothing of it.
+//! A voter that was down can break the tie between two suspects only once it has reached the entry
+//! after which they differ. No leader can replicate that entry to it, because suspects do not stand
+//! for election and its own log is too short to win. So a suspect sends it the committed entries,
+//! and it executes them in memory on its own state. Nothing is stored, and Raft is not involved.
 //!
 //! It does not matter which suspect sends them, because committed entries are the same everywhere.
-//! An entry that was evaluated on a damaged state has no effect here, as on every sound replica.
+//! An entry that was evaluated on a damaged state has no effect here, as on every healthy replica.
 
 use bytes::Bytes;
 use holdfast_machine::{Body, State, Tables};
@@ -103,7 +104,7 @@ impl<'v> Rehearsal<'v> {
 
 /// The rows of a rehearsal.
 struct Rows<'v> {
-    /// `None`: too many were written, so none can be read any more.
+    /// `None`: the written rows exceeded the memory limit, so reads fail from now on.
     staged: Option<Staged<'v>>,
     room_bytes: usize,
 }

@@ -1,4 +1,5 @@
-//! Remembers that this replica differs from other voters, until a majority has judged.
+//! Records that this replica's state differs from that of other voters, until a majority has
+//! decided which state is correct.
 //!
 //! Such a replica is a *suspect*: it may be the damaged one. It still stores entries, and it votes
 //! for candidates that it has no dispute with, because its log is not in question. But it does not
@@ -22,16 +23,16 @@ use crate::log::writer::writes_flow;
 /// Voters whose state differs from this node's, each with a log index after which it did.
 pub type Disputes = BTreeMap<NodeId, u64>;
 
-/// Why a suspect refuses something.
+/// The error message with which a suspect refuses requests.
 pub(crate) const REFUSAL: &str =
     "the state of this node differs from that of another voter, and no majority has judged yet";
 
-/// The disputes that no majority has judged.
+/// The disputes that no majority has resolved yet.
 pub(crate) struct Suspicion {
     engine: Arc<dyn Engine>,
     shard: ShardId,
     disputes: Mutex<Disputes>,
-    /// Whether there are any. Every request asks, so this needs no lock.
+    /// Whether there are any disputes. It is atomic, because every request checks it.
     is_raised: AtomicBool,
 }
 

@@ -32,7 +32,7 @@ pub(crate) enum CodecError {
 
 /// A value with a stored form.
 pub(crate) trait Stored: Sized {
-    /// Its name in error messages.
+    /// The type's name in error messages.
     const WHAT: &'static str;
     /// The struct that is encoded.
     type Record: Encode + Decode<()>;
@@ -49,7 +49,7 @@ pub(crate) fn encode<T: Stored>(value: &T) -> Bytes {
     out.into()
 }
 
-/// Reads a stored form. Every byte must be accounted for.
+/// Decodes a stored value. Trailing bytes are an error.
 pub(crate) fn decode<T: Stored>(bytes: &[u8]) -> Result<T, CodecError> {
     let body = |why: String| CodecError::Body { what: T::WHAT, why };
     match bytes.split_first() {
@@ -218,7 +218,7 @@ impl Stored for StoredMembership {
     }
 }
 
-/// A snapshot that is being installed. Releases up to 0.2.0 stored it as their mark.
+/// A snapshot that is being installed. Releases up to 0.2.0 stored this as the install marker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Installing {
     /// The last entry it includes.
@@ -252,7 +252,7 @@ impl Stored for Installing {
     }
 }
 
-/// The mark of a snapshot that is being installed. All its rows are in staged tables.
+/// The marker of a snapshot that is being installed. All its rows are in staged tables.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct InstallingTables {
     pub(crate) snapshot: Installing,
@@ -274,7 +274,7 @@ impl Stored for InstallingTables {
     }
 }
 
-/// The note of a staged table.
+/// The metadata stored with a staged table.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct TableNote {
     /// Names the snapshot or the backup that the rows come from.
@@ -342,7 +342,7 @@ impl Stored for Identity {
     }
 }
 
-/// The number of the last erasure for which this node has made a pass.
+/// The number of the last erasure for which this node has completed an erasure compaction.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Cleaned(pub(crate) u64);
 

@@ -1,8 +1,8 @@
-//! Tells two clusters with the same id apart.
+//! Distinguishes two clusters that have the same ID.
 //!
-//! An operator chooses a cluster's id, so empty nodes can found a second cluster with it. But the
-//! names of the founders' directories are random, and every member of every release knows them.
-//! Their hash is the name of the founding.
+//! An operator chooses the cluster ID, so empty nodes can bootstrap a second cluster with the same
+//! ID. But the directory names of the initial members, the *founders*, are random, and members of
+//! every release know them. Their hash identifies one bootstrap, called a *founding*.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -18,20 +18,21 @@ use tokio::time::Instant;
 use crate::disk::keys;
 use crate::fatal::FatalSink;
 
-/// How long a call of another founding is remembered. Members call each other every two seconds.
+/// How long contact with another cluster is remembered. Members call each other every two seconds.
 const MEMORY: Duration = Duration::from_secs(30);
 
-/// The beginning of a cluster. An earlier one is less than a later one.
+/// Identifies the bootstrap of a cluster. Values are ordered by time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Founding {
-    /// When the last of the founders got its data directory.
+    /// When the newest of the initial members' data directories was created.
     pub time: Millis,
-    /// Its random name.
+    /// The hash of the initial members' random directory names.
     pub name: u64,
 }
 
 impl Founding {
-    /// The founding by these nodes. Backup places store the name, so this must never change.
+    /// Identifies the bootstrap by these initial members. Backup locations store the result, so the
+    /// computation must never change.
     pub(crate) fn by(founders: &[wire::Founder]) -> Option<Self> {
         let directories: Vec<&[u8]> = founders.iter().map(|founder| &founder.directory[..]).collect();
         // A directory's name is a UUID of version 7, which begins with 48 bits of time.
@@ -49,7 +50,7 @@ impl std::fmt::Display for Founding {
     }
 }
 
-/// Another founding has this cluster's id.
+/// A separately bootstrapped cluster has the same ID as this one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "two clusters have the same id: this node belongs to the founding {own}, and has met the founding {other}{}. \
@@ -60,19 +61,20 @@ impl std::fmt::Display for Founding {
     std::cmp::max(.own, .other).name
 )]
 pub struct TwoClusters {
-    /// This node's founding.
+    /// The bootstrap of this node's cluster.
     pub own: Founding,
-    /// A node of the other founding, if one was lately met.
+    /// A node of the other cluster, if there was recent contact with one.
     pub node: Option<NodeId>,
-    /// The other founding.
+    /// The bootstrap of the other cluster.
     pub other: Founding,
 }
 
-/// The foundings that this node has met while it did not belong to them.
+/// The other clusters with the same ID that this node has been in contact with.
 pub(crate) struct Others {
     engine: Arc<dyn Engine>,
     lately: Mutex<BTreeMap<Founding, (Option<NodeId>, Instant)>>,
-    /// One from before this node's own. It is stored, because its silence proves nothing.
+    /// A cluster that was bootstrapped before this node's. It is stored on disk, because it may
+    /// still exist even if it is no longer heard from.
     earlier: OnceLock<Founding>,
 }
 
@@ -93,8 +95,8 @@ impl Others {
         })
     }
 
-    /// Remembers a founding other than this node's `own`. The next sync of the log makes that
-    /// durable.
+    /// Records contact with the cluster `other`. If that is older than `own`, it is also written to
+    /// disk, and becomes durable with the next sync of the log.
     pub(crate) fn note(
         &self,
         own: Option<Founding>,
@@ -115,12 +117,13 @@ impl Others {
         }
     }
 
-    /// A founding from before this node's own, if it has ever met one.
+    /// An older cluster with the same ID, if this node has ever been in contact with one.
     pub(crate) fn earlier(&self) -> Option<Founding> {
         self.earlier.get().copied()
     }
 
-    /// The earliest that was lately met, apart from this node's `own`, with one of its members.
+    /// The oldest cluster other than `own` with which there was recent contact, and one of its
+    /// members.
     pub(crate) fn lately(&self, own: Option<Founding>) -> Option<(Option<NodeId>, Founding)> {
         let mut lately = self.lately.lock();
         lately.retain(|founding, (_, at)| at.elapsed() < MEMORY && Some(*founding) != own);

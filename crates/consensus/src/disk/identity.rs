@@ -4,12 +4,12 @@
 //! stays with its node and keeps the node's promises. A node that has lost its directory has also
 //! forgotten its vote and its log, so it must not take part under its old id (Alagappan et al.,
 //! *Protocol-Aware Recovery for Consensus-Based Storage*, FAST'18). Therefore each directory gets a
-//! random name. A node that comes with a different directory than before is refused and told why.
+//! random name. A node that returns with a different directory than before is refused and told why.
 //! The other nodes know the names as follows:
 //!
-//! - The directories of the founders are known to every node that has a part of the log. Each
-//!   founder stores them durably with its founding membership. Every message between nodes carries
-//!   their names, so a node learns them before it stores any part of the log.
+//! - The directories of the initial members (*founders*) are known to every node that has any part
+//!   of the log. Each founder stores them durably with the initial membership. Every message
+//!   between nodes carries their names, so a node learns them before it stores any part of the log.
 //! - The directory of a member that joined later is part of the membership.
 //! - In addition, each node stores the directory with which it first met each other node.
 //!
@@ -102,7 +102,7 @@ async fn create(
     Ok(identity.directory)
 }
 
-/// Whose data directory an engine has, before its node starts.
+/// The node that a data directory belongs to, as read before the node starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Owner {
     /// The node and the directory's name. `None`: the directory has never been used.
@@ -133,8 +133,8 @@ impl Owner {
         Ok(Some(Owner { identity, is_empty }))
     }
 
-    /// Gives an empty directory to the node with this id, under a new name. Does nothing to a
-    /// directory that is not empty.
+    /// Assigns an empty directory to the node with this ID, and gives it a new name. Does nothing
+    /// if the directory is not empty.
     pub async fn renumber(
         self,
         engine: &dyn Engine,
@@ -148,7 +148,7 @@ impl Owner {
     }
 }
 
-/// A node came with a different directory than before.
+/// A node has returned with a different data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OtherDirectory;
 
@@ -165,7 +165,7 @@ pub(crate) enum LearnError {
 
 /// The directories of the other nodes.
 pub(crate) struct Directories {
-    /// This node's own.
+    /// This node's own directory.
     pub(crate) own: Directory,
     pub(crate) other_foundings: Others,
     engine: Arc<dyn Engine>,
@@ -178,7 +178,7 @@ pub(crate) struct Directories {
 
 #[derive(Default)]
 struct Known {
-    /// The founders of the cluster, if this node is one or has been told.
+    /// The directories of the cluster's initial members, if this node is one or has learned them.
     founders: BTreeMap<NodeId, Directory>,
     /// `founders` in the form in which every message carries them.
     told: Vec<wire::Founder>,
@@ -245,7 +245,7 @@ impl Directories {
         self.lock().of(node)
     }
 
-    /// The founding by the known founders.
+    /// The bootstrap identity that follows from the known initial members.
     pub(crate) fn founding(&self) -> Option<Founding> {
         self.lock().founding
     }
@@ -294,9 +294,9 @@ impl Directories {
         self.engine.sync().await.map(drop)
     }
 
-    /// Stores the founders named by a peer. If this node has `joined` a working cluster, it keeps
-    /// the founders that it knows. Otherwise it replaces them, because they may be from a founding
-    /// that was never completed.
+    /// Stores the initial members that a peer names. If this node has `joined` a working cluster,
+    /// it keeps the ones that it knows. Otherwise it replaces them, because they may be from a
+    /// bootstrap that never completed.
     ///
     /// The rows are written but not synced. They are durable before any part of the log is, because
     /// both are in one write-ahead log.

@@ -4,7 +4,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_types::{Family, NodeId, RowKind, ShardId};
 
-/// Stands for the shard in keys that are about the whole data directory.
+/// The placeholder shard in keys that apply to the whole data directory.
 const DIRECTORY: ShardId = ShardId(u32::MAX);
 
 /// The row of a log entry.
@@ -62,7 +62,7 @@ pub(crate) fn held(shard: ShardId, node: NodeId) -> Bytes {
     of_node(RowKind::HeldLog, shard, node)
 }
 
-/// The row that says that a voter has another state.
+/// The row that records that a voter's state differs from this node's.
 pub(crate) fn dispute(shard: ShardId, node: NodeId) -> Bytes {
     of_node(RowKind::Dispute, shard, node)
 }
@@ -92,13 +92,13 @@ pub(crate) fn peer_directory(node: NodeId) -> Bytes {
     of_node(RowKind::PeerDirectory, DIRECTORY, node)
 }
 
-/// An earlier founding with this cluster's id: its time and its name. No node has the id 0, so
-/// earlier releases ignore the row, and a recovery deletes it with those of the old members.
+/// The row that records an older cluster with this cluster's ID. It uses node ID 0, which no node
+/// has, so earlier releases ignore it, and a recovery deletes it with the rows of the old members.
 pub(crate) fn earlier_founding() -> Bytes {
     peer_directory(0)
 }
 
-/// The data directory of a founder.
+/// The row that records the data directory of an initial member.
 pub(crate) fn founder(node: NodeId) -> Bytes {
     of_node(RowKind::Founder, DIRECTORY, node)
 }

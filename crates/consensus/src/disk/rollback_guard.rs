@@ -37,7 +37,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::disk::keys;
 use crate::error::StartError;
 
-/// The known state of the members' logs.
+/// What this node knows about how much of the log each member has.
 pub(crate) struct RollbackGuard {
     engine: Arc<dyn Engine>,
     shard: ShardId,
@@ -64,7 +64,7 @@ struct Led {
 }
 
 impl Known {
-    /// The facts about `term`, if it is the last term that this node led.
+    /// What this node learned as the leader of `term`. `None` if it has led a later term since.
     fn led(&mut self, term: u64) -> Option<&mut Led> {
         if term > self.led.term {
             self.led = Led {
@@ -82,7 +82,7 @@ impl Known {
 }
 
 impl RollbackGuard {
-    /// Reads the stored facts.
+    /// Reads the stored log positions of the members.
     pub(crate) fn open(engine: Arc<dyn Engine>, shard: ShardId) -> Result<Self, StartError> {
         let mut held = BTreeMap::new();
         let (from, to) = (keys::held(shard, 0), keys::held(shard, NodeId::MAX));
@@ -164,7 +164,8 @@ impl RollbackGuard {
         }
     }
 
-    /// Keeps this directory from starting again. The node that knew better may be down by then.
+    /// Marks this directory as damaged, so that the node cannot restart with it. The peer that
+    /// revealed the rollback may be down by then.
     pub(crate) fn condemn(&self, why: &str) {
         // The caller reports the same failure.
         drop(self.engine.condemn(why.to_owned()));
@@ -175,7 +176,7 @@ impl RollbackGuard {
         self.lock().held.get(&node).copied()
     }
 
-    /// Adds the known facts to a message to `to`.
+    /// Adds the known log positions of the members to a message for `to`.
     pub(crate) fn tell(&self, to: NodeId, header: &mut wire::PeerHeader) {
         let known = self.lock();
         header.held = known

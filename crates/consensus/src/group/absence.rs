@@ -1,8 +1,8 @@
 //! How long the leader of a large store keeps its log for a member that is down.
 //!
-//! Under load, the configured number of changes may cover less than a reboot. The member would then
-//! need a snapshot, which takes hours for a terabyte. So the leader keeps all that the member
-//! lacks, while that is far less than a snapshot and its disk has space.
+//! Under load, the configured number of changes may cover less time than a reboot takes. The member
+//! would then need a snapshot, which takes hours for a terabyte. So the leader keeps all entries
+//! that the member lacks, as long as they are far smaller than a snapshot and the disk has space.
 
 use std::time::Duration;
 
@@ -22,11 +22,11 @@ const ABSENCE_MAX: Duration = Duration::from_secs(3 * 86_400);
 /// How often the sizes are checked.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Whether the log is worth keeping, as last checked.
+/// Decides whether the log is worth keeping for a member that is down.
 #[derive(Default)]
 pub(super) struct Absence {
     looked: Option<(Instant, bool)>,
-    /// The index that is awaited, and since when.
+    /// The log index at which the slowest member is stuck, and since when.
     stuck: Option<(u64, Instant)>,
 }
 

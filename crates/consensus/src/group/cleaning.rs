@@ -1,8 +1,9 @@
-//! What a group contributes to a [pass](holdfast_storage::rewriting).
+//! The group's part in [erasure compaction](holdfast_storage::rewriting).
 //!
-//! Log entries contain the rows that they write, so the log must be purged before a pass can remove
-//! those rows. The owner of the group asks for that here, and `maintenance` does it. After the
-//! pass, the owner stores how far this node is clean.
+//! Log entries contain the rows that they write, so the log must be purged before erasure
+//! compaction can remove those rows. The owner of the group requests the purge here, and
+//! `maintenance` performs it. After the compaction, the owner stores the number of the last erasure
+//! that it covered.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,10 +17,10 @@ use crate::disk::codec::{self, Cleaned};
 use crate::disk::keys;
 use crate::error::StartError;
 
-/// Why the log is not purged yet. Its text is a clause for operators.
+/// Why the log is not purged yet. It is displayed as part of a message for operators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LogKept {
-    /// Nothing keeps it, so it will be purged in a moment.
+    /// Nothing holds the log back, so it will be purged shortly.
     #[error("the log is being purged")]
     Purging,
     /// The archive lacks some of the entries.
@@ -28,12 +29,12 @@ pub enum LogKept {
     /// This node leads, and that member lacks some of the entries.
     #[error("the log is kept until node {0} has caught up")]
     ForMember(NodeId),
-    /// A voter may need the entries to judge this node's state.
+    /// A voter may need the entries to verify this node's state.
     #[error("the log is kept until another member has confirmed this node's state")]
     Untrusted,
 }
 
-/// The purge that was asked for, and the stored mark.
+/// The requested log purge, and the number of the last compacted erasure.
 pub(crate) struct Cleaning {
     engine: Arc<dyn Engine>,
     shard: ShardId,
@@ -43,11 +44,12 @@ pub(crate) struct Cleaning {
 
 #[derive(Default)]
 struct Purge {
-    /// The highest index that was asked for.
+    /// The highest index up to which a purge was requested.
     wanted: u64,
-    /// What keeps the log: the index after which it is kept, and the reason.
+    /// The index after which the log must be retained, and the reason.
     kept: Option<(u64, LogKept)>,
-    /// How far the log is purged once the log writer has written the request with this ticket.
+    /// A purged index, and the ticket of the log writer's request after which that purge is
+    /// written.
     queued: (u64, u64),
 }
 
@@ -64,8 +66,8 @@ impl Cleaning {
         })
     }
 
-    /// The index up to which the log is to be purged now, in spite of the reserve. `kept`: the
-    /// index after which it must be kept, and why.
+    /// The index up to which a requested purge may run now, ignoring the usual retention. `kept`:
+    /// the index after which the log must be retained, and why.
     pub(super) fn wanted(&self, kept: Option<(u64, LogKept)>) -> Option<u64> {
         let mut purge = self.purge.lock();
         purge.kept = kept;
@@ -74,9 +76,9 @@ impl Cleaning {
 }
 
 impl Group {
-    /// Has the log purged up to `index`, which must be applied here, although the usual reserve
-    /// would keep it. The snapshot that this needs is taken. The call returns at once, and is
-    /// repeated until it succeeds. The entries are then deleted in the engine.
+    /// Requests a purge of the log up to `index`, ignoring the usual retention. `index` must be
+    /// applied here. A snapshot is taken if one is needed. The call does not wait: retry until it
+    /// returns `Ok`, which means that the entries are deleted in the engine.
     pub fn purge_log_through(&self, index: u64) -> Result<(), LogKept> {
         let inner = &self.inner;
         let mut purge = inner.cleaning.purge.lock();
@@ -95,13 +97,14 @@ impl Group {
         }
     }
 
-    /// The number of the last erasure for which this node has made a pass; 0 if there is none.
+    /// The number of the last erasure for which this node has completed an erasure compaction; 0 if
+    /// there is none.
     pub fn cleaned(&self) -> u64 {
         self.inner.cleaning.cleaned.load(Ordering::SeqCst)
     }
 
-    /// Stores that number. It is durable before [`Group::cleaned`] returns it. Calls must not
-    /// overlap.
+    /// Stores the number of the last compacted erasure. It is durable before [`Group::cleaned`]
+    /// returns it. Calls must not overlap.
     pub async fn set_cleaned(&self, number: u64) -> Result<(), EngineError> {
         let cleaning = &self.inner.cleaning;
         let mut batch = Batch::default();

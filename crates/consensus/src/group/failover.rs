@@ -1,9 +1,10 @@
 //! A fast election after the leader's process has ended.
 //!
-//! Silence may be a slow network, so Raft waits for a timeout. A refused connection says more: the
-//! leader's machine is there, and nothing listens. A voter that misses a heartbeat therefore calls
-//! the leader. If that is refused, it asks the other voters whether they have found the same. With
-//! a majority, it stands at once, as if the leader had handed over to it.
+//! A silent leader may only be behind a slow network, so Raft waits for a timeout. A refused
+//! connection is stronger evidence: the leader's machine is up, but its process is not listening.
+//! So a voter that misses a heartbeat calls the leader. If the connection is refused, it asks the
+//! other voters whether they see the same. If a majority does, it starts an election at once, as if
+//! the leader had transferred leadership to it.
 //!
 //! This only decides when an election begins. The election itself is Raft's, so a wrong guess costs
 //! no more than a change of the leader.
@@ -39,7 +40,7 @@ struct Findings {
     heartbeat: Option<Instant>,
     /// The term whose leader has refused a connection since its last heartbeat.
     gone_in: Option<u64>,
-    /// When this node last agreed that another one stands.
+    /// When this node last agreed that another node should stand for election.
     agreed: Option<Instant>,
 }
 
@@ -68,7 +69,7 @@ impl Pulse {
     }
 }
 
-/// Watches the leader of a voter.
+/// Watches the leader from a voter, and starts an election if its process is gone.
 pub(crate) struct Failover {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
@@ -81,7 +82,7 @@ impl Failover {
         let config = &self.peers.config;
         let interval = Duration::from_millis(config.heartbeat_interval_ms);
         let (missed, step) = (interval * 3 / 2, interval / 5);
-        // By then, Raft's own timeout has ended.
+        // After this long, Raft's own election timeout has expired anyway.
         let hopeless = Duration::from_millis(config.election_timeout_ms_max) * 2;
         loop {
             match self.pulse.last().filter(|last| last.elapsed() < hopeless) {
@@ -134,7 +135,7 @@ impl Failover {
         self.peers.fatal.unless_failed(standing).await.map(drop)
     }
 
-    /// Whether the leader's machine refuses a connection. Any call that changes nothing shows that.
+    /// Whether the leader's machine refuses connections. Any read-only call works as the probe.
     async fn refuses(&self, leader: NodeId, membership: &StoredMembership) -> bool {
         let ttl = Duration::from_millis(self.peers.config.rpc_timeout_ms);
         let answer = async {
@@ -154,7 +155,8 @@ impl Failover {
         answer.await.is_some_and(|status| tonic::was_refused(&status)) && !planted!("refusal-overlooked")
     }
 
-    /// Whether a majority has lost the leader of `term`, and has no longer log than this node.
+    /// Whether a majority also finds the leader of `term` gone, and has no longer log than this
+    /// node.
     async fn has_majority(&self, term: u64, followers: &[NodeId], membership: &StoredMembership) -> bool {
         let me = self.peers.config.node_id;
         let ttl = Duration::from_millis(self.peers.config.rpc_timeout_ms);

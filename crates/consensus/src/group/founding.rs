@@ -1,4 +1,4 @@
-//! Which founding this node belongs to, and which others it has met.
+//! Which bootstrap this node's cluster stems from, and which other clusters with its ID are known.
 
 use holdfast_types::NodeId;
 
@@ -6,8 +6,8 @@ use super::Group;
 use crate::disk::founding::{Founding, TwoClusters};
 
 impl Group {
-    /// The founding of this node's cluster. `None` until the log has an entry of an elected leader,
-    /// because a founding may be abandoned before that.
+    /// The bootstrap of this node's cluster. `None` until the log has an entry of an elected
+    /// leader, because a bootstrap may be abandoned before that.
     pub fn founding(&self) -> Option<Founding> {
         self.inner
             .directories
@@ -15,8 +15,8 @@ impl Group {
             .filter(|_| self.inner.log.joined())
     }
 
-    /// Notes that a node, or else the backup place, has this cluster's id with the founding
-    /// `other`. Returns both foundings if this node belongs to another one.
+    /// Records that a node, or the backup location if `node` is `None`, has this cluster's ID and
+    /// the bootstrap `other`. Returns both bootstraps if this node's is a different one.
     pub fn meet(&self, node: Option<NodeId>, other: Founding) -> Option<TwoClusters> {
         let own = self.founding();
         if own == Some(other) {
@@ -33,19 +33,20 @@ impl Group {
         })
     }
 
-    /// A node that has lately called, as a member of a founding to which this node does not belong.
+    /// A node that called recently as a member of a cluster that has this ID, but that this node
+    /// does not belong to.
     pub fn called_by_member(&self) -> Option<NodeId> {
         self.inner.directories.other_foundings.lately(self.founding())?.0
     }
 
-    /// The other cluster with this cluster's id, if it was lately met.
+    /// The other cluster with this cluster's ID, if there was recent contact with it.
     pub fn two_clusters(&self) -> Option<TwoClusters> {
         let own = self.founding()?;
         let (node, other) = self.inner.directories.other_foundings.lately(Some(own))?;
         Some(TwoClusters { own, node, other })
     }
 
-    /// An earlier cluster with this cluster's id, if it was ever met.
+    /// An older cluster with this cluster's ID, if there was ever contact with one.
     pub fn earlier_cluster(&self) -> Option<TwoClusters> {
         Some(TwoClusters {
             other: self.inner.directories.other_foundings.earlier()?,

@@ -39,7 +39,7 @@ use crate::type_config::{LogId, TypeConfig};
 /// How long a membership change may stay half done before the leader completes it.
 const JOINT_REST_MAX: Duration = Duration::from_secs(5);
 
-/// The least time that a staleness probe gets. The leader may be on another continent.
+/// The minimum timeout of a staleness probe. The leader may be on another continent.
 const PROBE_MIN: Duration = Duration::from_secs(1);
 
 /// Without enough disk space, this many times `log_entries_kept_max` changes are kept for members
@@ -62,8 +62,8 @@ pub(crate) async fn watch_leadership(
     barrier_ttl: Duration,
 ) {
     let mut receiver = raft.metrics();
-    // Most metrics change several times with each log entry. These change only with the leader, the
-    // vote and the members, and on a follower with each message of the leader.
+    // Most metrics change several times per log entry. The server metrics change only with the
+    // leader, the vote and the members, and on a follower with each message from the leader.
     let mut server = raft.server_metrics();
     // If the term is the one from before the start, its leader may have been elected long ago.
     let remembered = receiver.borrow_and_update().current_term;
@@ -192,7 +192,7 @@ pub(crate) async fn stop_when_fatal(raft: Raft, fatal: FatalSink) {
     }
 }
 
-/// The work that is done at regular intervals.
+/// The group's periodic background task.
 pub(crate) struct Maintenance {
     pub(crate) config: Arc<ConsensusConfig>,
     pub(crate) raft: Raft,
@@ -258,19 +258,20 @@ impl Maintenance {
         }
     }
 
-    /// Takes a snapshot and purges the log, if either is due or a pass waits for it.
+    /// Takes a snapshot and purges the log, if either is due or an erasure compaction waits for it.
     async fn shorten_log(&self, metrics: &RaftMetrics<TypeConfig>, purges: &mut Purges) {
         let (applied, config) = (&self.peers.applied, &*self.config);
         let usage = || applied.usage();
         let mut at = self.positions(metrics);
         let lacking = at.lacking(&applied.changes());
         let kept = purges.room.for_log(&at, lacking, config, usage);
-        // A member that needs a snapshot anyway must not hide one that the log can still help.
+        // Ignore members that need a snapshot anyway, so that the log is kept for the slowest
+        // member that can still catch up from it.
         let matched = metrics.replication.iter().flat_map(|all| all.values());
         let matched = matched.map(|id| id.map_or(0, |id| id.index));
         let oldest = matched.filter(|index| *index >= at.purged).min();
         at.awaited = purges.absence.awaited(oldest, at.purged, config, usage);
-        // A voter that was down may need the log to judge this node's state.
+        // A voter that was down may need the log to verify this node's state.
         let is_trusted = applied.is_trusted();
         let needed = match is_trusted {
             true => needed_after(&at, config, kept, &applied.changes()),
@@ -409,7 +410,7 @@ impl Maintenance {
             return;
         }
         // The other members stop following this node whether or not the new leader is available, so
-        // the new leader must have answered lately.
+        // the new leader must have answered recently.
         let heard = Instant::now()
             .checked_sub(limit)
             .map(|since| heard_since(metrics, since));
@@ -505,7 +506,7 @@ struct Positions {
     /// Among the members that answer or are receiving a snapshot, the one that is furthest behind,
     /// and the index after which it needs the log.
     catching_up: Option<(NodeId, u64)>,
-    /// The index after which the log is kept however long it is: see [`Absence`].
+    /// The index after which the log is kept for a member that is down: see [`Absence`].
     awaited: Option<u64>,
     /// The index up to which the log is archived, if it is.
     archived: Option<u64>,
@@ -522,10 +523,10 @@ impl Positions {
     }
 }
 
-/// The index after which others need the log, and who does. Members that do not answer and are too
-/// far behind are ignored; they get a snapshot. For members that are catching up, up to `kept`
-/// changes are kept, so that a snapshot is not out of date when it is installed. As many are kept
-/// for the archive.
+/// The index after which others need the log, and who needs it. Members that do not answer and are
+/// too far behind are ignored; they get a snapshot. For members that are catching up, up to `kept`
+/// changes are kept, so that a snapshot is not out of date when it is installed. The same limit
+/// holds for the archive.
 fn needed_after(
     at: &Positions,
     config: &ConsensusConfig,

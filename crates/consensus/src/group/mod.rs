@@ -3,7 +3,8 @@
 //! `start` opens the group, and `peer_service` receives the messages of other members. In the
 //! background, `maintenance` purges the log, completes changes and hands over leadership, and
 //! `flushes` follows each snapshot. `trust` says whether this replica's state may be used, and
-//! `cleaning` has the log purged for a pass. `failover` shortens the wait for a leader that died.
+//! `cleaning` purges the log for erasure compaction. `failover` shortens the wait for a leader that
+//! died.
 
 mod absence;
 mod cleaning;
@@ -92,7 +93,7 @@ struct Inner {
     peers: Arc<Peers>,
     directories: Arc<Directories>,
     cleaning: Arc<Cleaning>,
-    /// Held while this node writes its founding membership.
+    /// Held while this node writes the initial membership.
     founding: tokio::sync::Mutex<()>,
     barrier: Barrier,
     peer_service: PeerService,
@@ -186,12 +187,13 @@ impl Group {
         self.inner.peers.replace_tls(tls);
     }
 
-    /// Founds the cluster with these voters. Every founder may call it with the same members. A
-    /// node that already has a log or a vote returns [`InitializeError::AlreadyInitialized`].
+    /// Bootstraps the cluster with these voters. Every initial member may call it with the same
+    /// members. A node that already has a log or a vote returns
+    /// [`InitializeError::AlreadyInitialized`].
     ///
-    /// The founders' directories, including this node's, are stored on this node and left out of
-    /// the membership. The membership must be equal on all founders, even if some of them do not
-    /// know all directories.
+    /// The directories of the initial members, including this node's, are stored on this node and
+    /// left out of the membership. The membership must be identical on all initial members, even if
+    /// some of them do not know all directories.
     pub async fn initialize(
         &self,
         mut members: BTreeMap<NodeId, PeerAddresses>,
@@ -362,8 +364,8 @@ impl Group {
         self.inner.applied.next_index().saturating_sub(1)
     }
 
-    /// The log index before the newest changes. An entry may have many changes, so this is an
-    /// estimate.
+    /// The log index just before the newest `changes` changes. An entry may have many changes, so
+    /// this is an estimate.
     pub fn index_before_newest(&self, changes: u64) -> u64 {
         let applied = self.applied_index();
         self.inner.applied.events().before_newest(changes, applied)
@@ -463,7 +465,7 @@ impl Group {
             .collect()
     }
 
-    /// Says where the nodes run. The group does not store this.
+    /// Sets the locations of the nodes. The group keeps them only in memory.
     pub fn set_locations(&self, locations: BTreeMap<NodeId, Location>) {
         *self.inner.peers.locations.lock() = locations;
     }

@@ -121,15 +121,16 @@ impl PeerService {
         Ok(())
     }
 
-    /// Rejects nodes of another founding. This comes before the checks that can stop this node,
-    /// because what such a node knows about directories and logs is not about this cluster.
+    /// Rejects nodes of a separately bootstrapped cluster with the same ID. This runs before the
+    /// checks that can stop this node, because such a node's claims about directories and logs
+    /// concern another cluster.
     fn check_founding(&self, header: &wire::PeerHeader) -> Result<(), Status> {
         let (node, directories) = (Some(header.from_node), &self.inner.peers.directories);
         let own = directories.founding().filter(|_| self.inner.log.joined());
         let Some(other) = Founding::by(&header.founders).filter(|other| Some(*other) != own) else {
             return Ok(());
         };
-        // A founding that has applied nothing may have been abandoned.
+        // Ignore a sender that has applied nothing, because its bootstrap may have been abandoned.
         if header.applied_next > 0 {
             directories
                 .other_foundings
@@ -173,8 +174,8 @@ impl PeerService {
         }
         let from = Directory::try_from(&header.from_directory[..])
             .map_err(|_| Status::invalid_argument("the sender's directory is missing"))?;
-        // Learn the founders' directories before the sender's directory is checked. Otherwise it
-        // might be compared with one that is left from a founding that was never completed.
+        // Learn the initial members' directories before checking the sender's directory. Otherwise
+        // it might be compared with one left over from a bootstrap that never completed.
         match directories.learn(&header.founders, self.inner.log.joined()) {
             Ok(()) => {}
             Err(error @ LearnError::Unreadable) => return Err(Status::invalid_argument(error.to_string())),
@@ -344,7 +345,8 @@ impl PeerService {
         Ok((start, rows))
     }
 
-    /// The last row that this node has of an offered snapshot.
+    /// The last row of an offered snapshot that this node already has, so that the transfer can
+    /// resume.
     async fn answer_offer(&self, offer: wire::SnapshotOffer) -> Result<Option<wire::RowPlace>, Status> {
         let peers = &self.inner.peers;
         // A deposed leader's offer would delete the rows of its successor's snapshot.

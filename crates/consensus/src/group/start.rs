@@ -24,7 +24,7 @@ use crate::network::peers::Peers;
 use crate::runtime::raising;
 use crate::snapshot::{Progress, install};
 
-/// What a node has stored of its group.
+/// The stored log, state and metadata of a node's group.
 pub(crate) struct Stored {
     pub(crate) directories: Arc<Directories>,
     pub(crate) rollback_guard: Arc<RollbackGuard>,
@@ -141,9 +141,10 @@ pub(crate) fn raft_config(
         api_channel_size: Some(4_096),
         enable_elect: stands_for_election,
         enable_pre_vote: Some(true),
-        // `network::quiet` does that, with more patience.
+        // `network::quiet` handles a lost quorum instead, with a longer grace period.
         quorum_loss_probe_interval: None,
-        // A restarted leader would stand at once, without asking whether it has a successor.
+        // Otherwise a restarted leader would stand for election at once, without checking whether
+        // it has a successor.
         enable_leader_restore: Some(false),
         // After `members::half_done` has answered for a lost member, openraft overestimates that
         // member's log. Allowing one reversion is not enough: a heartbeat can report the same

@@ -1,6 +1,6 @@
-//! Whether this replica's state may be used. The owner of the group compares the replicas and
-//! judges. The group keeps the results (`doubts`, `suspicion`), and gets evidence from voters that
-//! are at another entry (`rehearsal`).
+//! Decides whether this replica's state may be used. The owner of the group compares the replicas'
+//! digests. The group keeps the results (`doubts`, `suspicion`), and obtains digests from voters
+//! that are at a different log index (`rehearsal`).
 
 use std::time::Duration;
 
@@ -39,8 +39,8 @@ pub enum NotRehearsed {
 }
 
 impl Group {
-    /// Asks for a comparison of this member with the others, without waiting for the next one. Its
-    /// replica may differ from theirs, or something depends on their answers.
+    /// Triggers a comparison of this member's state with the others' now, instead of at the next
+    /// interval. Call it if the replica may differ, or if something waits for their answers.
     pub fn doubt(&self) {
         self.inner.applied.doubts.compare.notify_one();
     }
@@ -61,7 +61,7 @@ impl Group {
         self.inner.applied.doubts.are_settled()
     }
 
-    /// Whether the state is confirmed, and this node is no suspect.
+    /// Whether the state is confirmed and this node is not a suspect.
     pub fn trusts_state(&self) -> bool {
         self.inner.applied.is_trusted()
     }
@@ -76,7 +76,8 @@ impl Group {
         timeout_at(deadline, settled).await.map_err(|_| Timeout)
     }
 
-    /// Whether the state differs from that of another voter, and no majority has judged yet.
+    /// Whether the state differs from that of another voter, and no majority has decided yet which
+    /// is correct.
     pub fn is_suspect(&self) -> bool {
         self.inner.applied.suspicion.is_raised()
     }
@@ -100,8 +101,8 @@ impl Group {
         }
     }
 
-    /// Lets a suspect stand for election, because a voter that could judge has answered
-    /// [`NotRehearsed::NeedsLeader`]. As a leader, the suspect only passes its log on.
+    /// Lets a suspect stand for election, because a voter that could break the tie has answered
+    /// [`NotRehearsed::NeedsLeader`]. As leader, the suspect only replicates its log.
     pub fn stand_despite_suspicion(&self, stands: bool) {
         let stands = stands || !self.is_suspect() || planted!("suspect-stands-for-election");
         self.inner.raft.runtime_config().elect(stands);
@@ -143,8 +144,8 @@ impl Group {
         Ok(StateDigest { index, digest })
     }
 
-    /// Whether this node's own log leads to a state that another member has reached. `false` proves
-    /// no difference, because the end of the log may not be committed.
+    /// Whether applying this node's own log yields the digest that another member reports. `false`
+    /// does not prove a difference, because the end of the log may be uncommitted.
     pub async fn will_reach(&self, theirs: StateDigest) -> bool {
         let reached = self.rehearse_own_log(theirs.index).await;
         reached.is_ok_and(|own| own == theirs)

@@ -1,27 +1,27 @@
 //! How many changes the log has up to an index.
 //!
-//! History is limited by the number of changes, because an entry may have one or many. The machine
-//! counts them ([`State::extra_changes`]), so all members have the same numbers. This module
-//! remembers the numbers at some indexes, and estimates those in between. For entries that were
-//! applied before the node started, it assumes one change each, so at first a node keeps a little
-//! more than it should.
+//! History is limited by the number of changes, because an entry may have one or many. The state
+//! machine counts them ([`State::extra_changes`]), so all members have the same numbers. This
+//! module remembers the numbers at some indexes, and estimates those in between. For entries that
+//! were applied before the node started, it assumes one change each, so at first a node keeps a
+//! little more than it should.
 //!
-//! The machine counts only changes with an event. Logins and expiries have none, but they fill the
-//! log too. So the limits of the log go by a [`LogCount`], which also counts the rows written.
+//! The state machine counts only changes with an event. Logins and expiries have none, but they
+//! fill the log too. So log retention uses a [`LogCount`], which also counts the rows written.
 //!
 //! [`State::extra_changes`]: holdfast_machine::State::extra_changes
 
 use std::collections::VecDeque;
 
-/// Number of changes between two marks.
+/// Number of changes between two samples.
 const STEP: u64 = 256;
-/// Maximum number of marks. They cover four million changes.
+/// Maximum number of samples. They cover four million changes.
 const MARKS_MAX: usize = 16_384;
 
 /// The log's indexes, and the number of changes up to each.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeCount {
-    /// Oldest first. The newest is that of the last applied entry.
+    /// The samples, oldest first. The newest is that of the last applied entry.
     marks: VecDeque<Mark>,
 }
 
@@ -34,7 +34,7 @@ struct Mark {
 impl ChangeCount {
     /// Notes the number of changes up to the last applied entry.
     pub(crate) fn reach(&mut self, index: u64, changes: u64) {
-        // Both numbers rise. This only makes sure that the marks stay in order.
+        // Both numbers only grow. This loop is a safeguard that keeps the samples sorted.
         while let Some(last) = self.marks.back()
             && (last.index >= index || last.changes >= changes)
         {
@@ -55,7 +55,7 @@ impl ChangeCount {
         self.convert(index, |mark| (mark.index, mark.changes))
     }
 
-    /// The log index before the newest changes, if there are entries up to `applied`.
+    /// The log index just before the newest `changes` changes, counting back from `applied`.
     pub(crate) fn before_newest(&self, changes: u64, applied: u64) -> u64 {
         self.index_of(self.up_to(applied).saturating_sub(changes))
     }
@@ -65,8 +65,9 @@ impl ChangeCount {
         self.convert(changes, |mark| (mark.changes, mark.index))
     }
 
-    /// Converts one of the two numbers into the other. `pair` returns both, the given one first.
-    /// Between two marks, entries have the same number of changes. Outside, each has one.
+    /// Converts an index to a change count, or the reverse. `pair` returns both numbers of a
+    /// sample, the given kind first. Between two samples it interpolates linearly. Outside them it
+    /// assumes one change per entry.
     fn convert(&self, given: u64, pair: fn(&Mark) -> (u64, u64)) -> u64 {
         let after = self.marks.partition_point(|mark| pair(mark).0 <= given);
         let before = after.checked_sub(1).and_then(|at| self.marks.get(at)).map(pair);
@@ -83,19 +84,20 @@ impl ChangeCount {
     }
 }
 
-/// So many rows count as one change. A change with an event rarely has more.
+/// This many rows count as one change. A change with an event rarely writes more.
 const ROWS_PER_CHANGE: u64 = 8;
 
-/// The changes in the log, with an estimate of those that have no event. The estimate begins with
-/// the process, so members differ by a constant if they have not started together.
+/// The number of changes in the log, including an estimate of those without an event. The estimate
+/// starts at zero with the process, so members that started at different times differ by a
+/// constant.
 #[derive(Debug, Default)]
 pub(crate) struct LogCount {
     pub(crate) count: ChangeCount,
-    /// The machine's number at the last applied entry.
+    /// The state machine's change count at the last applied entry.
     counted: u64,
-    /// The estimate up to that entry.
+    /// The estimated number of changes without an event, up to that entry.
     uncounted: u64,
-    /// The rows that were written since.
+    /// The number of rows written since that entry.
     rows: u64,
 }
 
@@ -104,7 +106,7 @@ impl LogCount {
         self.rows += rows;
     }
 
-    /// Notes the machine's number of changes up to the last applied entry.
+    /// Records the state machine's change count up to the last applied entry.
     pub(crate) fn reach(&mut self, index: u64, counted: u64) {
         let new = counted.saturating_sub(std::mem::replace(&mut self.counted, counted));
         self.uncounted += (std::mem::take(&mut self.rows) / ROWS_PER_CHANGE).saturating_sub(new);

@@ -32,7 +32,7 @@ use crate::type_config::{LogEntry, LogId, Payload, TypeConfig, Vote};
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of entries that apply reads ahead.
 const APPLY_ENTRIES_MAX: u64 = 256;
-/// An average size is known once there are this many changes, or entries of this size together.
+/// The average size of a change is computed only from at least this many changes or bytes.
 const SAMPLE_CHANGES: u64 = 1_000;
 const SAMPLE_BYTES: usize = 8 << 20;
 
@@ -207,8 +207,8 @@ impl LogStore {
         log.last.is_none() || index < log.first
     }
 
-    /// Whether the log has an entry of an elected leader. The founding membership does not count,
-    /// because each founder writes it for itself.
+    /// Whether the log has an entry of an elected leader. The initial membership does not count,
+    /// because each initial member writes it for itself.
     pub(crate) fn joined(&self) -> bool {
         self.lock().last.is_some_and(|last| last.leader_id.term > 0)
     }
@@ -238,7 +238,7 @@ impl LogStore {
         self.lock().purged
     }
 
-    /// Says how far the log is archived. Later entries are purged only if the disk runs full.
+    /// Records how far the log is archived. Later entries are purged only if the disk fills up.
     pub(crate) fn set_archived(&self, index: u64) {
         self.lock().archived = Some(index);
     }
@@ -248,8 +248,8 @@ impl LogStore {
         self.lock().archived
     }
 
-    /// The whole entry of a stub. `ahead` keeps the entries that were read with it, so it must not
-    /// be used for entries that are committed later.
+    /// Reads the full entry for a stub. `ahead` buffers the following entries, which may be
+    /// uncommitted, so it must not be reused for entries that are committed later.
     pub(crate) fn entry_of(&self, stub: LogId, ahead: &mut VecDeque<LogEntry>) -> io::Result<LogEntry> {
         while ahead
             .pop_front_if(|next| next.log_id.index < stub.index)
@@ -426,7 +426,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(Vec::new())
     }
 
-    /// openraft reads with this what it applies. Commands come as [stubs](LogEntry::into_stub).
+    /// openraft reads the entries to apply through this stream. Commands are returned as
+    /// [stubs](LogEntry::into_stub).
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -440,7 +441,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         futures::stream::try_unfold(state, move |(store, next, mut ready)| async move {
             if ready.is_empty() && next < end {
                 if next > start {
-                    // openraft reads a long range in one go, and heartbeats need this thread.
+                    // Yield, because openraft reads a long range in one go and heartbeats need this
+                    // thread.
                     others_first().await;
                 }
                 let read = store.read(next, end.min(next + APPLY_ENTRIES_MAX), REQUEST_BYTES_MAX)?;

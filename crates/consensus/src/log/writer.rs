@@ -48,7 +48,7 @@ pub(crate) async fn writes_flow(engine: &dyn Engine) {
 
 /// Where to report that a request is durable.
 pub(crate) enum Done {
-    /// Nowhere. The request needs no sync of its own.
+    /// Nobody waits for the request, so it needs no sync of its own.
     NotAwaited,
     /// To openraft, for appended entries.
     Flushed(IOFlushed<TypeConfig>),
@@ -139,7 +139,8 @@ impl LogWriter {
         }
     }
 
-    /// A writer that refuses every request, for a replay: its entries are in no log.
+    /// A writer that refuses every request. A replay uses it, because its entries are not written
+    /// to a log.
     pub(crate) fn closed() -> Self {
         let progress = Progress {
             written: 0,
@@ -232,7 +233,7 @@ impl LogWriter {
     }
 }
 
-/// Records since when the disk has been busy, until it is dropped.
+/// A guard that marks the disk as busy until it is dropped.
 struct Busy<'a>(&'a Mutex<Option<Instant>>);
 
 impl<'a> Busy<'a> {

@@ -1,11 +1,11 @@
-//! Ends a change of the voters that is half done.
+//! Completes or reverts a voter change that is stuck in joint consensus (*half done*).
 //!
 //! A change passes through a *joint* membership, in which every entry needs a majority of the
 //! voters before the change and one of those after it. If one of these majorities is lost at that
 //! moment, nothing can be committed any more, not even the end of the change. Raft would let the
-//! leader end the change, but openraft appends nothing unless both majorities have answered lately.
-//! So the leader *stands in* for the lost members: it answers openraft in their place until the
-//! change has been completed or reverted.
+//! leader end the change, but openraft appends nothing unless both majorities have answered
+//! recently. So the leader *stands in* for the lost members: it answers openraft in their place
+//! until the change has been completed or reverted.
 //!
 //! The *goal* is the set of voters that remains. No acknowledged entry is lost and no second leader
 //! can be elected, because:
@@ -43,7 +43,7 @@ use crate::type_config::LogId;
 /// The pause before openraft is asked again to end the change.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
 
-/// A request made while a change is half done.
+/// An operator's membership request while a change is half done.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Ask {
     Promote(NodeId),

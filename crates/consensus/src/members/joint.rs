@@ -1,7 +1,7 @@
-//! Makes each change of the voters pass through a joint membership.
+//! Makes every voter change use joint consensus.
 //!
 //! openraft adds or removes a single voter with one entry. If the new voters then lose their
-//! majority, nothing can be committed or taken back. A joint membership can be
+//! majority, nothing can be committed or reverted. A joint membership can be
 //! [reverted](super::half_done).
 
 use std::collections::BTreeMap;
@@ -36,11 +36,13 @@ pub(super) async fn change(
         let appended = raft.append_membership(joint, Payload::Blank, follows(last));
         last = Some(appended.await?.log_id);
     }
-    // An edit applies to the last set of voters, so it now only drops the first one.
+    // openraft applies the edit to the last voter set, which already includes it. So this only
+    // drops the old set and leaves joint consensus.
     raft.change_membership_if(edit, retain, follows(last)).await
 }
 
-/// The joint membership of an edit. `None`: the voters stay, or openraft will refuse the edit.
+/// The joint membership for an edit. `None`: the voters do not change, or openraft will refuse the
+/// edit.
 fn between(before: &Membership, edit: Edit) -> Option<Membership> {
     let after = edit.apply(before, true).ok()?;
     let (old, new) = (before.get_joint_config(), after.get_joint_config());

@@ -411,8 +411,8 @@ impl Change {
         retain: bool,
     ) -> Result<String, MembershipError> {
         let before = *self.metrics.membership_config.log_id();
-        // The checks so far are about this membership. If another change has come first, this one
-        // must not begin.
+        // The checks so far hold for this membership only. If another change commits first, this
+        // one must not begin.
         let checked = self.metrics.membership_config.clone();
         timeout_at(self.deadline, own_entry_committed(&self.raft))
             .await
@@ -421,7 +421,7 @@ impl Change {
         let task = tokio::spawn(async move {
             tokio::select! {
                 biased;
-                // An operator's request ends the change in another way.
+                // An operator's request is ending the half-done change, so stop waiting for it.
                 () = peers.stand_ins.wait_for_start() => None,
                 changed = Box::pin(joint::change(&raft, &checked, members, retain)) => {
                     crash_point!("membership.change-ended").await;
@@ -546,8 +546,8 @@ fn as_expected(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Res
     })
 }
 
-/// The other members that are close to the end of the log, and have answered this leader `within`
-/// this time.
+/// The other members that are close to the end of the log and have answered this leader in the last
+/// `within`.
 pub(crate) fn caught_up(metrics: &RaftMetrics<TypeConfig>, within: Duration) -> Vec<NodeId> {
     let (Some(replication), Some(since)) = (&metrics.replication, Instant::now().checked_sub(within)) else {
         return Vec::new();

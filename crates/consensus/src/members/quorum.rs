@@ -1,10 +1,10 @@
 //! Finds out whether a majority of the voters answers.
 //!
-//! There are two questions. *Recently?* is asked all the time, for health, status and metrics, so
-//! it must cost nothing: everything that proves a quorum updates `network::confirmed`. *Now?* is
-//! asked before the voters change and before leadership is transferred: [`hold`] writes an empty
-//! entry and counts the members that have stored it. A heartbeat would not be enough, because a
-//! member whose log is far behind answers heartbeats but does not help to commit anything.
+//! There are two checks. Health, status and metrics constantly ask whether a quorum answered
+//! *recently*, so that must be cheap: everything that proves a quorum updates `network::confirmed`.
+//! A voter change or a leadership transfer needs a quorum *now*: [`hold`] writes an empty entry and
+//! counts the members that store it. A heartbeat would not be enough, because a member whose log is
+//! far behind answers heartbeats but does not help to commit anything.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -31,7 +31,7 @@ pub(crate) fn is_majority(voters: &BTreeSet<NodeId>, nodes: &BTreeSet<NodeId>) -
 pub(crate) enum TooFew {
     /// This node is not the leader; the given node may be.
     NotLeader(Option<NodeId>),
-    /// These members are missing.
+    /// Too many members did not store the entry in time.
     Missing(Missing),
 }
 
@@ -94,7 +94,7 @@ pub(crate) async fn hold(
 ) -> Result<(), TooFew> {
     let began = Instant::now();
     let mut receiver = raft.metrics();
-    // Everything after this index was written after the call.
+    // Every entry after this index is written after this call began.
     let before = receiver.borrow_and_update().last_log_index;
     let (writer, failed) = (raft.clone(), fatal.clone());
     // This is a separate task, because the write may wait for a quorum that never returns.

@@ -1,12 +1,12 @@
-//! Lets the news of a commit travel with the next log entry.
+//! Piggybacks commit notifications on the next log entry.
 //!
 //! After each commit, openraft sends every member a request without entries, a *commit notice*. The
 //! member answers it, so notices are half of all replication messages. Every request carries the
-//! commit index, and while clients write, the next one follows soon. So a notice waits for a
-//! moment, and is dropped if another request comes.
+//! commit index, and while clients write, the next one follows soon. So a notice is delayed
+//! briefly, and is dropped if another request comes.
 //!
-//! The member applies the entry that much later. A linearizable read at a follower would wait for
-//! that, so the notice is sent at once if a follower has asked for a read index that needs it.
+//! The member then applies the entry slightly later. That would delay a linearizable read on a
+//! follower, so the notice is sent at once if a follower has asked for a read index that needs it.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -28,7 +28,7 @@ type Request = AppendEntriesRequest<TypeConfig>;
 /// change within this time.
 const PATIENCE: Duration = Duration::from_millis(2);
 
-/// The commit notices of this node to all members.
+/// Delays this node's commit notices, for all members.
 #[derive(Default)]
 pub(crate) struct CommitNotices {
     /// The highest log index that a follower must apply before it answers a read.
@@ -72,7 +72,7 @@ struct Waiting {
 }
 
 impl<S: Stream<Item = Request> + Unpin> Delayed<S> {
-    /// Keeps a notice. A notice that replaces an earlier notice keeps the earlier deadline.
+    /// Holds back a notice. If it replaces an earlier notice, the earlier deadline still applies.
     fn keep(&mut self, notice: Request) {
         let due = match self.waiting.take() {
             Some(earlier) => earlier.due,

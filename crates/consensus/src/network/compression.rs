@@ -17,7 +17,7 @@ const BYTES_MIN: usize = 256;
 pub(crate) trait Compressible: Message + Default {
     fn frame(&mut self) -> &mut Bytes;
 
-    /// The message as it is sent. It stays as it is if that is no larger.
+    /// Compresses the message, unless that would not make it smaller.
     fn compress(self) -> Self {
         if self.encoded_len() < BYTES_MIN {
             return self;

@@ -25,7 +25,7 @@ impl Confirmed {
         }
     }
 
-    /// Notes that a quorum confirmed a leader at this moment or later.
+    /// Records that a quorum confirmed a leader at or after `at`.
     pub(crate) fn note(&self, at: Instant) {
         let mut last = self.at.lock();
         *last = last.max(Some(at));

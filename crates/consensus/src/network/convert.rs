@@ -105,8 +105,8 @@ pub(crate) fn vote_request_to_wire(
     }
 }
 
-/// `own` is the receiver's vote. A request does not name the leader that has handed over, but that
-/// is the leader of the term before the candidate's.
+/// `own` is the receiver's vote. The request does not name the leader that transferred leadership,
+/// so it is taken to be the leader of the term before the candidate's.
 pub(crate) fn vote_request_from_wire(
     request: wire::VoteRequest,
     own: Option<Vote>,

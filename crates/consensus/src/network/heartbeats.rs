@@ -1,10 +1,10 @@
 //! Heartbeats to a member that answers late, because it is far away or short of CPU time.
 //!
-//! openraft sends a member no heartbeat while the last one is unanswered, and dates an answer back
-//! to its request. So a slow quorum would look like a lost one. Here the call continues aside, and
-//! its answer counts for a later heartbeat. The leader then takes the answer for a round trip newer
-//! than it is. That only delays the moment at which it notices silence: no read relies on
-//! heartbeats.
+//! openraft sends a member no heartbeat while the last one is unanswered, and timestamps an answer
+//! with the time of its request. So a slow quorum would look like a lost one. Here the call
+//! continues in the background, and its answer counts for a later heartbeat. The answer then looks
+//! one round trip newer than it is. That only delays the detection of a silent member: no read
+//! relies on heartbeats.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,12 +28,13 @@ pub(super) struct Heartbeats(Arc<Mutex<Beats>>);
 struct Beats {
     /// When the newest heartbeat was sent, if it is unanswered.
     unanswered: Option<Instant>,
-    /// The newest answer that openraft has not got, and when its heartbeat was sent.
+    /// The newest answer that was not passed to openraft yet, and when its heartbeat was sent.
     late: Option<(Instant, AppendAnswer)>,
 }
 
 impl Network {
-    /// Sends a heartbeat. Returns its answer, or else a late one, before the next is due.
+    /// Sends a heartbeat, and returns before the next one is due: with this heartbeat's answer, or
+    /// else with a late answer to an earlier one.
     pub(super) async fn heartbeat(&self, request: AppendEntriesRequest<TypeConfig>) -> AppendResult {
         let matched = request.prev_log_id;
         let patience = Duration::from_millis(self.peers.config.heartbeat_interval_ms) * 3 / 4;
@@ -53,16 +54,16 @@ impl Network {
         }
     }
 
-    /// Whether a near member has not answered the last heartbeat yet. That member is probably short
-    /// of CPU time, and more heartbeats would slow it further. The last heartbeat may have been
-    /// lost, so the leader sends another after a third of the election timeout.
+    /// Whether a member in this region has not answered the last heartbeat yet. That member is
+    /// probably short of CPU time, and more heartbeats would slow it further. The last heartbeat
+    /// may have been lost, so the leader sends another after a third of the election timeout.
     fn is_overloaded(&self) -> bool {
         let pause = Duration::from_millis(self.peers.config.election_timeout_ms_max) / 3;
         let unanswered = self.heartbeats.0.lock().unanswered;
         unanswered.is_some_and(|sent| sent.elapsed() < pause) && !self.peers.is_far(self.target)
     }
 
-    /// The call outlasts the receiver of its answer.
+    /// Sends a heartbeat in a background task, which continues even if the receiver is dropped.
     fn send_aside(&self, request: AppendEntriesRequest<TypeConfig>) -> oneshot::Receiver<AppendResult> {
         let (network, sent) = (self.clone(), Instant::now());
         self.heartbeats.0.lock().unanswered = Some(sent);
@@ -71,7 +72,8 @@ impl Network {
             let result = network.append_within(request, network.stream_ttl()).await;
             let mut beats = network.heartbeats.0.lock();
             beats.unanswered.take_if(|newest| *newest == sent);
-            // A conflict is about the entry that this heartbeat names, not a later one.
+            // A conflict applies only to this heartbeat's log position, so it cannot answer a later
+            // heartbeat.
             if let Err(Ok(late)) = answer.send(result)
                 && !matches!(late, Err(AppendError::Conflict { .. }))
             {

@@ -1,8 +1,9 @@
-//! Keeps entries off the link that a member has already, or would refuse.
+//! Avoids sending entries that a member already has, or would reject.
 //!
 //! A new leader searches for the end of each member's log, and openraft sends up to a megabyte with
-//! each guess. After a broken stream, it also repeats what has arrived without an answer. So before
-//! a stream begins with a large request, requests without entries find out which part is needed.
+//! each guess. After a broken stream, it also resends entries that arrived but were not
+//! acknowledged. So before a stream begins with a large request, empty requests probe which entries
+//! the member needs.
 
 use holdfast_markers::{planted, reached, unlucky};
 use openraft::raft::{AppendEntriesRequest, AppendError};
@@ -11,12 +12,12 @@ use super::{Network, RpcError};
 use crate::disk::entry;
 use crate::type_config::{AppendAnswer, TypeConfig};
 
-/// A smaller request costs less than the round trips.
+/// Requests below this size are sent without probing, which would cost more than it saves.
 const LARGE_BYTES: usize = 32 << 10;
 
 impl Network {
-    /// Removes the entries from a large request that the member has. Returns the answer to the
-    /// request if nothing needs to be sent.
+    /// Removes the entries that the member already has from a large request. Returns the answer to
+    /// the request if nothing needs to be sent.
     pub(super) async fn skip_held(
         &self,
         request: &mut AppendEntriesRequest<TypeConfig>,
@@ -29,11 +30,11 @@ impl Network {
         if !is_large || stands_in || planted!("append-times-out-on-slow-link") {
             return Ok(None);
         }
-        // The end of the member's log if it has none of the entries, one of them, and so on.
+        // `ends[n]` is the member's last log ID if it has the first `n` of these entries.
         let ids = request.entries.iter().map(|one| Some(one.log_id));
         let ends: Vec<_> = std::iter::once(request.prev_log_id).chain(ids).collect();
         let all = request.entries.len();
-        // The member has the ends before `low`, and none from `high` on.
+        // Binary search: the member has `ends[..low]`, and nothing in `ends[high..]`.
         let (mut low, mut high) = (0, ends.len());
         let mut likely = [all, 0, 1].into_iter();
         while low < high {

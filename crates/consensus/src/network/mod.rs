@@ -159,8 +159,8 @@ impl Network {
         match status.code() {
             Code::FailedPrecondition | Code::PermissionDenied | Code::Unauthenticated => {
                 reached!("network.refused-by-peer");
-                // A rejection does not pass by itself, so it is logged at once. Raft soon sends the
-                // next message, so later rejections are logged only once a minute.
+                // A rejection is not transient, so it is logged at once. Raft soon sends the next
+                // message, so later rejections are logged only once a minute.
                 if self.peers.told_of_refusals.due(self.target, Instant::now()) {
                     tracing::warn!(why = message, "a peer rejects this node");
                 }
@@ -422,8 +422,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
     }
 }
 
-/// Notes which entries this leader has committed, before the request is sent. The rollback guard
-/// learns that a quorum holds them. Reads must include them, because the member may show them.
+/// Records this leader's commit index before the request announces it. The rollback guard learns
+/// that a quorum holds these entries. Reads must include them, because the member may serve them.
 fn this_leader_committed(peers: &Peers, request: &AppendEntriesRequest<TypeConfig>) {
     if let Some(committed) = request.leader_commit {
         peers.announced.fetch_max(committed.index, Ordering::SeqCst);

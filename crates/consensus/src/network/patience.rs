@@ -1,8 +1,8 @@
-//! How long a request of the replication stream may stay unanswered.
+//! The timeout for requests on the replication stream.
 //!
-//! A member answers once it has a whole request, and one entry can have megabytes. So a request
-//! gets time for its bytes. That time doubles whenever it was too short, so that the same bytes are
-//! not sent again and again.
+//! A member answers only once it has received a whole request, and one entry can be megabytes long.
+//! So the timeout includes a transfer time proportional to the request's size. The transfer time
+//! doubles after each timeout, so that a slow link does not cause endless resends.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use std::time::Duration;
 use holdfast_markers::planted;
 use tokio::time::Instant;
 
-/// The slowest link that needs no second attempt.
+/// The assumed link speed. On a slower link, the first attempt may time out.
 const BYTES_PER_SECOND: u32 = 50_000;
-/// The largest factor for the time of the bytes. A slower link is full with heartbeats.
+/// The maximum multiplier of the transfer time. Heartbeats alone would saturate a slower link.
 const SLOWNESS_MAX: u32 = 16;
 /// Smaller requests say nothing about the speed of a link.
 const TELLING_BYTES: usize = 16 << 10;
 
-/// The factor for the time of the bytes to one member. It outlasts a stream.
+/// The multiplier of the transfer time for one member. It is kept across streams.
 #[derive(Clone)]
 pub(super) struct Slowness(Arc<AtomicU32>);
 
@@ -31,11 +31,11 @@ impl Default for Slowness {
 
 /// The unanswered requests of one stream.
 pub(super) struct Unanswered {
-    /// Their sizes, oldest first.
+    /// The sizes of the requests, oldest first.
     bytes: VecDeque<usize>,
-    /// When the oldest one was sent, or the one before it was answered if that is later.
+    /// When the oldest request was sent, or when the previous one was answered, whichever is later.
     since: Instant,
-    /// The time for a request without bytes.
+    /// The base timeout, without transfer time.
     ttl: Duration,
     slowness: Slowness,
 }
@@ -69,7 +69,8 @@ impl Unanswered {
         self.bytes.is_empty()
     }
 
-    /// Gives the stream up if its time is over, and returns that time.
+    /// If the stream has timed out, returns the exceeded timeout, and raises the multiplier if a
+    /// large request was pending.
     pub(super) fn give_up_if_late(&self) -> Option<Duration> {
         let bytes = self.bytes.iter().copied().max().unwrap_or(0);
         let slowness = self.slowness.0.load(Ordering::Relaxed);

@@ -37,7 +37,7 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// How long connecting may take. With TLS, that is two round trips, perhaps around the world.
 const CONNECT: Duration = Duration::from_secs(1);
-/// How long a ping may take on a connection for log entries.
+/// The keepalive ping timeout on a replication connection.
 const REPLICATION_PONG: Duration = Duration::from_secs(600);
 /// The minimum time between two log messages about a member that rejects this node.
 const TELL_OF_REFUSALS: Duration = Duration::from_secs(60);
@@ -111,12 +111,13 @@ pub(crate) struct Peers {
     pub(crate) stand_ins: StandIns,
     /// The peer addresses in the newest membership.
     addresses: Mutex<BTreeMap<NodeId, String>>,
-    /// Where the nodes run, as far as the owner of the group has said.
+    /// The locations of the nodes, as set by the owner of the group.
     pub(crate) locations: Mutex<BTreeMap<NodeId, Location>>,
-    /// The members that lack few entries and answer, while this node leads.
+    /// The members that respond and are nearly caught up, while this node leads.
     pub(crate) caught_up: Mutex<Vec<NodeId>>,
-    /// The members whose next snapshot this node sends itself, because a near member has failed to.
-    /// Only such a transfer continues after a broken link between the regions.
+    /// The members to which this leader sends the next snapshot itself, because relaying it through
+    /// a nearby member failed. Only a direct transfer can resume after the link between the regions
+    /// breaks.
     pub(crate) relays_failed: Mutex<BTreeSet<NodeId>>,
     channels: Mutex<BTreeMap<(String, Purpose), Channel>>,
     /// The certificates for new channels.
@@ -203,7 +204,7 @@ impl Peers {
         self.addresses.lock().get(&node).cloned()
     }
 
-    /// Where a node runs. Without names if that is not known.
+    /// The location of a node. Its fields are empty if it is unknown.
     pub(crate) fn location_of(&self, node: NodeId) -> Location {
         self.locations.lock().get(&node).cloned().unwrap_or_default()
     }
@@ -227,7 +228,7 @@ impl Peers {
         self.channels.lock().clear();
     }
 
-    /// Has the next call open a new connection. Calls that have begun end on the old one.
+    /// Makes the next call open a new connection. Calls in progress finish on the old one.
     pub(crate) fn disconnect(&self, address: &str, purpose: Purpose) {
         self.channels.lock().remove(&(address.to_owned(), purpose));
     }
@@ -260,9 +261,9 @@ impl Peers {
         let pong = match purpose {
             Purpose::Common | Purpose::Heartbeat => alive * 2,
             Purpose::Snapshot if planted!("snapshot-pings-impatient") => alive * 2,
-            // A ping waits behind the chunks, and a broken connection undoes the whole transfer.
+            // Pings queue behind the snapshot chunks, and a ping timeout would abort the transfer.
             Purpose::Snapshot => Duration::from_millis(self.config.snapshot_silence_ms_max).max(alive * 2),
-            // A ping waits behind the entries. The stream notices a dead connection by itself.
+            // Pings queue behind the entries. The stream's own timeout detects a dead connection.
             Purpose::Replication => REPLICATION_PONG,
         };
         let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))

@@ -1,9 +1,10 @@
 //! A leader without a quorum stops its heartbeats from time to time. Otherwise the members that
 //! still receive them could not elect another leader.
 //!
-//! openraft can do that, but it begins as soon as the lease has ended, and then overlooks late
-//! answers. On starved cores, each leader would give up in turn. So this waits twice as long, and
-//! counts heartbeat intervals in which the process has run, not the time on the clock.
+//! openraft can do this too, but it begins as soon as its leader lease has expired, and then
+//! ignores late answers. Under CPU starvation, each leader would give up in turn. So this module
+//! waits twice as long, and counts the heartbeat intervals in which the process ran instead of
+//! wall-clock time.
 
 use holdfast_markers::reached;
 use parking_lot::Mutex;
@@ -11,10 +12,10 @@ use tokio::time::Instant;
 
 use crate::config::ConsensusConfig;
 
-/// A leader falls quiet after this many leases without a quorum.
+/// A leader pauses its heartbeats after this many lease periods without a quorum.
 const GRACE_LEASES: u64 = 2;
-/// It then alternates between silence and heartbeats, each for this many leases. The followers'
-/// timeouts end within two.
+/// The leader then alternates between silence and heartbeats, each for this many lease periods. The
+/// followers' election timeouts expire within two.
 const TURN_LEASES: u64 = 3;
 
 /// The term in which this node leads, and when a quorum has last answered it.
@@ -24,7 +25,7 @@ pub(crate) type Standing = (u64, Option<Instant>);
 pub(crate) struct Quiet {
     /// The lease, in heartbeat intervals.
     lease: u64,
-    /// The newest standing, and for how many intervals it has been the same.
+    /// The newest [`Standing`], and for how many heartbeat intervals it has not changed.
     unchanged: Mutex<(Option<Standing>, u64)>,
 }
 

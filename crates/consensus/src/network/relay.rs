@@ -1,4 +1,5 @@
-//! A snapshot from a near member, so that the state crosses an ocean only once.
+//! Relays a snapshot from a member in the receiver's region, so that the state crosses between
+//! regions only once.
 //!
 //! The leader asks a member of the receiver's region to send its own state, with the leader's vote.
 //! That state has only committed entries, and at least those of the leader's snapshot. It may have
@@ -45,7 +46,8 @@ impl Network {
             .map(|(node, _)| node)
     }
 
-    /// Has `sender` send a state with the entry at `last`, and waits until that is installed.
+    /// Asks `sender` to send a snapshot that includes the entry at `last`, and waits until it is
+    /// installed.
     pub(super) async fn relay(
         &self,
         sender: NodeId,
@@ -84,7 +86,8 @@ impl Network {
     }
 }
 
-/// The sender's part. The transfer ends when the leader stops reading the replies.
+/// Runs on the member that sends the snapshot for the leader. The transfer ends when the leader
+/// stops reading the replies.
 pub(crate) async fn send_for_leader(
     factory: NetworkFactory,
     raft: &Raft,
@@ -122,7 +125,8 @@ pub(crate) async fn send_for_leader(
     Ok(replies.boxed())
 }
 
-/// The last reply. Without an answer of the receiver, it has accepted the leader's vote.
+/// The final reply to the leader. If the receiver's answer was lost, the receiver must have
+/// accepted the leader's vote.
 fn installed(reply: Option<wire::SnapshotReply>, vote: &Vote) -> wire::RelaySnapshotReply {
     let vote = Some(convert::vote_to_wire(vote));
     wire::RelaySnapshotReply {

@@ -1,10 +1,10 @@
-//! A voter stands less often while terms follow each other quickly.
+//! Election backoff: a voter stands for election less often while terms change quickly.
 //!
-//! On starved cores, an election takes longer than the election timeout. The next candidate would
-//! then depose each leader before it has done anything. So a voter sends no pre-vote in the first
-//! part of a term, and that part doubles with each short term in a row.
+//! Under CPU starvation, an election takes longer than the election timeout. The next candidate
+//! would then depose each leader before it has done anything. So a voter sends no pre-vote during a
+//! pause at the start of each term, and the pause doubles with each consecutive short term.
 //!
-//! A transfer of leadership and the election after a refused connection do not wait for this.
+//! Leadership transfers and the fast election after a refused connection ignore the pause.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ impl Restraint {
             Some(last) if now < last.pause_end + self.timeout * SHORT => (last.streak + 1).min(DOUBLINGS_MAX),
             _ => 0,
         };
-        // The voters' pauses must not end together.
+        // Add jitter, so that the voters' pauses do not end together.
         let pause = match streak {
             0 => Duration::ZERO,
             _ => (self.timeout * (1 << streak)).mul_f64(rand::random_range(0.5..1.0)),
@@ -60,8 +60,8 @@ impl Restraint {
         });
     }
 
-    /// Whether a pre-vote for this term may be asked for, or counted. openraft would count a late
-    /// answer for the following term.
+    /// Whether this node may request or count pre-votes for the term `number`. Without this check,
+    /// openraft would count a late answer toward the following term.
     pub(crate) fn allows(&self, number: u64) -> bool {
         let newest = *self.newest.lock();
         newest.is_none_or(|term| term.number < number && term.pause_end <= Instant::now())

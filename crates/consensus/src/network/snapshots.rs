@@ -2,8 +2,8 @@
 //!
 //! A snapshot may take any time, as long as the member reports progress when the leader asks. If
 //! the transfer breaks off, the leader keeps the view and the log after it. The next attempt then
-//! continues behind the last row that the member has. These attempts are made here, because
-//! openraft would take a new view for each.
+//! resumes after the last row that the member has. These attempts are made here, because openraft
+//! would take a new view for each.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -59,7 +59,7 @@ impl Network {
         };
         let reply = reply.map_err(|status| {
             let error = self.error(&status);
-            // The log shows the beginning of each transfer, so it shows each end too.
+            // The start of each transfer is logged, so its failure is always logged too.
             let had_begun = self.peers.deliveries.failed(self.target);
             if status.code() == Code::ResourceExhausted {
                 reached!("snapshot.no-room");
@@ -81,7 +81,8 @@ impl Network {
         Ok(SnapshotResponse::new(vote))
     }
 
-    /// Has a near member send its state if there is one, and else sends this one.
+    /// Relays the snapshot through a member near the receiver if possible, and otherwise sends it
+    /// directly.
     async fn deliver_from_nearest(
         &self,
         vote: &Vote,
@@ -89,7 +90,7 @@ impl Network {
         view: Box<dyn View>,
     ) -> Result<Option<wire::SnapshotReply>, Status> {
         if let Some(sender) = self.near_sender() {
-            // No other member is troubled for a receiver that is down.
+            // Check that the receiver is up before involving another member.
             self.offer(None).await?;
             let last = meta.last_log_id.map_or(0, |id| id.index);
             self.peers.deliveries.begins(self.target, last);
@@ -107,8 +108,8 @@ impl Network {
         self.deliver(vote, meta, view).await
     }
 
-    /// Makes attempts to send a snapshot, until the member has installed it or it is better to
-    /// begin again. `None`: see [`Network::while_it_moves`].
+    /// Sends a snapshot with retries, until the member has installed it or starting over is better.
+    /// `None`: see [`Network::while_it_moves`].
     pub(super) async fn deliver(
         &self,
         vote: &Vote,
@@ -145,7 +146,7 @@ impl Network {
             if outgoing.rows_sent() > rows_sent {
                 (rows_sent, advanced_at) = (outgoing.rows_sent(), Instant::now());
             }
-            // Waiting is worth as much time as it would take to send the same rows again.
+            // Keep retrying for at least as long as it would take to resend the rows sent so far.
             let patience = Duration::from_millis(self.peers.config.snapshot_install_ms_max);
             let is_overdue = advanced_at.elapsed() >= patience.max(advanced_at - began);
             if is_overdue || !self.may_resume(&failure, last) {
@@ -162,7 +163,7 @@ impl Network {
             failure.code(),
             Code::FailedPrecondition | Code::DataLoss | Code::ResourceExhausted
         );
-        // The log after the snapshot is purged if the disk runs full.
+        // The log after the snapshot may have been purged because the disk filled up.
         let has_log = self.log.purged().is_none_or(|purged| purged.index <= last);
         has_log && !is_final && !self.peers.fatal.has_failed() && !self.peers.applied.suspicion.is_raised()
     }
@@ -170,7 +171,8 @@ impl Network {
     /// Offers a snapshot. Fails unless the member can receive it now: openraft keeps trying to send
     /// a snapshot even to a member that is down.
     async fn offer(&self, offer: Option<wire::SnapshotOffer>) -> Result<wire::SnapshotProgressReply, Status> {
-        // A member with a copy of a suspect's state would judge in its favour.
+        // A suspect sends no snapshot: a member with a copy of its state would side with it in the
+        // dispute.
         if self.peers.applied.suspicion.is_raised() {
             return Err(Status::unavailable(suspicion::REFUSAL));
         }

@@ -1,5 +1,5 @@
-//! Answers openraft in place of a lost member, while a half-done change of the voters is ended.
-//! [`half_done`](crate::members::half_done) says why that is safe.
+//! Answers openraft in place of a lost member, while a half-done voter change is completed or
+//! reverted. [`half_done`](crate::members::half_done) explains why that is safe.
 
 use std::sync::Arc;
 use std::time::Duration;

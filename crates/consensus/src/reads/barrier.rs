@@ -9,9 +9,9 @@
 //! [`Barrier`] serves this node's readers. It asks the leader, or confirms that this node leads
 //! ([`OwnRounds`]), and waits until this node has applied the index.
 //!
-//! It also knows how old this node's state is at most. When a round began, no acknowledged entry
-//! had an index above the round's answer. So once that index is applied, the state is at most as
-//! old as the round. Only this node's clock measures that time, so network delays cannot falsify
+//! The barrier also bounds the staleness of this node's state. When a round began, no acknowledged
+//! entry had an index above the round's answer. So once that index is applied, the state is at most
+//! as old as the round. Only this node's clock measures that time, so network delays cannot distort
 //! it.
 //!
 //! A failed round is retried. The retry also serves readers that have arrived since, and drops
@@ -70,7 +70,7 @@ struct Reader {
 struct Readers(Vec<Reader>);
 
 impl Readers {
-    /// Removes readers that gave up. Returns the latest deadline of the others, if there are any.
+    /// Removes readers that gave up. Returns the latest deadline of the remaining readers, if any.
     fn wait_until(&mut self) -> Option<Instant> {
         self.0.retain(|reader| !reader.reply.is_closed());
         self.0.iter().map(|reader| reader.deadline).max()
@@ -283,7 +283,8 @@ impl Rounds {
                 Some(()) = running.next() => {}
                 readers = readers, if running.len() < pace.rounds() => {
                     let Some(mut readers) = readers else { return };
-                    // On a busy node, others are about to join. A lone reader does not wait.
+                    // On a busy node, yield so that more readers can join the round. A lone reader
+                    // does not wait.
                     if was_shared || !running.is_empty() {
                         others_first().await;
                         readers.extend(self.waiting.take_waiting());
@@ -320,8 +321,8 @@ impl Rounds {
             return Err(BarrierError::NoLeader { why });
         };
         let count = readers.0.len() as f64;
-        // `BARRIER_BATCH_READERS` consists of quantiles, which cannot be added up over nodes. It
-        // stays beside its successor because it has been released.
+        // `BARRIER_BATCH_READERS` consists of quantiles, which cannot be aggregated across nodes.
+        // It is kept beside its successor for compatibility.
         handle!(histogram BARRIER_BATCH_READERS).record(count);
         handle!(histogram BARRIER_ROUND_READERS).record(count);
         if !*self.recovered.borrow() {
@@ -358,8 +359,8 @@ impl Rounds {
             }
             reached!("barrier.tried-again");
             tokio::time::sleep(RETRY_PAUSE).await;
-            // While attempts fail, all rounds may be in this loop, and no other would serve the new
-            // readers.
+            // While attempts fail, all rounds may be stuck in this loop, so this round takes on the
+            // new readers.
             let more = self.waiting.take_waiting();
             if !more.is_empty() {
                 reached!("barrier.joined-by-more");
@@ -378,7 +379,8 @@ impl Rounds {
         };
         let remaining = deadline.saturating_duration_since(Instant::now());
         let ttl = match leader.is_some_and(|leader| self.peers.is_far(leader)) {
-            // There is no time for a second attempt if one takes a large part of it.
+            // A round trip to a distant leader leaves no time for a retry, so the attempt gets a
+            // longer timeout.
             true => remaining.min(Duration::from_millis(self.peers.config.election_timeout_ms_max) * 2),
             false => attempt_ttl(remaining, &self.peers.config),
         };
@@ -473,7 +475,7 @@ impl Rounds {
                 }
             }
             Ok(Err(status)) => {
-                // The other streams have ended, too.
+                // The other streams to this leader are broken too.
                 self.streams.lock().clear();
                 Err(format!("the leader, node {leader}, did not answer: {status}"))
             }
@@ -485,7 +487,7 @@ impl Rounds {
     }
 }
 
-/// Waits until another node than `leader` leads.
+/// Waits until a node other than `leader` leads.
 async fn succeeded(raft: Raft, leader: NodeId) {
     let mut receiver = raft.metrics();
     loop {

@@ -146,7 +146,7 @@ impl Rounds {
         }
     }
 
-    /// Returns the index that a read must wait for if it began before this call.
+    /// Runs one round. Returns the index that reads which began before this call must wait for.
     async fn run(&mut self) -> Result<LogId, LeaderError> {
         let standing = self.core.standing().await;
         if let Err(LeaderError::NotLeader(_)) = standing {
@@ -157,7 +157,7 @@ impl Rounds {
         self.confirm(&standing).await.map(|()| standing.read)
     }
 
-    /// Waits until a quorum has said that no later leader was elected before this call.
+    /// Waits until a quorum confirms that no later leader was elected before this call.
     pub(super) async fn confirm(&mut self, standing: &Standing) -> Result<(), LeaderError> {
         self.number += 1;
         self.meet(&standing.membership);

@@ -1,13 +1,13 @@
 //! The leader's quorum rounds for its own readers.
 //!
-//! Each hand-over to another task may wake a thread, which a lone reader waits for. So the
-//! barrier's task runs these rounds itself, and most of them do not ask Raft's task for the
-//! [`Standing`]. The last one still holds if this node has neither voted in a later term nor
-//! appended a membership. Only the commit index may be higher. Callers have seen an entry only if
-//! this node has applied it, or has told another member of its commit. Both are known here before
-//! any caller can see it.
+//! Passing work to another task may wake a thread, which adds latency for a lone reader. So the
+//! barrier's task runs these rounds itself, and most rounds reuse the last [`Standing`] instead of
+//! asking Raft's task. It is still valid if this node has neither voted in a later term nor
+//! appended a membership. Only the commit index may have advanced. But a client can have seen an
+//! entry only if this node has applied it or announced its commit to another member, and both
+//! indexes are tracked here before any client can see the entry.
 //!
-//! That is no lease: a quorum confirms each round.
+//! This is not a lease: a quorum still confirms each round.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -32,13 +32,13 @@ pub(super) struct OwnRounds {
     core: Core,
     log: LogStore,
     peers: Arc<Peers>,
-    /// Those that run no round. One whose round is dropped is dropped with it, so no later round
-    /// gets its answers.
+    /// The idle round runners. If a round is cancelled, its runner is dropped too, so no later
+    /// round receives its answers.
     idle: Mutex<Vec<Rounds>>,
     last: Mutex<Option<Known>>,
 }
 
-/// An answer of Raft's task.
+/// A cached answer from Raft's task.
 struct Known {
     standing: Standing,
     /// [`LogStore::memberships`] before Raft was asked.
@@ -57,7 +57,8 @@ impl OwnRounds {
         }
     }
 
-    /// Returns what a read on this node must wait for if it began before this call.
+    /// Runs one round. Returns the point that local reads which began before this call must wait
+    /// for.
     pub(super) async fn run(&self) -> Result<ReadPoint, LeaderError> {
         let standing = self.standing().await?;
         let announced = match planted!("announced-commit-overlooked") {
@@ -77,7 +78,8 @@ impl OwnRounds {
         })
     }
 
-    /// The term and the voters at a moment after the call, and a commit index that may be older.
+    /// The term and the voters as of some time after this call began. The commit index may be
+    /// older.
     async fn standing(&self) -> Result<Standing, LeaderError> {
         let (term, memberships, asked) = (self.log.voted_term(), self.log.memberships(), Instant::now());
         let holds = |known: &&Known| {

@@ -1,23 +1,23 @@
 //! How many read rounds a member has in progress, by its distance from the leader.
 //!
 //! A reader must wait for a round that begins after it. With two rounds at a time, a reader on
-//! another continent would wait for up to two round trips. So a far member begins a round every few
-//! milliseconds, and no more often, so that its readers cost the leader the same however many they
-//! are.
+//! another continent would wait for up to two round trips. So a distant member starts a round every
+//! few milliseconds. The fixed rate keeps the load on the leader independent of the number of
+//! readers.
 
 use std::time::Duration;
 
 use crate::reads::leader_rounds::ROUNDS_AT_ONCE;
 
-/// The time between two rounds of a far member.
+/// The interval between the rounds of a member that is far from the leader.
 const SPACING: Duration = Duration::from_millis(10);
 /// Maximum number of rounds in progress. It is enough for any distance on Earth.
 const ROUNDS_MAX: usize = 48;
 
-/// What a member has learned about the time that its rounds take.
+/// Paces a member's read rounds by its measured round-trip time to the leader.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Pace {
-    /// The last rounds that another node has answered, newest first.
+    /// The round-trip times of the last rounds, newest first.
     round_trips: [Duration; 3],
 }
 
@@ -28,7 +28,8 @@ impl Pace {
         self.round_trips[0] = round_trip;
     }
 
-    /// The shortest recent round trip. A single slow answer does not make a leader far.
+    /// The shortest recent round trip, so that one slow answer does not make the leader count as
+    /// distant.
     pub(super) fn round_trip(&self) -> Duration {
         self.round_trips.into_iter().min().unwrap_or_default()
     }
@@ -41,7 +42,7 @@ impl Pace {
         }
     }
 
-    /// The least time between the beginnings of two rounds. `None`: the leader is near.
+    /// The minimum interval between the starts of two rounds. `None`: the leader is near.
     pub(super) fn spacing(&self) -> Option<Duration> {
         (self.round_trip() > SPACING * ROUNDS_AT_ONCE as u32).then_some(SPACING)
     }

@@ -46,8 +46,7 @@ impl Core {
         metrics.current_term == term && metrics.current_leader == Some(self.node)
     }
 
-    /// The state of this node as a leader, at a moment after the call. An error if it does not
-    /// lead.
+    /// This node's leader state as of some time after this call began. Fails if it does not lead.
     pub(super) async fn standing(&self) -> Result<Standing, LeaderError> {
         let node = self.node;
         // openraft's `with_raft_state` logs an error for each caller that has given up.
@@ -73,12 +72,12 @@ impl Core {
     }
 }
 
-/// The state of a leader at one moment.
+/// A consistent reading of a leader's Raft state.
 #[derive(Clone)]
 pub(super) struct Standing {
     pub(super) term: u64,
-    /// At that moment, no node had applied or acknowledged an entry after this one. So a state that
-    /// includes this entry is up to date.
+    /// When the state was read, no node had applied or acknowledged an entry after this one. So a
+    /// state that includes this entry is up to date.
     pub(super) read: LogId,
     /// Whether `read` is committed, and of this term.
     pub(super) is_settled: bool,

@@ -25,8 +25,8 @@ const HOT_ROWS_BYTES: usize = 1 << 20;
 /// Number of entries of a survivor's log that are applied together.
 const ENTRIES_AT_ONCE: usize = 64;
 
-/// A state machine on an engine that no node uses. With `position`, the state counts as that after
-/// this entry.
+/// Opens a state machine on an engine that no node uses. If `position` is given, it is stored as
+/// the last applied entry.
 pub(super) fn machine(
     engine: Arc<dyn Engine>,
     shard: ShardId,
@@ -38,7 +38,7 @@ pub(super) fn machine(
         batch.put(Family::Meta, keys::applied(shard), codec::encode(&last));
         engine.write(batch).map_err(io::Error::other)?;
     }
-    // Its entries are in no log or are stored already, so it does not wait for a log writer.
+    // The entries to apply are in no log or are already stored, so no log writer is needed.
     let log = LogStore::open(engine.clone(), LogWriter::closed(), shard, 0)?;
     Ok(StateMachine::open(engine, shard, log, HOT_ROWS_BYTES, FatalSink::new())?.0)
 }
@@ -50,8 +50,8 @@ pub struct Amending {
 }
 
 impl Amending {
-    /// The state of a stopped node after its whole log. The entries that it has not applied may
-    /// have been acknowledged, so they must come before any change. Use it on a copy.
+    /// Applies the whole log of a stopped node to its state. The unapplied entries may have been
+    /// acknowledged, so they must precede any further change. Use it on a copy.
     pub async fn of_survivor(engine: Arc<dyn Engine>, shard: ShardId) -> io::Result<Self> {
         let machine = machine(engine.clone(), shard, None)?;
         let mut amending = Amending { engine, machine };
@@ -83,7 +83,7 @@ impl Amending {
         self.engine.view().into()
     }
 
-    /// The shard's own state.
+    /// The shard's metadata, such as log clock and digest, without rows.
     pub fn state(&self) -> &State {
         self.machine.state()
     }
@@ -94,8 +94,8 @@ impl Amending {
         last.map_or(LogPosition { term: 0, index: 0 }, |last| LogPosition::of(&last))
     }
 
-    /// Applies a command of this time. The caller has just read the rows, and nothing else writes
-    /// them, so the guards of a mutation are not checked.
+    /// Applies a command with the wall-clock time `wall`. The caller has just read the rows, and
+    /// nothing else writes them, so the guards of a mutation are not checked.
     pub async fn apply(&mut self, body: Body, wall: Millis) -> io::Result<()> {
         let body = match body {
             Body::Mutate(mutation) => Body::Mutate(Mutation {

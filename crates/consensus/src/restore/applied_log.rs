@@ -17,7 +17,7 @@ use crate::log::store::LogStore;
 use crate::status::LogPosition;
 use crate::type_config::{LogEntry, Payload};
 
-/// Number of bytes that are read before other tasks get their turn.
+/// Number of bytes to read before yielding to other tasks.
 const READ_BYTES: usize = 1 << 20;
 
 /// The applied entries of this node's log.
@@ -80,8 +80,8 @@ impl AppliedLog {
         } else {
             match purged.filter(|purged| purged.index + 1 == first.index) {
                 Some(purged) => purged.leader_id.term,
-                // The entry before the first one was purged a moment ago. The next call gets its
-                // term from `purged`.
+                // The entry before the first one was just purged. The next call gets its term from
+                // `purged`.
                 None => return Ok(None),
             }
         };

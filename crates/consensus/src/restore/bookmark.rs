@@ -1,8 +1,8 @@
-//! How far a pass over all rows of a state has come, in a form that can be stored.
+//! A storable checkpoint of a scan over all rows of a state.
 //!
-//! A backup and the check of a restore each hash a terabyte, and continue after a crash. A
-//! [`blake3::Hasher`] cannot be stored. But BLAKE3 is a tree of hashes, so the roots of the
-//! complete subtrees are enough to continue, and the result is the ordinary hash.
+//! A backup and the verification of a restore may each hash a terabyte, and must resume after a
+//! crash. A [`blake3::Hasher`] cannot be stored. But BLAKE3 is a hash tree, so the roots of the
+//! complete subtrees are enough to resume, and the result is the ordinary hash.
 
 use blake3::hazmat::{ChainingValue, HasherExt, Mode, merge_subtrees_non_root, merge_subtrees_root};
 use bytes::Bytes;
@@ -23,8 +23,8 @@ pub struct RowsSummary {
     pub digest: [u8; 32],
 }
 
-/// A place in the rows of a state, and the digest of the rows before it. It contains parts of the
-/// last rows, so it is as secret as they are. Its stored form is a protobuf message.
+/// A position in the rows of a state, and the digest of the rows before it. It contains parts of
+/// the last rows, so it is as secret as they are. Its stored form is a protobuf message.
 #[derive(Clone, Message)]
 #[prost(skip_debug)]
 pub struct Bookmark {
@@ -36,7 +36,7 @@ pub struct Bookmark {
     last_row: Bytes,
     #[prost(message, required, tag = "4")]
     of_rows: Hashing,
-    /// Over the checksums of the chunks, as in the end of a snapshot.
+    /// The running hash of the chunk checksums, as sent in a snapshot's end message.
     #[prost(message, required, tag = "5")]
     pub(super) of_checksums: Hashing,
 }
@@ -105,7 +105,7 @@ pub(super) fn named_row(name: &Bytes) -> Option<(Family, Bytes)> {
     Family::STATE.contains(&family).then(|| (family, name.slice(1..)))
 }
 
-/// BLAKE3 of an input that has not ended yet.
+/// A running BLAKE3 hash whose state can be stored.
 #[derive(Clone, Message)]
 #[prost(skip_debug)]
 pub(super) struct Hashing {
@@ -115,8 +115,8 @@ pub(super) struct Hashing {
     /// The roots of their subtrees, the largest first: one for each set bit of `blocks`.
     #[prost(bytes = "vec", tag = "2")]
     roots: Vec<u8>,
-    /// The input after them. A full block stays here until more follows, because it may be the
-    /// root of everything.
+    /// The input after those blocks. A full block stays here until more input follows, because
+    /// BLAKE3 hashes it differently if it is the whole input.
     #[prost(bytes = "vec", tag = "3")]
     rest: Vec<u8>,
 }

@@ -5,14 +5,13 @@
 //! 2. The rows arrive in chunks, and are [staged](crate::snapshot::staging) as tables. These then
 //!    replace all rows in the directory.
 //! 3. All rows are read back. Their digest must be that of the backup.
-//! 4. If a later moment is wanted, [`crate::restore::replay`] applies archived log entries.
+//! 4. For point-in-time recovery, [`crate::restore::replay`] applies archived log entries.
 //! 5. The caller [amends](crate::restore::amend) the state with later erasures.
-//! 6. One synced batch removes the mark and makes the directory that of the new member
+//! 6. One synced batch removes the marker and assigns the directory to the new member
 //!    ([`crate::restore::new_cluster`]).
 //!
-//! Another attempt with the same backup continues in the step that was interrupted, and where it
-//! was interrupted: at the last staged table, at the [`Mark`] of step 3, or at the last applied
-//! entry. An attempt with another backup starts again.
+//! A retry with the same backup resumes where it was interrupted: at the last staged table, at the
+//! [`Mark`] of step 3, or at the last applied entry. A retry with another backup starts over.
 //!
 //! The new cluster's log continues after the last index of the state, because the keys of change
 //! events contain log indexes.
@@ -43,7 +42,7 @@ use crate::snapshot::{Progress, Walk};
 use crate::status::LogPosition;
 use crate::type_config::{StoredMembership, log_id};
 
-/// The mark is stored whenever the rows that were read back have grown by one part in this many.
+/// Progress is stored whenever the verified bytes have grown by `1 / MARK_EVERY`.
 const MARK_EVERY: u64 = 100;
 
 /// Why a state was not restored. The directory can be used for another attempt, except if it
@@ -58,7 +57,7 @@ pub enum RestoreError {
         /// Its cluster.
         cluster: ClusterId,
     },
-    /// Another kind of command has begun to fill the directory.
+    /// The directory holds the unfinished work of another command, such as a load.
     #[error("the directory has an unfinished {0}; complete that, or use an empty directory")]
     Unfinished(&'static str),
     /// The disk is too small.
@@ -93,23 +92,25 @@ pub enum RestoreError {
     Engine(#[from] EngineError),
 }
 
-/// The row that says that all rows of a backup are in the directory, and how far they are checked.
+/// The row that records that all rows of a backup are in the directory, and how far they are
+/// verified.
 #[derive(Message)]
 #[prost(skip_debug)]
 pub(super) struct Mark {
     /// Names the backup.
     #[prost(string, tag = "1")]
     source: String,
-    /// The number of rows that the end of its stream names.
+    /// The row count from the end message of the backup's stream.
     #[prost(uint64, tag = "2")]
     rows: u64,
     /// The stored [`Bookmark`] of the rows that were read back.
     #[prost(bytes = "vec", tag = "3")]
     read_back: Vec<u8>,
-    /// Whether all rows were equal. From then on, a replay may change them.
+    /// Whether the rows were verified to equal the backup. From then on, a replay may change them.
     #[prost(bool, tag = "4")]
     is_equal: bool,
-    /// Set instead of all else if the directory has an unfinished [load](super::from_tables).
+    /// The progress of an unfinished [load](super::from_tables). If it is set, all other fields are
+    /// empty.
     #[prost(bytes = "vec", tag = "5")]
     pub(super) load: Vec<u8>,
 }
@@ -131,7 +132,8 @@ impl Mark {
         Bytes::copy_from_slice(&RowKind::Restoring.prefix(shard))
     }
 
-    /// It need not be synced, because a crash keeps earlier batches before later ones.
+    /// Writes the row without a sync. That is safe, because a batch never survives a crash unless
+    /// all earlier batches do.
     fn store(&self, engine: &dyn Engine, shard: ShardId) -> Result<(), EngineError> {
         let mut batch = Batch::default();
         batch.put(Family::RaftMeta, Self::key(shard), self.encode_to_vec());
@@ -150,12 +152,12 @@ impl Mark {
 /// Which chunks of a backup a restore still needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Needed {
-    /// All of them.
+    /// All chunks.
     All,
-    /// Those with rows behind the row of this [name](Bookmark::last_row), and the end. Earlier ones
-    /// do no harm.
+    /// The chunks with rows after the row of this [name](Bookmark::last_row), and the end chunk.
+    /// Earlier chunks may be passed too.
     After(Bytes),
-    /// None.
+    /// No chunks.
     Nothing,
 }
 
@@ -177,9 +179,9 @@ struct Loading {
 }
 
 impl Restoration {
-    /// Marks the directory as unfinished. It keeps what an interrupted attempt has left, if that
-    /// had the same `source`: a text that names the backup and its rows. `disk_bytes` is the
-    /// approximate size of the state on a disk.
+    /// Marks the directory as unfinished. Keeps the progress of an interrupted attempt with the
+    /// same `source`, a string that identifies the backup and its rows. `disk_bytes` is the
+    /// approximate size of the state on disk.
     ///
     /// # Errors
     /// If the directory belongs to a node, or its disk is too small.
@@ -243,8 +245,8 @@ impl Restoration {
                 loading.stager.add(family, rows).await?;
             }
             Content::End(end) => {
-                // The end has a digest of all chunks. If some were skipped, only its number of rows
-                // can be compared, which `finish` does.
+                // The end message has a digest of all chunks. If some were skipped, only the row
+                // count can be compared, which `finish` does.
                 if loading.after.is_none() {
                     loading.checks.end(&end).map_err(DamagedChunk::from)?;
                 }
@@ -311,7 +313,7 @@ impl Restoration {
                 self.mark.read_back = bookmark.stored();
                 self.mark.store(&*self.engine, self.shard)?;
             }
-            // Reading takes long, and the caller may want to stop.
+            // Yield, because reading takes long and the caller may want to cancel.
             tokio::task::yield_now().await;
         }
         Ok(bookmark.summary())
@@ -351,7 +353,7 @@ pub struct Restored {
 }
 
 impl Restored {
-    /// The shard's own state. Its digest is the one that the replicas had at the same position.
+    /// The shard's metadata. Its digest is the one that the replicas had at the same position.
     pub fn state(&self) -> &State {
         &self.state
     }
@@ -362,13 +364,13 @@ impl Restored {
         self.replayed
     }
 
-    /// Gives up this state, so that the next attempt loads the backup again.
+    /// Discards this state, so that the next attempt loads the backup again.
     pub async fn forget(self) -> Result<(), RestoreError> {
         Ok(Mark::remove(&*self.engine, self.shard).await?)
     }
 
-    /// Allows further changes of the state, whose last entry is at `position`. No later attempt
-    /// continues a changed state, because it may want other changes.
+    /// Allows further changes to the state, whose last entry is at `position`. A retry then starts
+    /// over, because it may need different changes.
     pub async fn amend(&self, position: LogPosition) -> Result<Amending, RestoreError> {
         Mark::remove(&*self.engine, self.shard).await?;
         let machine = amend::machine(self.engine.clone(), self.shard, Some(position));
@@ -378,20 +380,20 @@ impl Restored {
         })
     }
 
-    /// The rows.
+    /// A view of the restored rows.
     pub fn view(&self) -> Arc<dyn View> {
         self.engine.view().into()
     }
 
-    /// Makes the directory that of the only member of a new cluster. `position` is the last log
-    /// entry that the state includes.
+    /// Bootstraps a new single-member cluster in this directory. `position` is the last log entry
+    /// that the state includes.
     pub async fn found(self, cluster: &NewCluster, position: LogPosition) -> Result<(), EngineError> {
         let last = log_id(position.term, position.index);
         let membership = StoredMembership::new(Some(last), cluster.membership());
         let mut batch = Batch::default();
         cluster.take_over(&mut batch, self.shard, position.term + 1);
         batch.delete(Family::RaftMeta, Mark::key(self.shard));
-        // The ids of the old cluster's nodes are free in the new one.
+        // The old cluster's node IDs may be reused in the new cluster.
         let (from, to) = member::range();
         batch.delete_range(Family::Meta, from, to);
         // The new cluster has no backup yet.
@@ -408,7 +410,7 @@ impl Restored {
     }
 }
 
-/// The batch after which no node starts with the directory.
+/// The batch that marks the directory as unfinished, so that no node starts with it.
 pub(super) fn unfinished() -> Batch {
     let unfinished = Identity {
         cluster_id: [0; 16],

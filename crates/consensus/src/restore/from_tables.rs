@@ -1,4 +1,4 @@
-//! A data directory that a load fills with rows that have passed no log.
+//! A data directory that a bulk load fills directly, bypassing the Raft log.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::restore::from_backup::{Mark, RestoreError, Restored, refuse_a_node, u
 use crate::restore::new_cluster::NewCluster;
 use crate::status::LogPosition;
 
-/// No log has this entry, so new members get a snapshot.
+/// The log position of the loaded state. No log contains this entry, so new members get a snapshot.
 const LOADED: LogPosition = LogPosition {
     term: 1,
     index: founding::LOADED_INDEX,
@@ -26,7 +26,8 @@ pub struct Unfounded {
 }
 
 impl Unfounded {
-    /// Also returns what an interrupted load has [noted](Self::note).
+    /// Opens the directory, and returns the progress that an interrupted load has
+    /// [stored](Self::note).
     ///
     /// # Errors
     /// If the directory belongs to a node, or has an unfinished restore.
@@ -54,7 +55,7 @@ impl Unfounded {
         self.engine.sync().await.map(drop)
     }
 
-    /// Makes the directory that of the only member of a new cluster.
+    /// Bootstraps a new single-member cluster in this directory.
     pub async fn found(&self, mut state: State, cluster: &NewCluster) -> Result<(), EngineError> {
         // The rows have no events, so the change log must not look complete.
         state.change_floor = LOADED.index + 1;

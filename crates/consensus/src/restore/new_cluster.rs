@@ -28,7 +28,7 @@ pub struct NewCluster {
 }
 
 impl NewCluster {
-    /// Adds the rows that make a data directory that of this cluster's only member.
+    /// Adds the rows that assign a data directory to this cluster's only member.
     ///
     /// `term` must be later than all terms in the directory. The member remembers a vote for itself
     /// in that term, like a candidate that was stopped before it was elected.
@@ -41,7 +41,7 @@ impl NewCluster {
         };
         let founder = keys::founder(self.node_id);
         batch.put(Family::RaftMeta, founder, identity.directory.to_vec());
-        // The new cluster makes its own passes.
+        // The new cluster runs its own erasure compactions.
         batch.delete(Family::RaftMeta, RowKind::Cleaned.prefix(shard).to_vec());
         let vote = Vote::new(term, self.node_id);
         batch.put(Family::RaftMeta, keys::vote(shard), codec::encode(&vote));

@@ -4,12 +4,12 @@
 //! committed. Their writes may have been acknowledged. So the new cluster keeps all of them: its
 //! first membership is appended to the log, and its leader commits everything before it.
 //!
-//! The ids of the old cluster's nodes are free in the new one, and it has no backup yet. So another
-//! entry is appended, which deletes the rows about both. They must not be deleted earlier, because
-//! entries that are not applied yet have been evaluated on these rows.
+//! The new cluster may reuse the old node IDs, and has no backup yet. So another entry is appended,
+//! which deletes the rows about both. They must not be deleted earlier, because entries that are
+//! not applied yet have been evaluated on these rows.
 //!
 //! The log up to the applied state is purged. So nodes that join receive a snapshot, and never
-//! repeat the old cluster's log.
+//! replay the old cluster's log.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -47,7 +47,7 @@ pub struct FormerMember {
     pub held: Option<u64>,
 }
 
-/// What the data directory of a stopped node has of its cluster.
+/// What the data directory of a stopped node records about its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Survivor {
     /// The old cluster.
@@ -114,8 +114,8 @@ pub fn stored_entries(
     rows(view, Family::RaftLog, &from, &to).map(|row| Ok(row?.1))
 }
 
-/// Makes the directory of a stopped node that of the only member of a new cluster. Use it on a
-/// copy, because the node can never return to its old cluster.
+/// Bootstraps a new single-member cluster from the directory of a stopped node. Use it on a copy,
+/// because the node can never return to its old cluster.
 pub async fn found_from_survivor(
     engine: &dyn Engine,
     shard: ShardId,

@@ -1,13 +1,12 @@
-//! Applies archived log entries to a restored state, so that it becomes the state of a later
-//! moment.
+//! Point-in-time recovery: applies archived log entries to a restored state.
 //!
-//! The entries go through the state machine that nodes use. A moment is a time of the log clock, so
-//! the result does not depend on when or where entries were archived.
+//! The entries go through the same state machine as on a node. The target time refers to the log
+//! clock, so the result does not depend on when or where entries were archived.
 //!
-//! An archive has digests of the cluster's state after some of its entries. If the wanted moment
-//! lies between two of these entries, a replay also executes the entries up to the next digest,
-//! without storing their rows, and compares the digest there. Each digest covers everything applied
-//! before it, so an equal one also proves the state at the wanted moment.
+//! An archive has digests of the cluster's state after some of its entries. If the target lies
+//! between two of these entries, a replay also executes the entries up to the next digest, without
+//! storing their rows, and compares the digest there. Each digest covers everything applied before
+//! it, so a match also verifies the state at the target.
 //!
 //! The state machine stores its position with the rows, so an interrupted replay continues there.
 //! It does not know which digests were compared before, and compares the next one.
@@ -28,10 +27,10 @@ use crate::restore::from_backup::Restored;
 use crate::status::LogPosition;
 use crate::type_config::{LogEntry, Payload};
 
-/// Maximum size of the entries after the wanted moment that are executed to reach the next digest.
+/// Maximum size of the entries after the target that are executed to reach the next digest.
 const AFTERWARDS_BYTES_MAX: usize = 256 << 20;
 
-/// The moment whose state is wanted.
+/// The target of a point-in-time recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Moment {
     /// After this log entry.
@@ -78,31 +77,30 @@ pub struct Replay {
     until: Moment,
     /// The last entry that was read.
     last: LogPosition,
-    /// The state and the position at the wanted moment, once it is reached.
+    /// The state and the position at the target, once it is reached.
     reached: Option<(State, LogPosition)>,
-    /// Entries after the wanted moment, which are executed only to compare the next digest.
+    /// Entries after the target, which are executed only to compare the next digest.
     afterwards: Vec<LogEntry>,
     afterwards_bytes: usize,
     /// The last entry after which the digests were equal.
     compared: u64,
 }
 
-/// The state of a moment.
+/// The result of a replay.
 pub struct Replayed {
     /// The state. No node can start with its directory yet.
     pub restored: Restored,
     /// The last log entry that it includes.
     pub position: LogPosition,
-    /// Whether the wanted moment was reached. Otherwise the archive ended before it.
+    /// Whether the target was reached. Otherwise the archive ended before it.
     pub is_complete: bool,
-    /// Whether a digest in the archive proves the state. There is none if the archive ends too
-    /// early.
+    /// Whether a digest in the archive verifies the state. False if the archive ends too early.
     pub is_proven: bool,
 }
 
 impl Replay {
-    /// Continues the state of a backup. `position` is the last log entry that the backup includes.
-    /// An [earlier replay](Restored::replayed) must not have passed the wanted moment.
+    /// Begins a replay on the state of a backup. `position` is the last log entry that the backup
+    /// includes. An [earlier replay](Restored::replayed) must not have passed the target.
     pub fn begin(restored: Restored, position: LogPosition, until: Moment) -> Result<Self, ReplayError> {
         let (engine, shard) = (restored.engine.clone(), restored.shard);
         let compared = position.index;
@@ -132,7 +130,7 @@ impl Replay {
     ) -> Result<(), ReplayError> {
         let end = stored.last().and_then(|last| entry::decode(last).ok());
         let mut entries = self.following(previous_term, stored)?;
-        // The digest of a file that ends before the state says nothing about it.
+        // Ignore the digest of a file that ends before the current state.
         let is_new = |index| index == self.last.index && index > self.compared;
         let digest = digest.filter(|_| end.is_some_and(|end| is_new(end.log_id.index)));
         if self.reached.is_none() {
@@ -154,14 +152,14 @@ impl Replay {
         }
     }
 
-    /// Whether no more entries are needed: the moment is reached, and its state is proven, or the
-    /// next digest is too far away.
+    /// Whether no more entries are needed: the target is reached, and either its state is verified
+    /// or the next digest is too far away.
     pub fn is_done(&self) -> bool {
         let is_enough = self.is_proven() || self.afterwards_bytes > AFTERWARDS_BYTES_MAX;
         self.reached.is_some() && is_enough
     }
 
-    /// The state at the wanted moment, or after the last entry if the archive ended before.
+    /// The state at the target, or after the last entry if the archive ended earlier.
     pub fn finish(self) -> Replayed {
         let is_proven = self.is_proven();
         let is_complete = self.reached.is_some() || self.until == Moment::Newest;
@@ -183,7 +181,7 @@ impl Replay {
         last.map_or(self.last, |last| LogPosition::of(&last))
     }
 
-    /// Whether an equal digest was found at the end of the state or after it.
+    /// Whether a digest matched at or after the state's last entry.
     fn is_proven(&self) -> bool {
         let reached = self.reached.as_ref().map(|(_, position)| *position);
         self.compared >= reached.unwrap_or(self.last_applied()).index
@@ -215,7 +213,7 @@ impl Replay {
         Ok(entries)
     }
 
-    /// Applies the entries that belong to the state at the wanted moment, and returns the others.
+    /// Applies the entries up to the target, and returns the rest.
     async fn apply_until_moment(&mut self, mut entries: Vec<LogEntry>) -> Result<Vec<LogEntry>, ReplayError> {
         let later = match self.until {
             Moment::Newest => Vec::new(),
@@ -241,9 +239,9 @@ impl Replay {
         Ok(later.collect())
     }
 
-    /// How many of the entries certainly happened until this time. What the log clock shows after a
-    /// sequenced command depends on whether it has an effect, which only its application tells. So
-    /// the latest possible time counts.
+    /// How many of the entries are certainly at or before `time`. The log clock after a sequenced
+    /// command depends on whether the command takes effect, which is known only once it is applied.
+    /// So the latest possible time is assumed.
     fn surely_until(&self, time: Millis, entries: &[LogEntry]) -> Result<usize, ReplayError> {
         let mut latest = self.machine.state().stamp;
         for (at, entry) in entries.iter().enumerate() {

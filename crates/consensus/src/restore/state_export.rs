@@ -5,8 +5,8 @@
 //! and computes a digest of all rows. Unlike the checksums in the stream, this digest does not
 //! depend on how the rows are divided into chunks, so every later release can compare it.
 //!
-//! An export of a kept view can begin behind any row. The checks then continue from a [`Bookmark`],
-//! and make the end that an uninterrupted stream would have had.
+//! An export of a retained view can resume after any row. The checks then continue from a
+//! [`Bookmark`], and produce the same end chunk as an uninterrupted stream.
 
 use std::io;
 use std::sync::Arc;
@@ -57,8 +57,8 @@ impl StateExport {
         }))
     }
 
-    /// Begins again, behind the row with this [name](Bookmark::last_row). `None` if it is not the
-    /// name of a row.
+    /// Restarts the export after the row with this [name](Bookmark::last_row). `None` if the name
+    /// is invalid.
     pub fn after(mut self, last_row: &Bytes) -> Option<Self> {
         if !last_row.is_empty() {
             let (family, key) = named_row(last_row)?;
@@ -72,7 +72,7 @@ impl StateExport {
         self.position
     }
 
-    /// The shard's own state: log clock, feature level, digest of everything applied.
+    /// The shard's metadata: log clock, feature level, and the digest of everything applied.
     pub fn state(&self) -> &State {
         &self.state
     }
@@ -87,8 +87,8 @@ impl StateExport {
         self.next_chunk_with(&|| ())
     }
 
-    /// The same, with a call of `pause` after every few rows. No lock is held then, so it may let
-    /// other threads run.
+    /// Like [`Self::next_chunk`], but calls `pause` every few rows. No lock is held during the
+    /// call, so `pause` may yield to other threads.
     pub fn next_chunk_with(&mut self, pause: &dyn Fn()) -> Result<Option<Bytes>, EngineError> {
         let part = self.chunks.next_chunk_with(pause)?;
         pause();
@@ -105,7 +105,7 @@ fn encode(part: Part) -> Bytes {
     .into()
 }
 
-/// What a chunk of an export has.
+/// The decoded content of an export chunk.
 pub(super) enum Content {
     Rows(wire::SnapshotRows),
     End(wire::SnapshotEnd),
@@ -122,12 +122,12 @@ impl Content {
     }
 }
 
-/// The [name](Bookmark::last_row) of the first row in a chunk. `None`: it is the end.
+/// The [name](Bookmark::last_row) of the first row in a chunk. `None`: this is the end chunk.
 pub fn first_row(chunk: Bytes) -> Result<Option<Bytes>, DamagedChunk> {
     Ok(chunk_rows(chunk)?.and_then(|(family, rows)| Some(row_name(family, &rows.first()?.0))))
 }
 
-/// The rows of a chunk, in order. `None`: it is the end.
+/// The rows of a chunk, in order. `None`: this is the end chunk.
 pub fn chunk_rows(chunk: Bytes) -> Result<Option<(Family, Vec<Row>)>, DamagedChunk> {
     let Content::Rows(chunk) = Content::of(chunk)? else {
         return Ok(None);
@@ -164,14 +164,14 @@ impl From<Status> for DamagedChunk {
 /// Checks the chunks of an export, in order.
 #[derive(Default)]
 pub struct StateChecks {
-    /// Boxed, because they are large and futures contain them.
+    /// Boxed, because the checks are large and would inflate the futures that hold them.
     checks: Box<Checks>,
     bookmark: Bookmark,
     has_ended: bool,
 }
 
 impl StateChecks {
-    /// The checks of an export that begins [behind](StateExport::after) this bookmark.
+    /// The checks for an export that resumes [after](StateExport::after) this bookmark.
     pub fn after(bookmark: Bookmark) -> Self {
         StateChecks {
             checks: Box::new(Checks::after(0, named_row(bookmark.last_row()))),
@@ -180,8 +180,8 @@ impl StateChecks {
         }
     }
 
-    /// Checks the next chunk. Returns the place behind its rows. `None`: it is the end of the
-    /// stream.
+    /// Checks the next chunk, and returns the bookmark after its rows. `None`: this is the end
+    /// chunk.
     ///
     /// # Errors
     /// If the chunk was damaged, or if one before it is missing.

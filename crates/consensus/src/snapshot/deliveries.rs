@@ -1,7 +1,7 @@
 //! The progress of snapshots that are sent to members.
 //!
 //! First the leader *sends* the rows. Then the member *installs* them, and continues from the log.
-//! The whole has no time limit; only the time without progress is limited
+//! The transfer has no time limit; only the time without progress is limited
 //! ([`network`](crate::network)). The log after the snapshot is kept until the member has caught up
 //! with it ([`maintenance`](crate::group::maintenance)). That includes the time after the install,
 //! in which the member is far behind and may be too busy to answer heartbeats.
@@ -29,12 +29,13 @@ const REFUSAL_AGE_MAX: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(crate) struct Deliveries {
     running: Mutex<BTreeMap<NodeId, Delivery>>,
-    /// Why members have no room for a snapshot, and when they last said so.
+    /// Each member's reason for refusing a snapshot for lack of disk space, and when it last
+    /// refused.
     refusals: Mutex<BTreeMap<NodeId, (String, Instant)>>,
 }
 
 struct Delivery {
-    /// The index after which the member needs the log. At first it is the snapshot's last.
+    /// The index after which the member needs the log. Initially, the snapshot's last index.
     last: u64,
     /// The member has installed the snapshot but has not caught up with the log yet.
     installed: bool,
@@ -43,7 +44,7 @@ struct Delivery {
     /// When the member last took a part of the snapshot or reported its progress.
     heard_at: Instant,
     sent_bytes: u64,
-    /// The share of the step that is done, from 0 to 1.
+    /// The fraction of the step that is done, from 0 to 1.
     share: f64,
 }
 
@@ -65,8 +66,8 @@ impl Deliveries {
         tracing::info!(node, last, "sending a snapshot to a member");
     }
 
-    /// Notes that `bytes` more were sent. About `share` of the snapshot has now been sent, from 0
-    /// to 1.
+    /// Records that `bytes` more were sent. `share` is the fraction of the snapshot sent so far,
+    /// from 0 to 1.
     pub(crate) fn sent(&self, node: NodeId, bytes: u64, share: f64) {
         if let Some(delivery) = self.lock().get_mut(&node) {
             delivery.heard_at = Instant::now();
@@ -84,7 +85,7 @@ impl Deliveries {
         }
     }
 
-    /// Notes that the member has received everything and has installed this share of it.
+    /// Notes that the member has received everything and has installed this fraction of it.
     pub(crate) fn installs(&self, node: NodeId, share: f64) {
         if let Some(delivery) = self.lock().get_mut(&node) {
             if delivery.step == SnapshotStep::Sending {
@@ -193,7 +194,7 @@ fn tell(node: NodeId, delivery: &Delivery) {
     metrics::gauge!(RAFT_SNAPSHOT_RATIO, "member" => node, "step" => step).set(delivery.share);
 }
 
-/// The remaining time of a step, from its duration so far and the share that is done.
+/// The remaining time of a step, from its duration so far and the fraction that is done.
 fn left(took: Duration, share: f64) -> Option<Duration> {
     if took < ESTIMATE_AFTER || share < 0.01 {
         return None;

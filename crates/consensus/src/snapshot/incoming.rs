@@ -1,11 +1,11 @@
 //! Receives a snapshot into staged tables.
 //!
 //! The leader first *offers* the snapshot. This node checks that its disk has room, and answers
-//! with the last row that it has of this snapshot. The leader sends the rows behind that one. So a
+//! with the last row that it has of this snapshot. The leader sends the rows after that one. So a
 //! transfer continues after a broken connection, and after a restart of this node.
 //!
 //! The rows of an unfinished snapshot are deleted when another one is offered, when the rest no
-//! longer fits, or once this node has got as far by the log.
+//! longer fits, or once this node has caught up to the snapshot through the log.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,7 +29,7 @@ use crate::snapshot::{Progress, SnapshotData};
 /// gives up.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(20);
 
-/// The right to use the staged tables, with the load that they belong to if it is known.
+/// The lock on the staged tables. It holds the transfer that they belong to, if that is known.
 pub(crate) type Turn = OwnedMutexGuard<Option<Stager>>;
 
 /// The snapshot that this node is receiving or installing.
@@ -79,8 +79,8 @@ impl Incoming {
         Ok(turn.as_ref().and_then(Stager::last_row).map(place_to_wire))
     }
 
-    /// Replaces the load with one from `source`. That may take longer than the leader waits, and
-    /// no other load may begin before it has ended. So it runs in a task of its own.
+    /// Replaces the staged transfer with one from `source`. This runs in its own task, because it
+    /// may take longer than the leader waits, and must finish before another transfer begins.
     async fn prepare(&self, mut turn: Turn, source: String, begin: Begin) -> Result<Turn, Status> {
         self.may_have_tables.store(true, Ordering::Relaxed);
         let engine = self.engine.clone();
@@ -183,15 +183,15 @@ impl Incoming {
     }
 }
 
-/// How a load begins.
+/// How staging a snapshot begins.
 enum Begin {
-    /// With what is staged of it, if there is room for a state of this many bytes.
+    /// Resume from the tables already staged, if the disk has room for a state of this many bytes.
     Offered(u64),
-    /// With its first row.
+    /// Discard the staged tables, and start at the first row.
     Anew,
 }
 
-/// Forgets a load, once none of its tables is being written.
+/// Drops the current stager, after waiting for its table writes.
 async fn end_load(turn: &mut Turn) -> Result<(), EngineError> {
     match turn.take() {
         Some(mut stager) => stager.wait_until_writing(0).await,
@@ -199,7 +199,8 @@ async fn end_load(turn: &mut Turn) -> Result<(), EngineError> {
     }
 }
 
-/// Names the rows of a snapshot. A term has one leader, and its state after an entry never changes.
+/// An ID for the rows of a snapshot. Term and index suffice: a term has one leader, and its state
+/// after an entry never changes.
 fn source(term: u64, last_index: u64) -> String {
     format!("snapshot {term} {last_index}")
 }

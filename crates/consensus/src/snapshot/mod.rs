@@ -38,10 +38,10 @@ use crate::type_config::{Snapshot, SnapshotMeta, TypeConfig};
 
 /// Number of bytes in a chunk.
 pub(crate) const CHUNK_BYTES: usize = 512 << 10;
-/// Number of chunks of one scan. Each new scan begins with a read of a dozen files, but an open one
-/// keeps the files that compaction has replaced.
+/// Number of chunks read per scan. Opening a scan reads a dozen files, but an open scan pins the
+/// files that compaction has replaced.
 const SCAN_CHUNKS: usize = 16;
-/// Number of rows between two pauses of a walk.
+/// Number of rows between two calls of a walk's `pause` callback.
 const PAUSE_ROWS: usize = 128;
 
 /// A snapshot's rows, on either side of the network.
@@ -74,7 +74,7 @@ impl Progress {
         self.step();
     }
 
-    /// Notes that this share of the snapshot is installed, from 0 to 1.
+    /// Notes that this fraction of the snapshot is installed, from 0 to 1.
     fn installed(&self, share: f64) {
         let bytes = self.received_bytes.load(Ordering::Relaxed) as f64 * share;
         self.installed_bytes.store(bytes as u64, Ordering::Relaxed);
@@ -133,8 +133,8 @@ pub(crate) struct Walk {
     shard: ShardId,
     families: std::vec::IntoIter<Family>,
     current: Option<(Family, Bound<Bytes>)>,
-    /// The scan that has reached `current`, and how many more chunks it may give. The lock only
-    /// keeps a walk `Sync`.
+    /// The open scan at `current`, and how many more chunks it may yield. The lock only makes
+    /// `Walk` `Sync`.
     scan: Mutex<Option<(Scan, usize)>>,
     sizes: Sizes,
 }
@@ -161,7 +161,7 @@ impl Walk {
         }
     }
 
-    /// A walk that begins behind this row. If the row ended a chunk, the next chunks are the same
+    /// A walk that resumes after this row. If the row ended a chunk, the next chunks are the same
     /// as in the first walk.
     pub(crate) fn after(view: impl Into<Arc<dyn View>>, shard: ShardId, family: Family, key: Bytes) -> Self {
         let later = Family::STATE.into_iter().filter(|other| *other > family);
@@ -178,7 +178,7 @@ impl Walk {
         self
     }
 
-    /// Approximate share of the rows that has been read, from 0 to 1. It is computed from the
+    /// Approximate fraction of the rows that has been read, from 0 to 1. It is computed from the
     /// families' sizes and, within the current family, from the position of the last key between
     /// the family's first and last key. That works because most keys begin with a hash.
     pub(crate) fn share(&mut self) -> f64 {
@@ -218,7 +218,7 @@ impl Walk {
         self.next_chunk_with(&|| ())
     }
 
-    /// The same, with a call of `pause` after every few rows.
+    /// Like [`Self::next_chunk`], but calls `pause` every few rows.
     fn next_chunk_with(&mut self, pause: &dyn Fn()) -> Result<Option<(Family, Vec<Row>)>, EngineError> {
         while let Some((family, from)) = self.current.clone() {
             let (mut scan, chunks) = self.scan.get_mut().take().unwrap_or_else(|| {

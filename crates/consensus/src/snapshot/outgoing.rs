@@ -1,8 +1,8 @@
 //! Reads a snapshot for a member, from its beginning or from where an earlier attempt stopped.
 //!
-//! Rows are read on another thread, and ahead of the network. The end of each attempt has the
-//! number of rows in the whole snapshot. The sender counts them without relying on the member, so
-//! the member notices if a resumed transfer has a hole.
+//! Rows are read ahead on another thread. The end message of each attempt has the row count of the
+//! whole snapshot. The sender counts the rows without relying on the member, so the member detects
+//! a gap in a resumed transfer.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,8 +28,8 @@ pub(crate) struct Outgoing {
     sent: Arc<Mutex<Sent>>,
 }
 
-/// The rows that any attempt has sent. All attempts have the same chunks, because each continues at
-/// the end of one.
+/// The rows sent by all attempts so far. Chunk boundaries are the same in every attempt, because an
+/// attempt always resumes at one.
 #[derive(Default)]
 struct Sent {
     rows: u64,
@@ -37,7 +37,7 @@ struct Sent {
 }
 
 impl Outgoing {
-    /// `sizes`: those of the families on the disk.
+    /// `sizes` has the size of each family on disk.
     pub(crate) fn new(view: Box<dyn View>, shard: ShardId, sizes: Vec<(Family, u64)>) -> Self {
         Outgoing {
             view: view.into(),
@@ -61,7 +61,8 @@ impl Outgoing {
         self.sent.lock().rows
     }
 
-    /// Begins an attempt. It continues behind `start.after`, unless that row has not been sent.
+    /// Begins an attempt. It resumes after `start.after`, or starts over if that row was never
+    /// sent.
     pub(crate) fn attempt(&self, mut start: wire::SnapshotStart) -> Attempt {
         let last_sent = self.sent.lock().last.clone();
         start
@@ -88,7 +89,8 @@ impl Outgoing {
     }
 }
 
-/// What [`read`] returns: the next chunks, the share of all rows up to their end, and the rest.
+/// What [`read`] returns: the next chunks, the fraction of all rows read so far, and the reader for
+/// the rest.
 type Read = Result<(Vec<Part>, f64, Chunks), EngineError>;
 
 fn read(mut chunks: Chunks) -> BoxFuture<'static, Read> {
@@ -131,7 +133,7 @@ impl Attempt {
         Ok(part)
     }
 
-    /// Approximate share of the snapshot that has been sent, from 0 to 1. `None` before any row.
+    /// Approximate fraction of the snapshot that has been sent, from 0 to 1. `None` before any row.
     pub(crate) fn share(&self) -> Option<f64> {
         self.share
     }

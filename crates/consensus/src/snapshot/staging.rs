@@ -1,9 +1,9 @@
 //! Turns the sorted rows of a whole state into staged tables, and these into the state. Snapshots
 //! and restores both load their rows this way ([`holdfast_storage::staging`]).
 //!
-//! Tables are numbered from 0 in the order of their rows, and several are written at the same time.
-//! The note of each names the *source* of the rows and its own last row. After a crash, the load
-//! continues behind the last table before which none is missing.
+//! Tables are numbered from 0 in the order of their rows, and several are written concurrently. The
+//! note stored with each table has the *source* of the rows and the table's last row. After a
+//! crash, the load resumes after the last table of the gapless sequence from 0.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use crate::disk::codec::{self, TableNote};
 use crate::snapshot::Progress;
 
-/// Number of tables that are ingested at a time. Writers wait for that long.
+/// Number of tables that are ingested at a time. Each ingestion blocks writes.
 const INGEST_TABLES: usize = 8;
 
 /// A load in progress. Its futures may be dropped at any point, and the load can then continue.
@@ -211,7 +211,7 @@ pub(super) async fn ingest(
     tables: &[StagedTable],
     progress: &Progress,
 ) -> Result<(), EngineError> {
-    // Small states are ingested in several steps too, so that tests meet crashes in between.
+    // Even a small state is ingested in several steps, so that tests can crash between them.
     let at_a_time = tables.len().div_ceil(2).clamp(1, INGEST_TABLES);
     let mut done = 0;
     for some in tables.chunks(at_a_time) {

@@ -42,7 +42,8 @@ pub(crate) struct Chunks {
 }
 
 impl Chunks {
-    /// The rows of a walk, and the end.
+    /// The chunks for the rows of a walk, followed by the end message. No start message is
+    /// produced.
     pub(crate) fn without_start(walk: Walk) -> Self {
         Chunks {
             walk,
@@ -56,7 +57,7 @@ impl Chunks {
         self.next_chunk_with(&|| ())
     }
 
-    /// The same, with a call of `pause` after every few rows.
+    /// Like [`Self::next_chunk`], but calls `pause` every few rows.
     pub(crate) fn next_chunk_with(&mut self, pause: &dyn Fn()) -> Result<Option<Part>, EngineError> {
         Ok(match self.walk.next_chunk_with(pause)? {
             Some((family, rows)) => Some(self.chunk_of(family, rows)),
@@ -80,7 +81,7 @@ impl Chunks {
         Part::Rows(chunk)
     }
 
-    /// Approximate share of the rows that have been read, from 0 to 1.
+    /// Approximate fraction of the rows that have been read, from 0 to 1.
     pub(crate) fn share(&mut self) -> f64 {
         self.walk.share()
     }
@@ -94,7 +95,7 @@ pub(crate) struct Checks {
 }
 
 impl Checks {
-    /// The checks for the rest of a snapshot, of which this many rows have arrived up to `last`.
+    /// The checks for a resumed snapshot, of which `rows` rows up to `last` have already arrived.
     pub(crate) fn after(rows: u64, last: Option<(Family, Bytes)>) -> Self {
         let summary = Summary {
             rows,
@@ -154,7 +155,7 @@ pub(crate) fn bytes_of(chunk: &wire::SnapshotRows) -> u64 {
 
 /// The checksum of one chunk: CRC-32 over keys and values, each preceded by its length.
 fn checksum<'r>(rows: impl IntoIterator<Item = (&'r Bytes, &'r Bytes)>) -> u32 {
-    // Rows are collected, because the checksum is many times faster on long input.
+    // Rows are buffered, because the checksum is many times faster on long input.
     const COLLECT_BYTES: usize = 16 << 10;
     let mut hasher = crc32fast::Hasher::new();
     let mut collected = Vec::with_capacity(2 * COLLECT_BYTES);

@@ -4,11 +4,11 @@
 //! all members flushed at the same entry, every quorum would have a slow member. So each member has
 //! its own points at which a snapshot is due, evenly spread between those of the others.
 //!
-//! The points are numbers of changes, like all limits of the log (see
-//! [`change_count`](crate::log::change_count)). The number between two snapshots depends on the
-//! size of changes: as many as nearly fill the memory tables. With fewer, tables would be small,
-//! and compaction would merge them more often. With more, the engine would flush by itself, at the
-//! same entry on all members.
+//! These points are counted in changes, like all limits of the log (see
+//! [`change_count`](crate::log::change_count)). The interval between two snapshots is the number of
+//! changes that nearly fills the memtables. A shorter interval would produce small tables, and more
+//! compaction. With a longer one, the engine would flush by itself, at the same entry on all
+//! members.
 
 use openraft::RaftMetrics;
 
@@ -16,8 +16,8 @@ use crate::config::ConsensusConfig;
 use crate::log::change_count::ChangeCount;
 use crate::type_config::{LogId, TypeConfig};
 
-/// A change is in the memory tables twice, as part of the log and as the rows that it writes. This
-/// is the memory that it takes besides, bytes: mostly for the keys of these rows.
+/// A change is in the memtables twice: in the log, and as the rows that it writes. This is its
+/// additional overhead in bytes, mostly for the keys of these rows.
 const CHANGE_OVERHEAD_BYTES: u64 = 400;
 
 /// When snapshots are due.
@@ -28,8 +28,8 @@ pub(crate) struct SnapshotTurns {
 }
 
 impl SnapshotTurns {
-    /// Whether a snapshot is due. `change_bytes`: the average size of recent changes, if there were
-    /// enough.
+    /// Whether a snapshot is due. `change_bytes` returns the average size of recent changes, if it
+    /// is known.
     pub(crate) fn is_due(
         &mut self,
         metrics: &RaftMetrics<TypeConfig>,
@@ -50,14 +50,14 @@ impl SnapshotTurns {
 }
 
 /// The number of changes between two snapshots. Members measure slightly different sizes, but must
-/// get the same number, or they would not take turns. So only its three highest bits are used.
+/// compute the same interval to stay staggered. So it is rounded down to its three highest bits.
 fn interval(config: &ConsensusConfig, change_bytes: Option<u64>) -> u64 {
     let Some(change_bytes) = change_bytes else {
         return config.log_entries_kept;
     };
     let changes = config.flush_bytes / (2 * change_bytes + CHANGE_OVERHEAD_BYTES);
-    // With more changes, the log would become much longer than the reserve for absent members. With
-    // fewer, nothing more could be purged.
+    // A longer interval would let the log grow far beyond what is retained for absent members. A
+    // shorter one would not allow more to be purged.
     let changes = changes
         .min(config.log_entries_kept_max / 4)
         .max(config.log_entries_kept / 10)
