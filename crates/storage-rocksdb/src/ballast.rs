@@ -2,7 +2,7 @@
 //!
 //! A store on a full disk cannot recover by itself. Deleting rows needs log space, compaction needs
 //! space for new tables before it can delete the old ones, and opening the store writes a manifest
-//! and the contents of the memory tables. So some space is reserved while there is plenty.
+//! and the contents of the memtables. So some space is reserved while there is plenty.
 //!
 //! - When free space falls below a quarter of the ballast's size, the file is deleted, with a
 //!   warning in the log. This happens at start, before RocksDB is opened, and on the housekeeping

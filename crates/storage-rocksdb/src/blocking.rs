@@ -1,8 +1,8 @@
-//! Keeps the threads of the runtime free while RocksDB waits for the disk.
+//! Keeps the async runtime's threads free while RocksDB waits for the disk.
 //!
-//! Rows that requests need are read on other threads ([`Readers`]). Any other call that may block
-//! first hands the tasks of its thread to another one. Otherwise a slow disk would also delay Raft,
-//! and requests that need no file.
+//! Rows that requests need are read on dedicated threads ([`Readers`]). Any other call that may
+//! block first moves its thread's tasks to another thread. Otherwise a slow disk would also delay
+//! Raft, and requests that can be served from memory.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -16,19 +16,20 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
-/// Maximum number of reads in flight. With a millisecond each, that is more than a cloud's disk
-/// allows.
+/// Maximum number of reads in flight. At a millisecond each, that exceeds the IOPS of a cloud disk.
 const READS_MAX: usize = 256;
-/// A thread gets as many reads as take about this long. Waking one costs more than reading a file
-/// that the operating system has cached.
+/// Each thread is given about this much reading to do, because waking a thread costs more than a
+/// read from the page cache.
 const THREAD_WORTH: Duration = Duration::from_micros(500);
-/// The CPU time of a read and of its share of the request, roughly. A read that takes ten times as
-/// long mostly waits, so a core can serve ten threads. Further threads would only take memory.
+/// The approximate CPU time of one read, including its part of the request. A read that takes ten
+/// times as long is mostly waiting, so a core can then serve ten threads. More would only use
+/// memory.
 const READ_CPU_TIME: Duration = Duration::from_micros(40);
-/// If no read ends for this long, the threads wait for a stalled disk and leave the cores free.
+/// If no read completes for this long, the disk is taken to be stalled and the cores to be idle.
 const STALL: Duration = Duration::from_millis(20);
 
-/// Whether this thread may wait for a file, because it runs no tasks. Those for bulk work do not.
+/// Whether this thread may block on disk I/O, because it runs no async tasks. Threads for bulk work
+/// may.
 pub(crate) fn may_wait() -> bool {
     Handle::try_current().is_err()
 }
@@ -38,16 +39,16 @@ pub(crate) fn beside_other_tasks<T>(work: impl FnOnce() -> T) -> T {
     let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());
     match flavor {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
-        // There is no other thread, or there are no tasks.
+        // This is a single-threaded runtime, or no runtime at all.
         _ => work(),
     }
 }
 
-/// The threads that read rows from files. All requests share them: a thread takes the next reads
-/// from a queue, and another one is woken only if there is enough work and CPU time for it.
+/// The thread pool that reads rows from files. All requests share it: a thread takes the next reads
+/// from a queue, and another thread is woken only if there is enough work and CPU time for it.
 ///
-/// Calls that are ready to run queue their reads before any thread is woken, and get their rows
-/// together. So the misses of a batch cost one hand-over, not one for each call.
+/// All runnable calls queue their reads before any thread is woken, and get their rows together. So
+/// the cache misses of a batch cost one thread switch, not one per call.
 pub(crate) struct Readers {
     places: Arc<Semaphore>,
     /// How long recent reads took on average, nanoseconds.
@@ -56,20 +57,21 @@ pub(crate) struct Readers {
     queue: Arc<Mutex<Queue>>,
 }
 
-/// Reads some rows, and returns the function that gives them to their caller.
+/// Reads some rows, and returns a closure that delivers them to the caller.
 type Part = Box<dyn FnOnce() -> Delivery + Send>;
 type Delivery = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
 struct Queue {
-    /// Each part with its number of reads.
+    /// The queued parts, each with its number of reads.
     parts: VecDeque<(Part, usize)>,
-    /// The reads that wait or are in progress.
+    /// The number of reads that are queued or in progress.
     unfinished: usize,
     threads: usize,
-    /// When a part last ended, or the first thread began.
+    /// When a part last completed, or when the first thread started.
     progress: Option<Instant>,
-    /// Here, so that others deliver them if the next read of their thread waits for the disk.
+    /// Results that await delivery. They are kept here so that another thread can deliver them if
+    /// their own thread blocks on its next read.
     finished: Vec<Delivery>,
 }
 
@@ -98,7 +100,8 @@ fn read_parts(queue: &Mutex<Queue>) {
     queue.threads -= 1;
 }
 
-/// Wakes readers when it is dropped, so that no part stays in the queue if its caller leaves.
+/// Wakes the reader threads when dropped, so that no part is left in the queue if its caller is
+/// cancelled.
 struct Wake<'r>(&'r Readers);
 
 impl Drop for Wake<'_> {
@@ -117,7 +120,7 @@ impl Readers {
         }
     }
 
-    /// Starts as many threads as the queue is worth.
+    /// Starts as many threads as the queued reads justify.
     fn wake(&self) {
         // Without a runtime, all callers are being dropped.
         let Ok(runtime) = Handle::try_current() else {
@@ -174,7 +177,7 @@ impl Readers {
                     old - old / 8 + each / 8
                 });
                 drop(place);
-                // The caller may have left.
+                // The caller may have been cancelled.
                 Box::new(move || drop(sender.send(results)))
             });
             let mut queue = self.queue.lock();
@@ -190,7 +193,7 @@ impl Readers {
         Some(results)
     }
 
-    /// How many threads keep all cores busy.
+    /// The number of reader threads that keeps all cores busy.
     fn threads_max(&self) -> usize {
         let per_core = self
             .read_nanos

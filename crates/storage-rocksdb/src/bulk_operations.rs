@@ -18,10 +18,9 @@ use crate::file_system::sync_directory;
 use crate::layout::{self, Layout};
 use crate::usage;
 
-/// Writes the memory tables of all families to disk, at one sequence number, and returns that
-/// number.
+/// Writes the memtables of all families to disk, at one sequence number, and returns that number.
 pub(crate) fn flush(core: &Core) -> Result<Seq, EngineError> {
-    // RocksDB fails a flush if one of its families is being cleared.
+    // Exclude [`clear`], because RocksDB fails a flush if one of its families is being cleared.
     let _among_writers = core.writers.read();
     flush_families(core)
 }
@@ -44,9 +43,9 @@ fn flush_families(core: &Core) -> Result<Seq, EngineError> {
     Ok(Seq(sequence))
 }
 
-/// Flushes the memory tables unless they are empty, as they normally are after recovery. In that
-/// case no flush is requested: RocksDB would first wait until compaction has made space for one
-/// more table, which never happens on a full disk.
+/// Flushes the memtables unless they are empty, as they normally are after recovery. In that case
+/// no flush is requested: RocksDB would first wait until compaction has made space for one more
+/// table, which never happens on a full disk.
 pub(crate) fn flush_unless_empty(core: &Core) -> Result<(), EngineError> {
     if usage::rows_in_memory(core)? > 0 {
         return flush_families(core).map(drop);
@@ -55,7 +54,8 @@ pub(crate) fn flush_unless_empty(core: &Core) -> Result<(), EngineError> {
     raised.map_err(|error| core.failure_state.stop(error))
 }
 
-/// Makes writers wait, and empties the log. The first flush keeps their wait short.
+/// Blocks writers and empties the write-ahead log. It flushes once before blocking them, to keep
+/// their wait short.
 fn empty_log(core: &Core) -> Result<RwLockWriteGuard<'_, ()>, EngineError> {
     core.failure_state.check()?;
     flush_unless_empty(core)?;
@@ -88,8 +88,8 @@ pub(crate) fn ingest(
     options.set_move_files(true);
     let entering = core.layout.entering_table();
     for (family, table) in tables {
-        // While any view exists, RocksDB would give the table a sequence number, and later rewrite
-        // the table to remove it. Only views of this very family need that.
+        // While any snapshot exists, RocksDB would assign the table a sequence number, and later
+        // rewrite the table to remove it. That is needed only if a view can read this family.
         options.set_snapshot_consistency(core.db.may_be_viewed(family));
         // A file system without hard links gets a copy.
         fs::hard_link(&table, &entering)
@@ -108,7 +108,7 @@ pub(crate) fn ingest(
     flush_unless_empty(core)
 }
 
-/// Empties a family, and separates it from earlier views. See [`crate::families`].
+/// Empties a family. Existing views keep seeing its old rows. See [`crate::families`].
 pub(crate) fn clear(core: &Core, family: Family) -> Result<(), EngineError> {
     let _alone = empty_log(core)?;
     let files = core
@@ -123,8 +123,8 @@ pub(crate) fn clear(core: &Core, family: Family) -> Result<(), EngineError> {
         .map_err(|error| core.failure_state.stop_rocks("clearing a family", &error))
 }
 
-/// Puts the table of a failed ingest in the place of a missing table. Returns whether there was
-/// such a table.
+/// Restores a missing table from the copy that a failed ingest left behind. Returns whether there
+/// was such a copy.
 ///
 /// RocksDB links a table into the store, records it in the manifest and syncs the manifest. If the
 /// sync fails, RocksDB removes the table from the store again, although the manifest may already

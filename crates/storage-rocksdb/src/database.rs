@@ -1,4 +1,4 @@
-//! The open database, and what belongs to it.
+//! The open database and its shared state.
 
 use std::sync::atomic::AtomicU64;
 
@@ -33,7 +33,7 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// A family's present handle. A view uses its own ([`crate::families`]).
+    /// The current handle of a family. A view holds its own handles ([`crate::families`]).
     pub(crate) fn handle(&self, family: Family) -> Handle<'_> {
         self.db.families().get(family).clone()
     }

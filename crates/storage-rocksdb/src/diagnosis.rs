@@ -146,7 +146,7 @@ pub(crate) fn live_files(db: &Db) -> Result<BTreeMap<String, u64>, rocksdb::Erro
 /// such as `blob_file_number: 12 total_blob_count: 3 total_blob_bytes: 4567 …`. There is no other
 /// interface that names them.
 fn blob_files(listing: &str) -> impl Iterator<Item = (String, u64)> {
-    /// A blob file begins with 30 bytes and ends with 32 that are not part of a blob.
+    /// A blob file has a header of 30 bytes and a footer of 32.
     const FRAME_BYTES: u64 = 30 + 32;
     listing.lines().filter_map(|line| {
         let mut words = line.strip_prefix("blob_file_number: ")?.split(' ');

@@ -43,12 +43,11 @@ use crate::{bulk_operations, scrub, staged_tables, usage};
 pub struct OpenOptions {
     /// The data directory; created if missing.
     pub directory: PathBuf,
-    /// Memory for the block cache, memory tables, indexes and filters together. The minimum is 32
-    /// MiB.
+    /// Memory for the block cache, memtables, indexes and filters together. The minimum is 32 MiB.
     pub memory_budget_bytes: u64,
     /// Disk space reserved for when the disk is full; 0 reserves none. Half of the memory budget is
-    /// a good size: before recovery can delete the log, it writes out the contents of the memory
-    /// tables, which take up to a quarter of the budget.
+    /// a good size: before recovery can delete the log, it writes out the contents of the
+    /// memtables, which take up to a quarter of the budget.
     pub ballast_bytes: u64,
 }
 
@@ -76,7 +75,7 @@ pub struct RocksEngine {
 }
 
 impl RocksEngine {
-    /// Opens a data directory, laying it out if it is new. Blocks for as long as recovery takes.
+    /// Opens a data directory, initializing it if it is new. Blocks for as long as recovery takes.
     ///
     /// Fails with [`EngineError::Damaged`] if recovery found less of the log than had been synced,
     /// or if an earlier process found damage. The node must then be replaced by one with a new id.

@@ -1,9 +1,9 @@
-//! Makes deleted and replaced rows leave the tables in time, also on a node that makes no
-//! [pass](crate::rewriting).
+//! Ensures that deleted and overwritten rows eventually leave the tables, even on a node that runs
+//! no [erasure compaction](crate::rewriting).
 //!
-//! RocksDB moves rows that are older than [`MERGE_AFTER`] on to the last level, which removes their
-//! older versions. But it does not merge the first few tables of a family, however old they are.
-//! This module has that done.
+//! RocksDB compacts rows older than [`MERGE_AFTER`] into the last level, which removes their older
+//! versions. But it does not compact a family that has only a few tables in level 0, however old
+//! they are. This module triggers that compaction.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,7 @@ use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile};
 
 use crate::families::Db;
 
-/// Rows that are older than this are moved on to the last level, where their older versions are.
+/// Rows older than this are compacted into the last level, which removes their older versions.
 pub(crate) const MERGE_AFTER: Duration = Duration::from_secs(7 * 86_400);
 
 /// Merges the tables of each family that has tables only in level 0, if one of them is too old.
@@ -35,7 +35,8 @@ pub(crate) fn merge_first_tables(db: &Db, path: &Path, now: SystemTime) -> Resul
         if is_due && let Some(handle) = db.cf_handle(family.name()) {
             let mut options = CompactOptions::default();
             options.set_exclusive_manual_compaction(false);
-            // Otherwise RocksDB may move tables to the last level as they are, with old versions.
+            // Otherwise RocksDB may move tables to the last level without rewriting them, keeping
+            // old versions.
             options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
             db.compact_range_cf_opt(&handle, None::<&[u8]>, None::<&[u8]>, &options);
         }
@@ -43,7 +44,8 @@ pub(crate) fn merge_first_tables(db: &Db, path: &Path, now: SystemTime) -> Resul
     Ok(())
 }
 
-/// Whether a file was written longer ago than this. A file that compaction has just removed is not.
+/// Whether a file was last written more than `than` ago. False for a file that compaction has just
+/// deleted.
 fn is_older(file: &Path, than: Duration, now: SystemTime) -> bool {
     let written = fs::metadata(file).and_then(|metadata| metadata.modified());
     written.is_ok_and(|written| now.duration_since(written).is_ok_and(|age| age > than))

@@ -1,4 +1,4 @@
-//! Errors that say what to do about them.
+//! Error messages that include the remedy.
 
 use std::io;
 use std::path::Path;
@@ -17,8 +17,7 @@ pub(crate) const REPLACE_THE_NODE: &str = "Do not start this node again under it
 const MAKE_ROOM: &str = "The disk is full, or its quota is used up, but the stored data is intact: free some space, \
      then restart this node";
 
-/// The message of a failure of the operating system. If the disk is full or too many files are
-/// open, the message says what to do.
+/// Appends the remedy to an operating system error if the disk is full or too many files are open.
 pub(crate) fn with_remedy(message: String) -> String {
     if says_disk_full(&message) {
         format!("{message}. {MAKE_ROOM}")

@@ -35,7 +35,7 @@ pub(crate) struct FailureState {
 }
 
 impl FailureState {
-    /// An engine that works. Damage will be recorded in `damage_note`.
+    /// The state of a healthy engine. Damage will be recorded in `damage_note`.
     pub(crate) fn new(damage_note: PathBuf) -> Self {
         FailureState {
             stopped: OnceLock::new(),

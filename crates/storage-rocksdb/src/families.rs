@@ -21,12 +21,12 @@ pub(crate) type Db = DBWithThreadMode<MultiThreaded>;
 /// The handle of a family.
 pub(crate) type Handle<'a> = Arc<BoundColumnFamily<'a>>;
 
-/// The handles of all families at one moment.
+/// A consistent set of handles, one per family.
 #[derive(Clone)]
 pub(crate) struct Families<'a>(Arc<[Handle<'a>; Family::ALL.len()]>);
 
 impl<'a> Families<'a> {
-    /// The present handles of a database that was opened with all families.
+    /// The current handles of a database that was opened with all families.
     pub(crate) fn of(db: &'a Db) -> Self {
         let handle = |family: Family| db.cf_handle(family.name()).expect("every family is open");
         Families(Arc::new(Family::ALL.map(handle)))
@@ -54,22 +54,22 @@ impl Store {
         Store::new(db, |db| RwLock::new(Families::of(db)))
     }
 
-    /// The present handles.
+    /// The current handles of all families.
     pub(crate) fn families(&self) -> Families<'_> {
         self.with_dependent(|_, current| current.read().clone())
     }
 
-    /// Whether a view may hold the present handle of a family.
+    /// Whether a view may hold the current handle of a family.
     pub(crate) fn may_be_viewed(&self, family: Family) -> bool {
         self.with_dependent(|_, current| {
             let current = current.read();
-            // The database and the present list each hold the handle.
+            // The database and the current list account for two references to the handle.
             Arc::strong_count(&current.0) > 1 || Arc::strong_count(current.get(family)) > 2
         })
     }
 
-    /// Replaces a family with an empty one. After a crash in between, the next start creates it.
-    /// Calls must not overlap, and none may follow one that failed.
+    /// Replaces a family with an empty one. After a crash between drop and create, the next start
+    /// creates it. Calls must not overlap, and none may follow a failed call.
     pub(crate) fn recreate(&self, family: Family, options: &Options) -> Result<(), rocksdb::Error> {
         self.with_dependent(|db, current| {
             db.drop_cf(family.name())?;

@@ -1,4 +1,4 @@
-//! What the engine asks of the file system besides reading and writing files.
+//! File system helpers: directory syncs and disk space.
 
 use std::fs::File;
 use std::io;

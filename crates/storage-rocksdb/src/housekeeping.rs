@@ -1,5 +1,5 @@
 //! Periodic work: sizes the cache, updates gauges, manages the ballast and the kept views, reports
-//! background errors, and has old files rewritten.
+//! background errors, and triggers the compaction of old files.
 
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
@@ -13,9 +13,9 @@ use crate::{erasure, open_files, syncer, usage};
 
 /// How often the size of the cache is adjusted.
 const TICK: Duration = Duration::from_millis(250);
-/// The ticks of a round. The file system and RocksDB are queried once in each.
+/// Number of ticks in a round. The file system and RocksDB are queried once per round.
 const ROUND: u32 = 20;
-/// How many rounds are an hour. Old files are looked for, and warnings are repeated, that often.
+/// Number of rounds in an hour. Old files are checked, and warnings are repeated, once an hour.
 const HOUR: u64 = 720;
 
 /// The housekeeping thread. Dropping this value stops it.

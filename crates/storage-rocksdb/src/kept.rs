@@ -5,8 +5,8 @@
 //! kept/NAME/KEPT   created last and deleted first; its time says when the view was last open
 //! ```
 //!
-//! A release deletes the files at once, because the disk may be running full. RocksDB opens tables
-//! when it needs them, so a reader may then miss one. That is no damage, and does not stop the
+//! Releasing a view deletes its files at once, because the disk may be filling up. RocksDB opens
+//! tables lazily, so a reader may then find one missing. That is not damage, and does not stop the
 //! engine.
 
 use std::collections::BTreeMap;
@@ -44,16 +44,16 @@ const OPEN_FILES_MAX: i32 = 48;
 /// The directories of the kept views.
 pub(crate) struct Kept {
     root: PathBuf,
-    /// For each view that was opened, a flag that its readers share: whether it is released. The
-    /// lock is held while directories change.
+    /// For each opened view, a flag shared with its readers that says whether it was released. The
+    /// lock is held while view directories are created or deleted.
     opened: Mutex<Opened>,
 }
 
 type Opened = BTreeMap<String, Arc<AtomicBool>>;
 
 impl Kept {
-    /// Finds the views in a data directory. It releases the costly ones before the store is opened,
-    /// which needs free space.
+    /// Finds the kept views in a data directory. It releases those that cost too much space now,
+    /// because opening the store needs free space.
     pub(crate) fn find(data_directory: &Path) -> Result<Self, EngineError> {
         let kept = Kept {
             root: data_directory.join(KEPT_VIEWS),
@@ -69,9 +69,10 @@ impl Kept {
         Ok(kept)
     }
 
-    /// Releases the views that cost too much, and deletes what a crash has left of others.
+    /// Releases the views that are idle too long or pin too much space, and deletes incomplete
+    /// views left by a crash.
     pub(crate) fn release_costly(&self, usage: &Usage, now: SystemTime) {
-        // A new view may be waiting for a flush. The next call is soon enough.
+        // Creating a view holds the lock while it waits for a flush. If so, skip this round.
         let Some(mut opened) = self.opened.try_lock() else {
             return;
         };
@@ -107,7 +108,7 @@ impl Kept {
         look(&self.root)
     }
 
-    /// The size of the files that the store itself no longer has.
+    /// The size of the files that only kept views still hold on disk.
     fn pinned_bytes(&self) -> u64 {
         let store = crate::layout::db_directory(self.root.parent().unwrap_or(&self.root));
         let files = entries(&self.root).flat_map(|view| entries(&view.path()));
@@ -170,7 +171,7 @@ fn open(core: &Arc<Core>, opened: &mut Opened, name: &str) -> io::Result<Option<
     })))
 }
 
-/// Works on the view of this name, outside the async runtime.
+/// Runs `work` for the named view on a blocking thread.
 async fn with_view<T: Send + 'static>(
     core: &Arc<Core>,
     name: &str,
@@ -190,8 +191,9 @@ async fn with_view<T: Send + 'static>(
 impl KeptViews for RocksEngine {
     async fn keep(&self, name: &str) -> Result<Box<dyn View>, EngineError> {
         let kept = with_view(&self.core, name, |core, opened, name| {
-            // A checkpoint copies the log after it has listed the tables. With an ingest in
-            // between, it would have the batch that ends an install, but not all its tables.
+            // Exclude ingests. A checkpoint lists the tables and then copies the log. With an
+            // ingest in between, it would contain the batch that completes a snapshot install, but
+            // not all of its tables.
             let among_writers = core.writers.read();
             core.kept.create(opened, &core.db, name)?;
             drop(among_writers);
@@ -264,7 +266,7 @@ impl View for KeptView {
             Bound::Unbounded => None,
         };
         let mut options = ReadOptions::default();
-        // Each row is read once, and must not push the rows of requests out of the cache.
+        // Each row is read only once, so it must not evict the blocks that requests need.
         options.fill_cache(false);
         options.set_readahead_size(READAHEAD_BYTES);
         match upper {

@@ -82,13 +82,13 @@ impl Layout {
         db_directory(&self.root)
     }
 
-    /// Where tables wait to be ingested. It is on the same file system as `db`, so that they can be
-    /// hard-linked.
+    /// The directory of the staged tables. It is on the same file system as `db`, so that they can
+    /// be hard-linked.
     pub(crate) fn staged(&self) -> PathBuf {
         self.root.join("staged")
     }
 
-    /// Where a table is while RocksDB ingests it.
+    /// The directory that holds a table while RocksDB ingests it.
     pub(crate) fn ingest(&self) -> PathBuf {
         self.root.join("ingest")
     }
@@ -108,7 +108,7 @@ impl Layout {
         self.root.join("ballast")
     }
 
-    /// Where a process records damage for the next one.
+    /// The file in which a process records damage for the next start.
     pub(crate) fn damage_note(&self) -> PathBuf {
         self.root.join(DAMAGE_NOTE)
     }
@@ -160,8 +160,8 @@ pub(crate) fn lay_out(root: &Path, synced_through: u64) -> Result<(), EngineErro
 pub(crate) struct Lock(File);
 
 impl Drop for Lock {
-    /// Closing the file would not release the lock at once if another thread is starting a program:
-    /// until that program runs, it has all files of this process open.
+    /// Unlocks explicitly. Closing the file would not release the lock while another thread spawns
+    /// a child process, because the child holds all open files between fork and exec.
     fn drop(&mut self) {
         let _ = self.0.unlock();
     }

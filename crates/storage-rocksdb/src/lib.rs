@@ -21,7 +21,7 @@
 //! A write is one unsynced RocksDB batch. Durability is a separate step: [`sync`](RocksEngine) runs
 //! on its own thread (`syncer.rs`), raises the synced-through mark, and then answers all callers
 //! that were waiting when it began. Views are RocksDB snapshots that own their database
-//! (`view.rs`). Deleted rows leave the files in a pass (`rewriting`).
+//! (`view.rs`). Erasure compaction removes deleted rows from the files (`rewriting`).
 //!
 //! Every failure that casts doubt on the disk or its contents is *terminal*: the engine's
 //! `FailureState` keeps the first one, and every later call fails with `Stopped`. Nothing is
@@ -31,7 +31,7 @@
 //! makes RocksDB's recovery stop early, without an error. The synced-through mark reveals this, and
 //! then the engine refuses to open. If a log file ends cleanly but too early, RocksDB continues
 //! with the next one. `wal_gap.rs` looks for such gaps before RocksDB opens the store, and drops
-//! everything behind them.
+//! everything after them.
 
 mod ballast;
 mod blocking;

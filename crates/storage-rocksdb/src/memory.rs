@@ -1,15 +1,15 @@
-//! Makes the block cache give way when the process comes near its memory budget.
+//! Shrinks the block cache when the process approaches its memory budget.
 //!
-//! Fixed shares cannot keep a process within a budget. Compactions, connections, threads and the
-//! allocator take memory that no share counts, and only for a while. So the cache shrinks while the
-//! process is too large, and grows again afterwards.
+//! Fixed allocations cannot keep a process within a budget, because compactions, connections,
+//! threads and the allocator temporarily use memory that is not accounted for. So the cache shrinks
+//! while the process is too large, and grows again afterwards.
 
 use std::fs;
 
 use rocksdb::Cache;
 
-/// A smaller cache would lose filters and indexes even of a small store, and each read would then
-/// take several from the disk.
+/// The minimum cache size. A smaller cache could not hold the filters and indexes even of a small
+/// store, so each lookup would need several disk reads.
 const CACHE_BYTES_MIN: usize = 48 << 20;
 
 /// The size of a block cache.
@@ -29,7 +29,7 @@ impl CacheSize {
         }
     }
 
-    /// Takes one step towards the size that fits.
+    /// Moves the cache size one step toward what fits the budget.
     pub(crate) fn adjust(&mut self, cache: &Cache) {
         let bytes = resident_bytes().map_or(self.bytes, |resident| self.next(resident, cache.get_usage()));
         if bytes != self.bytes {
@@ -42,10 +42,11 @@ impl CacheSize {
         let Some(most) = self.process_bytes_max else {
             return self.full_bytes;
         };
-        // The last eighth is for what the process takes between two steps.
+        // Leave an eighth as headroom for growth between two adjustments.
         let aim = most - most / 8;
         let bytes = match resident_bytes.checked_sub(aim) {
-            // Only a part, because the allocator needs a second to return freed memory.
+            // Shrink by only half the excess, because the allocator takes a second to return freed
+            // memory.
             Some(excess) => self.bytes.min(used_bytes).saturating_sub(excess / 2),
             None => self.bytes + (aim - resident_bytes) / 8,
         };
@@ -56,7 +57,7 @@ impl CacheSize {
     }
 }
 
-/// The memory of this process. `None`: the system does not tell.
+/// The resident memory of this process. `None`: the system does not report it.
 fn resident_bytes() -> Option<usize> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;

@@ -2,12 +2,13 @@
 //!
 //! A table that is not open costs several disk reads, because its filter and index are read again.
 //! So the store should keep all its tables open. It may use half of the process's limit, and the
-//! other half is for connections. A store with more tables works, and says what it needs.
+//! other half is for connections. A store with more tables still works, and warns that the limit
+//! should be raised.
 
 use holdfast_storage::engine::says_too_many_files;
 use rustix::process::{Resource, getrlimit};
 
-/// What raises the limit; part of every message about it.
+/// How to raise the limit; part of every message about it.
 const RAISE_IT: &str =
     "Raise the limit with `ulimit -n`, or with LimitNOFILE in systemd, and restart this node";
 
@@ -38,7 +39,7 @@ fn shortage_under(limit: u64, files: u64) -> Option<String> {
 
 /// What to do about this failure of the operating system, if the process had too many open files.
 pub(crate) fn remedy(message: &str) -> Option<String> {
-    // The same words with "in system" are about the limit of the whole machine.
+    // "Too many open files in system" refers to the system-wide limit instead.
     let is_reached = says_too_many_files(message) && !message.contains("files in system");
     is_reached.then(|| {
         format!(

@@ -1,8 +1,8 @@
-//! Scans that do not hold up other tasks.
+//! Scans that do not block other async tasks.
 //!
-//! A scan reads from memory until it needs a file. From there on it reads more and more rows at a
-//! time, after the thread has handed its other tasks to another one. A thread without tasks just
-//! reads.
+//! A scan reads from memory until it needs a file. From then on it reads ahead in growing batches,
+//! after moving the thread's other tasks to another thread. A thread outside the runtime reads
+//! directly.
 
 use std::collections::VecDeque;
 use std::ops::Bound;
@@ -19,8 +19,8 @@ use crate::families::{Db, Handle};
 const AHEAD_ROWS: usize = 512;
 const AHEAD_BYTES: usize = 256 * 1024;
 
-/// A reader of all rows gets this much of a file with each read. Otherwise RocksDB reads each block
-/// of a few KiB by itself, and relies on the page cache to have it.
+/// The readahead for full scans. Without it, RocksDB reads each block of a few KiB separately, and
+/// relies on the page cache.
 pub(crate) const READAHEAD_BYTES: usize = 256 << 10;
 
 /// The smallest key above this one.
@@ -33,7 +33,7 @@ pub(crate) struct Scan<'v> {
     core: &'v Core,
     snapshot: &'v SnapshotWithThreadMode<'v, Db>,
     family: &'v Handle<'v>,
-    /// The first key, and the key after the last.
+    /// The lower bound is inclusive, and the upper bound is exclusive.
     lower: Option<Vec<u8>>,
     upper: Option<Vec<u8>>,
     direction: Direction,
@@ -81,7 +81,7 @@ impl<'v> Scan<'v> {
         }
     }
 
-    /// The same scan for a reader of all rows, which must not push others out of the cache.
+    /// Configures the scan for a single read of all rows, without filling the block cache.
     pub(crate) fn once(self) -> Self {
         Scan {
             stride: AHEAD_ROWS,
@@ -130,19 +130,20 @@ impl<'v> Scan<'v> {
         };
         match rows.item() {
             Some((key, value)) => Ok(Some((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)))),
-            // An iterator ends both after the last row and after a failure.
+            // The iterator also ends after a failure, so check its status.
             None => rows.status().map(|()| None),
         }
     }
 
-    /// The item for the result of a step. Anything but a row ends the scan.
+    /// Converts the result of an iterator step into the scan's next item. Anything but a row ends
+    /// the scan.
     fn item(&mut self, step: Result<Option<Row>, rocksdb::Error>) -> Option<Result<Row, EngineError>> {
         self.is_over = !matches!(step, Ok(Some(_)));
         let failed = |error| self.core.failure_state.stop_rocks("scanning rows", &error);
         step.map_err(failed).transpose()
     }
 
-    /// Begins again after the last row, and this time reads files.
+    /// Restarts the iterator after the last row, this time with disk reads allowed.
     fn turn_to_files(&mut self) {
         match (self.last.take(), self.direction) {
             (Some(last), Direction::Forward) => self.lower = Some(successor(&last)),

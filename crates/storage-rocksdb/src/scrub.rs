@@ -32,7 +32,7 @@ pub(crate) fn check_rows(
         }
         rows.next();
     }
-    // An iterator ends both after the last row and after a failure.
+    // The iterator also ends after a failure, so check its status.
     rows.status()
         .map_err(|error| core.failure_state.stop_rocks("checking stored rows", &error))?;
     Ok(Checked { bytes, next: None })

@@ -1,14 +1,14 @@
-//! For tests: looks for texts in all files of a directory, as someone who has copied it would.
+//! For tests: searches all files of a directory for strings, as an attacker with a copy would.
 //!
 //! A text can be stored in a form that a plain search misses:
 //!
 //! - in a block of a table that is compressed with LZ4;
-//! - in a key whose first bytes are left out, because the key before it has them too;
+//! - in a key whose prefix is omitted, because it is shared with the previous key;
 //! - in a record of a log or a manifest that continues in the next block, behind a header;
 //! - in hexadecimal, in RocksDB's messages.
 //!
-//! RocksDB is not asked, so it does not matter whether a file is in use, or even complete. Instead
-//! of following a table's index, the search tries whether a block or a key begins at each byte.
+//! The search does not use RocksDB, so it works on files that are in use or incomplete. Instead of
+//! following a table's index, it tries to decode a block or a key at every byte offset.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -21,11 +21,11 @@ use aho_corasick::AhoCorasick;
 const LZ4: u8 = 4;
 /// The size of a block in a log or a manifest.
 const LOG_BLOCK_LEN: usize = 32 * 1024;
-/// Longer keys are found only if the text lies in the part that is stored.
+/// In longer keys, a string is found only if it lies in the stored suffix.
 const KEY_LEN_MAX: usize = 4096;
 
-/// The texts that are in a file below `directory`, each with those files. The directory may be in
-/// use: a file that disappears during the search is skipped.
+/// Maps each of `texts` that occurs below `directory` to the files that contain it. The directory
+/// may be in use: a file that disappears during the search is skipped.
 pub fn texts_in(directory: &Path, texts: &[&str]) -> io::Result<BTreeMap<String, Vec<PathBuf>>> {
     let forms_of = |text: &&str| [(*text).to_owned(), hex::encode_upper(text), hex::encode(text)];
     let searcher = AhoCorasick::new(texts.iter().flat_map(forms_of)).map_err(io::Error::other)?;
@@ -79,9 +79,9 @@ fn unpack(path: &Path, bytes: &[u8], search: &mut dyn FnMut(&[u8])) {
     }
 }
 
-/// Calls `search` with each key that is stored without its first bytes. An entry has three lengths:
-/// of the bytes that are left out, of the rest of the key, and of the value. A run of entries
-/// begins with a whole key.
+/// Calls `search` with each prefix-compressed key, expanded. An entry has three lengths: of the
+/// shared prefix, of the rest of the key, and of the value. A run of entries begins with a whole
+/// key.
 fn search_keys(block: &[u8], search: &mut dyn FnMut(&[u8])) {
     let mut key = Vec::new();
     for start in (0..block.len()).filter(|at| block[*at] == 0) {
@@ -100,7 +100,7 @@ fn search_keys(block: &[u8], search: &mut dyn FnMut(&[u8])) {
     }
 }
 
-/// Takes an entry, and returns how many bytes of its key are left out, and the others.
+/// Consumes an entry, and returns the length of its shared prefix and the rest of its key.
 fn entry<'b>(rest: &mut &'b [u8]) -> Option<(usize, &'b [u8])> {
     let (shared, own_len, value_len) = (varint(rest)?, varint(rest)?, varint(rest)?);
     let own = rest.split_off(..own_len).filter(|_| own_len <= KEY_LEN_MAX)?;
@@ -120,8 +120,8 @@ fn varint(rest: &mut &[u8]) -> Option<usize> {
     None
 }
 
-/// Unpacks the block at the beginning of `rest`, if there is one: its size, then LZ4's sequences of
-/// literal bytes and repetitions. A library would need to be told where the block ends.
+/// Decompresses the block at the start of `rest`, if there is one: its size, then LZ4 sequences of
+/// literals and matches. A library cannot be used, because it needs to know where the block ends.
 fn decompress(mut rest: &[u8]) -> Option<Vec<u8>> {
     let size = varint(&mut rest)?;
     let mut block = Vec::new();

@@ -1,9 +1,9 @@
-//! Sets damaged data aside, so that its node can begin again in the same data directory.
+//! Moves damaged data aside, so that the node can start empty in the same data directory.
 //!
-//! A node must not vote under its old id without the data that it had. So its new id is stored
-//! together with the empty directory. This crate does not interpret the id. The damaged data moves
-//! to a directory of its own. An operator can look at it, or move it back, and deletes it in the
-//! end. While it exists, it also shows that the node has been rebuilt before.
+//! A node must not vote under its old ID without its data. So its new ID is stored with the emptied
+//! directory. This crate does not interpret the ID. The damaged data moves to a subdirectory, where
+//! an operator can inspect it, move it back or delete it. While the subdirectory exists, it also
+//! shows that the node has been rebuilt before.
 //!
 //! A crash can interrupt this at any point: the new id is stored first, in a file that
 //! [`SetAside::new_id`] finds at the next start.
@@ -24,7 +24,7 @@ pub(crate) const NEW_ID: &str = "REBUILT";
 pub(crate) const DAMAGED_DATA: &str = "damaged";
 /// The file with the new id until the damaged data has moved.
 const PLANNED: &str = "REBUILT.new";
-/// What stays in the data directory.
+/// The entries that are not moved aside.
 const STAYS: [&str; 4] = ["LOCK", "lost+found", PLANNED, DAMAGED_DATA];
 /// The large parts of the damaged data.
 const STORE: [&str; 4] = ["db", "ingest", "staged", crate::kept::KEPT_VIEWS];
@@ -61,8 +61,8 @@ impl SetAside {
         self.root.join(DAMAGE_NOTE).exists()
     }
 
-    /// Sets the data aside, because of the damage `why`, and stores the id under which the node
-    /// begins again. The directory must not be in use. It is empty afterwards.
+    /// Moves the data aside, records `why` as the damage, and stores the node's new ID. The
+    /// directory must not be in use. It is empty afterwards.
     ///
     /// # Errors
     /// If a file cannot be written or moved. Then [`new_id`](Self::new_id) tries again.
@@ -88,7 +88,7 @@ impl SetAside {
     /// locked.
     fn finish(&self) -> io::Result<()> {
         if line_in(&self.root.join(PLANNED))?.is_none() {
-            // Another process was faster.
+            // Another process has already finished the move.
             return Ok(());
         }
         let directory = self.directory();
@@ -105,7 +105,7 @@ impl SetAside {
         sync_directory(&self.root)
     }
 
-    /// The id that was given to [`begin`](Self::begin) last. `None`: no data was ever set aside
+    /// The ID most recently passed to [`begin`](Self::begin). `None`: no data was ever set aside
     /// here. If a crash interrupted `begin`, this completes it.
     pub fn new_id(&self) -> Result<Option<String>, EngineError> {
         let read = |name: &str| line_in(&self.root.join(name)).map_err(|error| self.error(&error));

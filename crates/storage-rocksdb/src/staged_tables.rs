@@ -31,12 +31,12 @@ const TABLE_BYTES_MAX: u64 = 256 << 20;
 /// threads than this busy.
 const TABLES_AT_ONCE_MAX: usize = 8;
 
-/// The limits for a memory budget. The rows of all tables take a quarter of it, which is the share
-/// of the memory tables. Those are idle during a load.
+/// The staging limits for a memory budget. Buffered rows may use a quarter of it, the part reserved
+/// for the memtables, which are idle during a load.
 pub(crate) fn limits(memory_budget_bytes: u64) -> StagingLimits {
     let cpus = available_parallelism().map_or(2, usize::from);
     let tables_at_once = cpus.clamp(2, TABLES_AT_ONCE_MAX);
-    // One more table is being collected.
+    // Add one for the table whose rows are still being buffered.
     let table_bytes = memory_budget_bytes / 4 / (tables_at_once as u64 + 1);
     StagingLimits {
         table_bytes: table_bytes.clamp(1 << 20, TABLE_BYTES_MAX) as usize,
@@ -171,7 +171,8 @@ fn read_note(number: u64, path: &Path) -> io::Result<Option<StagedTable>> {
 
 fn build_table(core: &Core, path: &Path, family: Family, rows: Vec<Row>) -> Result<(), EngineError> {
     core.failure_state.check()?;
-    // A file with this name may also be a table of the store, which must not be overwritten.
+    // Create a new file: an existing one may be a hard link to a table in the store, which must not
+    // be overwritten.
     let created = File::create_new(path);
     created.map_err(|error| core.failure_state.stop(io_error("staging a table", path, &error)))?;
     let options = core.tuning.family(family);

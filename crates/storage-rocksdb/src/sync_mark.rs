@@ -11,8 +11,8 @@
 //! file of fixed size, which changes no metadata and does not wait for the disk. The file is synced
 //! in the background, at most every 50 ms ([`crate::syncer`]).
 //!
-//! After the death of the process, and in a copied directory, the mark covers everything that was
-//! synced. After a power failure, it may miss what was synced in the last 50 ms or so.
+//! After a process crash, and in a copied directory, the mark covers everything that was synced.
+//! After a power failure, it may miss what was synced in the last 50 ms or so.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

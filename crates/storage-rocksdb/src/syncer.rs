@@ -4,8 +4,9 @@
 //! their writes, because those had returned before the callers asked. The mark is raised before any
 //! caller is answered, so it covers everything acknowledged.
 //!
-//! A caller may bring a batch, which the thread writes before the sync. Raft's log does: a write in
-//! its own task would cost another hand-over, because even a write can wait for the disk.
+//! A caller may pass a batch, which the thread writes before the sync. The Raft log does so:
+//! writing in its own task would cost another thread switch, because even a write can block on the
+//! disk.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
@@ -166,9 +167,9 @@ fn sync_once(core: &Core, fail_next: &AtomicBool) -> Result<Seq, EngineError> {
     Ok(Seq(sequence))
 }
 
-/// Stops the engine after a failed sync. If the sync only says that an earlier write has failed,
-/// the thread of that write is about to report the cause. Operators need to know it: a full disk is
-/// no reason to replace the node.
+/// Stops the engine after a failed sync. If the sync error only refers to an earlier failed write,
+/// this waits for the writing thread to report the cause. Operators need it: a full disk is no
+/// reason to replace the node.
 fn sync_failed(core: &Core, error: &rocksdb::Error) -> EngineError {
     if error.as_ref().contains("previous error") {
         for _ in 0..100 {

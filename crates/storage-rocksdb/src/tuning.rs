@@ -19,21 +19,21 @@
 //! instead.
 //!
 //! **Compaction has low priority.** Its threads have the lowest CPU priority, so that it does not
-//! delay requests. Flushes keep theirs, because writers wait for them.
+//! delay requests. Flushes keep normal priority, because writers wait for them.
 //!
 //! **Large log entries are in blob files**, beside the tables. A flush writes each of them once,
 //! and compaction then copies only its position. Accounts are in the tables. Blobs are in the order
 //! in which they were written, so exports, backups and new members, which read all accounts in the
 //! order of their keys, would read the disk at random.
 //!
-//! **One memory budget**: the block cache. Memory tables, index and filter blocks are charged to
-//! it. It shrinks while the process needs the memory ([`crate::memory`]).
+//! **One memory budget**: the block cache. Memtables, index and filter blocks are charged to it. It
+//! shrinks while the process needs the memory ([`crate::memory`]).
 //!
 //! **One disk read for a row, and none for an absent one.** That needs all filters and indexes in
 //! the cache. They take about 2 % of the size of the tables, and have priority over other blocks.
-//! Both are divided into parts of one block, so a smaller cache loses only some of them. RocksDB
-//! loads all parts of a table when it writes the table, or first reads from it after a start. So a
-//! start takes no longer with more data.
+//! Both are partitioned into single blocks, so a smaller cache loses only some partitions. RocksDB
+//! loads all partitions of a table when it writes the table, or first reads from it after a start.
+//! So a start takes no longer with more data.
 //!
 //! **LZ4 on all levels.** In a large store, most reads decompress a block, and compaction mostly
 //! rewrites the last level. With zstd there, the files are a fifth smaller, but such a read takes
@@ -59,38 +59,38 @@ use crate::{erasure, open_files};
 
 const MIB: usize = 1 << 20;
 
-/// With less memory, memory tables would be so small that RocksDB would flush all the time.
+/// With less memory, memtables would be so small that RocksDB would flush all the time.
 const MEMORY_BUDGET_BYTES_MIN: usize = 32 * MIB;
 
-/// Each shard of the cache has its own lock and its own space. Memory tables are charged in pieces
-/// of 256 KiB, which could displace all filters from a small shard.
+/// Each shard of the cache has its own lock and its own space. Memtables are charged in pieces of
+/// 256 KiB, which could displace all filters from a small shard.
 const SHARD_BYTES_MIN: usize = 4 * MIB;
 
 /// The size of the tables in the first level after level 0. On a disk that is mounted with
 /// `discard`, syncs wait while a table is deleted, for a time that grows with its size.
 const TABLE_BYTES: u64 = 16 << 20;
 
-/// The most that one compaction reads.
+/// The maximum input size of one compaction.
 pub(crate) const COMPACTION_BYTES_MAX: u64 = 100 * TABLE_BYTES;
 
 /// How many tables collect in level 0 before they are merged into the next level. All families are
-/// flushed together, so a table in level 0 is much smaller than a full memory table. With RocksDB's
+/// flushed together, so a table in level 0 is much smaller than a full memtable. With RocksDB's
 /// default of 4, the next level would be rewritten for a few MiB; 12 reduces the cost of compaction
 /// to a quarter. A read checks the filter of each table, which is in memory.
 const LEVEL_0_TABLES: i32 = 12;
 
-/// How many memory tables a family may have before writes stop. A flush reads the table that it has
-/// written, so it waits while the disk's reads stall. With RocksDB's default of 2, writes would
-/// then stop within seconds, although they need no read. The other tables exist only while flushes
+/// How many memtables a family may have before writes stop. A flush reads back the table that it
+/// has written, so it blocks while disk reads stall. With RocksDB's default of 2, writes would then
+/// stop within seconds, although they need no read. The extra memtables exist only while flushes
 /// are late, and take their memory from the cache.
 const MEMORY_TABLES_MAX: i32 = 7;
 
-/// With this many tables in level 0, RocksDB slows down all writes. Its default of 20 leaves no
-/// room in which only bulk work gives way.
+/// With this many tables in level 0, RocksDB slows down all writes. Its default of 20 would leave
+/// no range in which only bulk work is throttled.
 const LEVEL_0_TABLES_SLOW: i32 = 3 * LEVEL_0_TABLES;
 
-/// The three things for which RocksDB slows down writes. Each has a value that is still usual, and
-/// one shortly before the limit. That of pending compaction is 64 GiB.
+/// The three backlogs for which RocksDB slows down writes: the property, its highest normal value,
+/// and a value just below the limit. The limit for pending compaction is 64 GiB.
 pub(crate) const BACKLOGS: [(&CStr, u64, u64); 3] = [
     (
         c"rocksdb.num-files-at-level0",
@@ -105,12 +105,12 @@ pub(crate) const BACKLOGS: [(&CStr, u64, u64); 3] = [
     (c"rocksdb.estimate-pending-compaction-bytes", 24 << 30, 56 << 30),
 ];
 
-/// A filter with this many bits for each key is wrong for one absent key of 600. A read asks up to
-/// twenty filters, and a new account is several absent keys. With the usual 10 bits, every second
-/// new account would cost a disk read.
+/// Bloom filter bits per key, for a false positive rate of 1 in 600. A read checks up to twenty
+/// filters, and creating an account looks up several absent keys. With the usual 10 bits, every
+/// second new account would cost a disk read.
 const FILTER_BITS: f64 = 14.0;
 
-/// The most threads that flush and compact. More of them would only compete for the disk.
+/// The maximum number of flush and compaction threads. More would only compete for the disk.
 const BACKGROUND_THREADS_MAX: usize = 32;
 
 /// Log entries of this size and more are stored in blob files. Smaller ones are cheaper to copy
@@ -136,7 +136,7 @@ pub(crate) struct Tuning {
 enum Kind {
     /// Long-lived rows, mostly read by whole key.
     Record,
-    /// Like `Record`, but rows come and go in large numbers, and short ranges are read too.
+    /// Like `Record`, but with many inserts and deletes, and with short range scans too.
     Index,
     /// Rows that are inserted and deleted in the order of time, and read only in ranges.
     Series,
@@ -159,7 +159,7 @@ impl Kind {
 }
 
 impl Tuning {
-    /// Splits a memory budget. All of it is block cache, and memory tables may use up to a quarter.
+    /// Splits a memory budget. All of it is block cache, and memtables may use up to a quarter.
     /// With an eighth, they would often be full before consensus requests the next flush, and
     /// RocksDB would flush them on all members at once. Consensus requests flushes at a different
     /// log entry on each member, so that the members are not all slow at the same time.
@@ -188,8 +188,9 @@ impl Tuning {
 
     /// The database's options.
     pub(crate) fn database(&self, create: bool) -> Result<Options, rocksdb::Error> {
-        // RocksDB begins a new manifest once the old one has doubled, and has this size at least. A
-        // pass fills it up to there. The crate has no method for the first of these options.
+        // RocksDB starts a new manifest once the old one has doubled and has reached this size.
+        // Erasure compaction pads it up to that point. The `rocksdb` crate has no setter for the
+        // first option.
         let mut options = Options::default().get_options_from_string("max_manifest_space_amp_pct=100")?;
         options.set_max_manifest_file_size(MIB / 4);
         // The process has one thread pool, so this sets the priority for all engines in it.
@@ -217,7 +218,8 @@ impl Tuning {
         options.set_avoid_unnecessary_blocking_io(true);
         options.set_max_open_files(open_files::for_tables());
 
-        // At the next level, RocksDB prints the keys of manual compactions, which may be personal.
+        // At a more verbose level, RocksDB logs the keys of manual compactions, which may be
+        // personal data.
         options.set_log_level(LogLevel::Warn);
         options.set_max_log_file_size(16 * MIB);
         options.set_keep_log_file_num(4);
@@ -246,8 +248,8 @@ impl Tuning {
                 options.set_enable_blob_files(true);
                 options.set_min_blob_size(BLOB_BYTES_MIN);
             }
-            // The deadlines of sessions are sorted by time, and the earliest are compacted after
-            // almost every flush. Small tables keep the later ones out of that.
+            // Session deadlines are sorted by time, and the earliest are compacted after almost
+            // every flush. Small tables keep the later deadlines out of those compactions.
             Family::Due => options.set_target_file_size_base(2 * MIB as u64),
             // Some builds stored accounts in blob files. Compaction moves those into the tables.
             Family::Account => {
@@ -273,8 +275,8 @@ impl Tuning {
         options.set_compression_type(DBCompressionType::Lz4);
         options.set_write_buffer_size(self.write_buffer_bytes(kind));
         options.set_max_write_buffer_number(MEMORY_TABLES_MAX);
-        // Each family takes memory in pieces of this size. Half-empty pieces must not cause a
-        // flush.
+        // Memtables allocate in blocks of this size. Keep them small, so that half-empty blocks do
+        // not trigger a flush.
         options.set_arena_block_size((self.buffer_bytes / 128).min(MIB));
         options.set_level_zero_slowdown_writes_trigger(LEVEL_0_TABLES_SLOW);
         options.set_level_zero_stop_writes_trigger(LEVEL_0_TABLES_SLOW + LEVEL_0_TABLES);
@@ -283,8 +285,8 @@ impl Tuning {
             options.set_level_zero_file_num_compaction_trigger(LEVEL_0_TABLES);
         }
         if matches!(kind, Kind::Record | Kind::Index) {
-            // Memory tables get filters too, because most point reads check that a row does not
-            // exist yet.
+            // Memtables get filters too, because most point reads check that a row does not exist
+            // yet.
             options.set_memtable_whole_key_filtering(true);
             options.set_memtable_prefix_bloom_ratio(0.02);
         }
@@ -310,13 +312,12 @@ impl Tuning {
         table.set_pin_l0_filter_and_index_blocks_in_cache(true);
         match kind {
             Kind::Record | Kind::Index => {
-                // A read decompresses a whole block for one row.
+                // Small blocks, because a point read decompresses a whole block for one row.
                 table.set_block_size(4 * 1024);
                 table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-                // Makes up for the small blocks: the index stores only the differences between its
-                // entries.
+                // Delta-encode the index, to offset the larger number of blocks.
                 table.set_index_block_restart_interval(8);
-                // Also on the last level, because a new account must find its keys absent.
+                // The last level has filters too, because creating an account looks up absent keys.
                 table.set_bloom_filter(FILTER_BITS, false);
                 table.set_partition_filters(true);
                 table.set_optimize_filters_for_memory(true);

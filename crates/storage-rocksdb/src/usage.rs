@@ -39,7 +39,7 @@ fn measure(core: &Core) -> Result<Usage, EngineError> {
         families,
         disk_bytes,
         wal_bytes: core.wal_bytes.load(Ordering::Relaxed),
-        // Memory tables, indexes and filters are charged to the cache.
+        // Memtables, indexes and filters are charged to the cache.
         memory_bytes: core.tuning.cache.get_usage() as u64,
         disk_free_bytes: Some(disk.free_bytes),
         disk_total_bytes: Some(disk.total_bytes),
@@ -57,7 +57,7 @@ pub(crate) fn stall(core: &Core) -> Stall {
     }
 }
 
-/// How near the family that is furthest behind is to a stall. See `Engine::backlog`.
+/// How close the most backlogged family is to a write stall. See `Engine::backlog`.
 pub(crate) fn backlog(core: &Core) -> f64 {
     let mut most = f64::from(stall(core) != Stall::None);
     for family in Family::ALL {
@@ -110,7 +110,7 @@ pub(crate) fn record(core: &Core) -> Result<Usage, EngineError> {
     Ok(usage)
 }
 
-/// How many rows and deletions are in memory tables.
+/// How many rows and deletions are in memtables.
 pub(crate) fn rows_in_memory(core: &Core) -> Result<u64, EngineError> {
     let mut rows = 0;
     for family in Family::ALL {

@@ -3,8 +3,8 @@
 //! A snapshot borrows its database, but a view must not borrow its engine. `self_cell` stores both
 //! together, so the database stays open until the last view is dropped.
 //!
-//! A thread with other tasks first looks in memory. Only if it needs a file does it involve another
-//! thread ([`crate::blocking`]). Other threads read at once, so that they search only once.
+//! A runtime thread first looks in memory, and involves another thread only if it needs a file
+//! ([`crate::blocking`]). Other threads read directly, which avoids a second lookup.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -115,7 +115,7 @@ impl RocksView {
         }
     }
 
-    /// Reads a row, and blocks the thread if that takes a file.
+    /// Reads a row, blocking the thread if that needs disk I/O.
     fn read_waiting(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.core().failure_state.check()?;
         let found = self.read(family, key, &self.frozen().options);
@@ -123,8 +123,8 @@ impl RocksView {
     }
 }
 
-/// Reading this many rows takes so long, even from memory, that it hardly matters what it costs to
-/// hand other tasks to another thread.
+/// From this many keys on, a batched lookup takes so long, even from memory, that the cost of
+/// moving other tasks to another thread hardly matters.
 const MANY_ROWS: usize = 64;
 
 #[async_trait]
@@ -166,7 +166,7 @@ impl View for RocksView {
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
         let core = self.core();
         core.failure_state.check()?;
-        // RocksDB cannot look up many keys in memory only.
+        // RocksDB's batched lookup has no memory-only mode, so small batches use single lookups.
         if keys.len() < MANY_ROWS {
             return keys.iter().map(|key| self.get(family, key)).collect();
         }

@@ -39,7 +39,7 @@ pub(crate) struct Batch {
     pub(crate) end: u64,
 }
 
-/// The batches of a log, up to its end or to the place where RocksDB would stop.
+/// The batches of a log, up to its end or to the point where RocksDB would stop.
 #[derive(Debug)]
 pub(crate) struct Batches {
     file: File,

@@ -21,7 +21,7 @@
 //!
 //! If a number is missing, **everything after it is dropped** durably before RocksDB sees it. None
 //! of that had been reported as durable: a sync covers all logs from the oldest on. If a sync had
-//! covered the data behind the gap, it would have covered the missing part too. The exception is a
+//! covered the data after the gap, it would have covered the missing part too. The exception is a
 //! disk that has lost synced data. Then the gap is below the synced-through mark, **nothing is
 //! changed, and the store does not open**.
 //!
@@ -60,7 +60,7 @@ struct Gap {
     keep_bytes: u64,
 }
 
-/// Drops everything behind a gap in the log. Fails if synced data is missing. `no_logs` is a
+/// Drops everything after a gap in the log. Fails if synced data is missing. `no_logs` is a
 /// directory without logs.
 pub(crate) fn close(db: &Path, no_logs: &Path, synced_through: u64) -> Result<(), EngineError> {
     let (in_tables, first_log) =

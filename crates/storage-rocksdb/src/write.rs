@@ -33,7 +33,7 @@ pub(crate) fn write(core: &Core, batch: &Batch) -> Result<Seq, EngineError> {
 /// writers, and even a write to the page cache can wait for a stalled disk.
 pub(crate) fn write_through(core: &Core, batch: &Batch) -> Result<(), EngineError> {
     let rocks = rocks_batch(core, batch);
-    // The log must be empty whenever the memory tables are: an ingest relies on that.
+    // The log must be empty whenever the memtables are: an ingest relies on that.
     if rocks.is_empty() {
         return Ok(());
     }
@@ -45,8 +45,8 @@ pub(crate) fn write_through(core: &Core, batch: &Batch) -> Result<(), EngineErro
     })
 }
 
-/// Writes a batch as soon as RocksDB allows it. The wait has an end: if compaction has given up
-/// because the disk is full, writes stay blocked, so this function fails.
+/// Writes a batch as soon as RocksDB allows it. It fails instead of waiting forever if compaction
+/// has stopped because the disk is full.
 fn write_later(core: &Core, batch: &Batch) -> Result<(), EngineError> {
     while usage::stall(core) == Stall::Stopped {
         if usage::background_errors(core) > 0 {
@@ -79,7 +79,7 @@ fn rocks_batch(core: &Core, batch: &Batch) -> WriteBatch {
     rocks
 }
 
-/// The most bytes that RocksDB needs for a batch. If its buffer is a single byte too small, RocksDB
+/// An upper bound on the encoded size of a batch. If the buffer is a single byte too small, RocksDB
 /// allocates twice as much and copies everything.
 fn bytes_max(batch: &Batch) -> usize {
     /// A sequence number and the number of operations.

@@ -95,8 +95,8 @@ impl Others {
         })
     }
 
-    /// Records contact with the cluster `other`. If that is older than `own`, it is also written to
-    /// disk, and becomes durable with the next sync of the log.
+    /// Records contact with the cluster `other`. The first one that is older than `own` is also
+    /// written to disk, and becomes durable with the next sync of the log.
     pub(crate) fn note(
         &self,
         own: Option<Founding>,

@@ -379,7 +379,7 @@ impl Rounds {
         };
         let remaining = deadline.saturating_duration_since(Instant::now());
         let ttl = match leader.is_some_and(|leader| self.peers.is_far(leader)) {
-            // A round trip to a distant leader leaves no time for a retry, so the attempt gets a
+            // A round trip to a distant leader may leave no time for a retry, so the attempt gets a
             // longer timeout.
             true => remaining.min(Duration::from_millis(self.peers.config.election_timeout_ms_max) * 2),
             false => attempt_ttl(remaining, &self.peers.config),

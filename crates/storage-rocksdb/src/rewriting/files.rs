@@ -1,8 +1,8 @@
-//! What the files in a data directory show of a pass.
+//! Inspects the files in a data directory to verify the progress of an erasure compaction.
 //!
-//! A recycled write-ahead log is overwritten from its beginning, so it ends with bytes of earlier
-//! logs. RocksDB cuts those off when it closes the log. So a few flushes clean all logs, and a pass
-//! never has to change one itself.
+//! A recycled write-ahead log is overwritten from its start, so its tail holds bytes of earlier
+//! logs. RocksDB truncates them when it closes the log. So a few flushes clean all logs, and
+//! erasure compaction never has to modify one itself.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -21,7 +21,7 @@ use crate::file_system::sync_directory;
 use crate::set_aside::SetAside;
 use crate::wal::Batches;
 
-/// The names in a directory. One that does not exist has none.
+/// The file names in a directory. Empty if the directory does not exist.
 fn names(directory: &Path) -> Result<BTreeSet<String>, EngineError> {
     let list = || -> io::Result<BTreeSet<String>> {
         let entries = fs::read_dir(directory)?;
@@ -57,15 +57,16 @@ pub(super) fn newest_manifest(store: &Path) -> Result<u64, EngineError> {
     Ok(numbers(&names(store)?, "MANIFEST-", "").pop_last().unwrap_or(0))
 }
 
-/// The files of write-ahead logs that are known to have no bytes from before the pass. A file keeps
-/// its inode when it is recycled, and stays clean.
+/// The write-ahead log files that are known to have no bytes from before the erasure compaction. A
+/// recycled file keeps its inode, and stays clean.
 #[derive(Default)]
 pub(super) struct CleanLogs {
     inodes: BTreeSet<u64>,
 }
 
 impl CleanLogs {
-    /// Whether all logs are clean. Those from the number `first` on were begun during the pass.
+    /// Whether all logs are clean. Logs numbered `first` or higher were started during the erasure
+    /// compaction.
     pub(super) fn are_all(&mut self, core: &Core, first: u64) -> Result<bool, EngineError> {
         let store = core.layout.db();
         let logs = numbers(&names(&store)?, "", ".log");
@@ -79,7 +80,7 @@ impl CleanLogs {
         Ok(are_all && logs == numbers(&names(&store)?, "", ".log"))
     }
 
-    /// Whether the file is known, or contains only the batches of this log.
+    /// Whether the file is known to be clean, or contains only the batches of this log.
     fn has(&mut self, path: &Path, number: u64) -> io::Result<bool> {
         let file = File::open(path)?;
         let metadata = file.metadata()?;
@@ -113,7 +114,8 @@ pub(super) fn kept_view_before(core: &Core, manifest: u64) -> Result<Option<Stri
     })
 }
 
-/// Deletes what it may of the files from before the pass, and says what remains.
+/// Deletes the leftover files from before the erasure compaction where that is allowed, and reports
+/// what remains.
 pub(super) fn leftover(core: &Core, first_clean_manifest: u64) -> Result<Option<Obstacle>, EngineError> {
     let layout = &core.layout;
     let set_aside = SetAside::of(layout.root());

@@ -1,21 +1,21 @@
-//! RocksDB's part in a [pass](holdfast_storage::rewriting).
+//! [Erasure compaction](holdfast_storage::rewriting) on RocksDB.
 //!
-//! A deleted row can be in four kinds of files. They are renewed in this order:
+//! A deleted row can be in four kinds of files. They are rewritten in this order:
 //!
 //! 1. **Tables** keep older versions, and the keys of deletions. They are compacted down to the
 //!    last level (`tables.rs`).
-//! 2. **Blob files** keep dead log entries while one entry in the file lives. Garbage collection
-//!    copies the live ones.
+//! 2. **Blob files** keep purged log entries as long as one entry in the file is live. Garbage
+//!    collection copies the live ones to new files.
 //! 3. **Write-ahead logs** keep old bytes, because they are recycled. Flushes clean them
 //!    (`files.rs`).
-//! 4. **The manifest** keeps the first and the last key of deleted tables. It is filled until
-//!    RocksDB begins a new one.
+//! 4. **The manifest** keeps the first and the last key of deleted tables. It is padded until
+//!    RocksDB starts a new one.
 //!
-//! A manual compaction reports no error. So no stage trusts its own work: it looks at the files,
-//! and ends when they show that nothing is left.
+//! A manual compaction reports no error. So each stage verifies its result by inspecting the files,
+//! and ends only when they show that nothing is left.
 //!
 //! All numbered files of a store share one counter, so a number also says when a file was created.
-//! A pass only writes, flushes and compacts, so a crash leaves nothing unusual.
+//! Erasure compaction only writes, flushes and compacts, so a crash leaves nothing unusual.
 
 mod files;
 mod tables;
@@ -42,8 +42,8 @@ use crate::{bulk_operations, usage};
 
 /// What this module does, for messages about failures.
 const OPERATION: &str = "rewriting files";
-/// A key that no row has. Its deletion gives RocksDB something to flush, and is long enough to fill
-/// the manifest within a few rounds.
+/// A key that no row has. Deleting it gives RocksDB something to flush, and the key is long enough
+/// to fill the manifest within a few rounds.
 static PADDING: [u8; 64 << 10] = [0xff; _];
 /// The logs and the manifest need a few rounds of padding. After this many, the caller is told to
 /// wait between them.
@@ -51,11 +51,11 @@ const ROUNDS_MAX: u32 = 32;
 /// The free space that every step leaves for other writers.
 const SPARE_BYTES: u64 = 16 << 20;
 
-/// The steps that are in flight. Dropping this value interrupts them, so that the end of a process
-/// does not wait for a compaction.
+/// Tracks the running compaction steps. Dropping this value interrupts them, so that shutdown does
+/// not wait for a compaction.
 pub(crate) struct Steps {
     core: Arc<Core>,
-    /// Each step has a clone.
+    /// Set when the engine closes. Each running step holds a clone.
     is_closing: Arc<AtomicBool>,
 }
 
@@ -79,7 +79,7 @@ impl Drop for Steps {
 
 struct RocksRewrite {
     core: Arc<Core>,
-    /// The sequence number at which the pass began.
+    /// The sequence number at which the erasure compaction began.
     began: u64,
     /// Shared with the step in flight, which continues if its caller is cancelled.
     work: Arc<Mutex<Work>>,
@@ -102,7 +102,7 @@ struct Work {
     first_settled: u64,
     /// Blob files from this number on were written after the tables were clean.
     first_clean_blob: u64,
-    /// A manifest from this number on was begun after all other files in use were clean.
+    /// A manifest with this number or higher was started after all other live files were clean.
     first_clean_manifest: u64,
     logs: CleanLogs,
     rounds: u32,
@@ -157,7 +157,7 @@ impl Rewrite for RocksRewrite {
     fn has_earlier_view(&self) -> Result<bool, EngineError> {
         let core = &self.core;
         core.failure_state.check()?;
-        // Without any snapshot, RocksDB would report 0.
+        // Take a snapshot, because RocksDB reports 0 if there is none.
         let _newest = core.db.snapshot();
         let oldest = core.db.property_int_value(c"rocksdb.oldest-snapshot-sequence");
         let oldest = oldest.map_err(|error| core.failure_state.stop_rocks(OPERATION, &error))?;
@@ -225,13 +225,14 @@ impl Work {
         }
     }
 
-    /// Flushes, and lets the running compactions end. They still keep rows for views that were
-    /// open when they began.
+    /// Flushes, and waits for the running compactions to end, because they still preserve rows for
+    /// views that were open when they began.
     fn settle(&mut self, core: &Core) -> Result<Progress, EngineError> {
         if let Some(obstacle) = lack_of_room(core, 0)? {
             return Ok(Progress::Waiting(obstacle));
         }
-        // This keeps the padding in a table. RocksDB would skip a compaction of nothing.
+        // The snapshot keeps the padding's tombstone in a table. Without it there would be nothing
+        // to compact, and RocksDB would skip the compaction.
         let _before_padding = core.db.snapshot();
         pad(core)?;
         tables::compact(core, Family::RaftMeta, &PADDING, &PADDING, true);
@@ -260,8 +261,8 @@ impl Work {
             if let Some(obstacle) = lack_of_room(core, self.step_bytes_max(core, family)?)? {
                 return Ok(Some(Progress::Waiting(obstacle)));
             }
-            // A range of one key takes about one table of each level, and needs no flush. The
-            // table's whole range is only the second choice.
+            // Try a single-key range first: it compacts about one table per level, and needs no
+            // flush. Fall back to the table's whole range.
             for last_key in [&table.first_key, &table.last_key] {
                 let compact = || tables::compact(core, family, &table.first_key, last_key, false);
                 match (self.stage, family) {
@@ -286,7 +287,7 @@ impl Work {
         Ok(None)
     }
 
-    /// The most that one step writes before it deletes something.
+    /// The maximum disk space that one step needs before it frees any.
     fn step_bytes_max(&self, core: &Core, family: Family) -> Result<u64, EngineError> {
         let tables = tables::bytes_from(&tables::of(core, family)?, &[]).min(COMPACTION_BYTES_MAX);
         Ok(match self.stage {
@@ -295,7 +296,7 @@ impl Work {
         })
     }
 
-    /// Counts everything as done that comes before the table `next` of this family.
+    /// Updates the progress: everything before the table `next` of this family counts as done.
     fn count_done(&mut self, core: &Core, family: Family, next: Option<Table>) -> Result<(), EngineError> {
         let mut left = match next {
             Some(next) => tables::bytes_from(&tables::of(core, family)?, &next.first_key),
@@ -312,7 +313,7 @@ impl Work {
         Ok(())
     }
 
-    /// Makes RocksDB begin another log, and adds to the manifest.
+    /// Makes RocksDB start a new log, and pads the manifest.
     fn round(&mut self, core: &Core) -> Result<Progress, EngineError> {
         // During a checkpoint, RocksDB neither recycles nor deletes logs.
         if usage::database_property(core, properties::IS_FILE_DELETIONS_ENABLED) == 0 {
@@ -345,7 +346,7 @@ fn pad(core: &Core) -> Result<(), EngineError> {
     bulk_operations::flush(core).map(drop)
 }
 
-/// Why there is no room for a flush and for this many more bytes.
+/// The obstacle, if the disk has no room for a flush plus `bytes`.
 fn lack_of_room(core: &Core, bytes: u64) -> Result<Option<Obstacle>, EngineError> {
     let usage = usage::record(core)?;
     let stored: u64 = usage.families.iter().map(|(_, bytes)| bytes).sum();
@@ -353,8 +354,8 @@ fn lack_of_room(core: &Core, bytes: u64) -> Result<Option<Obstacle>, EngineError
     let Some(left) = usage.disk_free_bytes.unwrap_or(u64::MAX).checked_sub(needed) else {
         return Ok(Some(Obstacle::NoRoom));
     };
-    // A kept view holds on to every table that is replaced. With less than a sixth of the disk free
-    // it would be released, and its backup would begin again.
+    // A kept view pins every table that is replaced. With less than a sixth of the disk free, the
+    // view would be released, and its backup would have to start over.
     if bytes > 0 && left < usage.disk_total_bytes.unwrap_or(0) / 5 {
         return Ok(files::kept_view_before(core, u64::MAX)?.map(Obstacle::KeptView));
     }

@@ -1,8 +1,9 @@
 //! Which tables may contain dead rows, and their compaction.
 //!
-//! Sequence numbers are the evidence. When compaction writes the last level, it drops deletions and
-//! older versions, and gives each remaining row the number 0, unless a view is older than the row.
-//! So a family is clean once every row from before the pass is in the last level with the number 0.
+//! Sequence numbers show this. When compaction writes the last level, it drops tombstones and older
+//! versions, and sets each remaining row's sequence number to 0, unless a view is older than the
+//! row. So a family is clean once every row from before the erasure compaction is in the last level
+//! with number 0.
 
 use holdfast_storage::engine::EngineError;
 use holdfast_types::Family;
@@ -26,8 +27,8 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// Whether the table may have, or hide, a row that was dead at the sequence number `began`.
-    /// Tables from the number `first_settled` on were written without regard for earlier views.
+    /// Whether the table may contain or shadow a row that was dead at the sequence number `began`.
+    /// Tables numbered `first_settled` or higher preserve no rows for earlier views.
     pub(super) fn may_have_dead_rows(&self, began: u64, first_settled: u64) -> bool {
         match (self.is_in_last_level, self.sequence_min, self.sequence_max) {
             (true, 0, 0) => false,
@@ -109,8 +110,8 @@ pub(super) fn compact(core: &Core, family: Family, first: &[u8], last: &[u8], al
         .compact_range_cf_opt(&core.handle(family), Some(first), Some(last), &options);
 }
 
-/// Makes the compactions in `work` copy live blobs to new files. RocksDB does not load changed
-/// options again, so a crash undoes the change.
+/// Runs `work` with blob garbage collection on, so that its compactions copy live blobs to new
+/// files. The option is not reloaded at startup, so a crash resets it.
 pub(super) fn moving_blobs(core: &Core, family: Family, work: impl FnOnce()) -> Result<(), EngineError> {
     let collect = |is_on| {
         let options = [
