@@ -84,7 +84,7 @@ pub fn to_message<M: prost::Name + Default>(json: &Value) -> Option<M> {
     message.ok()?.transcode_to().ok()
 }
 
-/// Reads a message, whose masks may have underscores.
+/// Parses a message from JSON, allowing underscores in its field masks.
 fn read_message(
     json: &[u8],
     wanted: &MessageDescriptor,
@@ -101,7 +101,7 @@ fn read_message(
     }
 }
 
-/// Reads JSON to its end. An error comes with the place where reading stopped.
+/// Parses a complete JSON document. An error includes the path at which parsing stopped.
 fn read<'de, T: DeserializeSeed<'de>>(
     json: &'de [u8],
     wanted: T,

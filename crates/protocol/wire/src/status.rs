@@ -57,7 +57,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// A failure without effect, with the usual retry hint of its reason.
+    /// A failure that had no effect, with the default retry hint of its reason.
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
         Problem {
             reason,
@@ -350,8 +350,8 @@ pub fn code_name(code: Code) -> &'static str {
 }
 
 /// Whether the client has to wait because other nodes would respond in the same way. Libraries that
-/// retry by themselves wait for the given time *instead of* their own backoff. So the response
-/// names no time if another node can help, or if an election has to end.
+/// retry by themselves wait for the pushback time *instead of* their own backoff. So the response
+/// gives no such time if another node can help, or if an election is in progress.
 fn only_waiting_helps(reason: Reason) -> bool {
     matches!(
         reason,
@@ -440,7 +440,7 @@ fn code_of(reason: Reason) -> Code {
 }
 
 /// The usual time after which the same request may succeed, for reasons where waiting helps. A full
-/// disk needs an operator. Other problems pass quickly.
+/// disk needs an operator. Other problems are short-lived.
 fn usual_retry(reason: Reason) -> Option<Duration> {
     let ms = match reason {
         Reason::Contention | Reason::NotLeader => 20,

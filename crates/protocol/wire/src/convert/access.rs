@@ -109,7 +109,7 @@ fn realm_rules(check: &mut Check, messages: Vec<v1::RealmRule>) -> RealmRoles {
 pub struct RevokeCertificate {
     /// The certificate.
     pub serial: SerialNumber,
-    /// Accept it again.
+    /// Undo the revocation, so that the certificate is accepted again.
     pub undo: bool,
     /// Actor and reason.
     pub actor: Actor,
@@ -141,8 +141,8 @@ pub fn stop_caller(message: v1::StopCallerRequest) -> Result<v1::StopCallerReque
     check.finish(Some(message))
 }
 
-/// Checks the name in a rule. No certificate has a name that this refuses, so the rule would have
-/// no effect.
+/// Checks the caller name or pattern in a rule. It rejects names that no certificate can have,
+/// because such a rule would have no effect.
 fn caller_or_pattern(check: &mut Check, field: &str, name: &str) {
     let pattern = name.strip_prefix(PATTERN);
     match pattern.map(CallerPattern::parse) {
@@ -151,7 +151,7 @@ fn caller_or_pattern(check: &mut Check, field: &str, name: &str) {
     }
 }
 
-/// The same where only one caller can be named.
+/// Checks a single caller name, where patterns are not allowed.
 pub(super) fn caller(check: &mut Check, field: &str, name: &str) {
     let is_host = name
         .bytes()

@@ -27,11 +27,11 @@ pub fn realm_name(realm: &RealmId) -> String {
 
 /// The name of an account: `realms/{realm}/accounts/{account}`.
 pub fn account_name(realm: &RealmId, account: &AccountId) -> String {
-    // Every account in a response has a name, and joining texts costs less than formatting them.
+    // Concatenate instead of formatting, because this runs for every account in a response.
     ["realms/", realm.as_str(), "/accounts/", account.as_str()].concat()
 }
 
-/// A state as a message value.
+/// Converts an account state to its protobuf enum.
 pub fn state(state: AccountState) -> v1::AccountState {
     match state {
         AccountState::Active => v1::AccountState::Active,
@@ -42,7 +42,7 @@ pub fn state(state: AccountState) -> v1::AccountState {
     }
 }
 
-/// A kind as a message value.
+/// Converts an identifier kind to its protobuf enum.
 pub fn kind(kind: IdentifierKind) -> v1::IdentifierKind {
     match kind {
         IdentifierKind::Email => v1::IdentifierKind::Email,

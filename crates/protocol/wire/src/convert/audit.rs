@@ -1,7 +1,7 @@
 //! Reads ListAuditRecords, and converts records of the audit log for its responses.
 //!
-//! A page token is a sealed position: the place of a row in the log (time, node and kind: 8, 8 and
-//! 1 bytes), and the number of its records on earlier pages (4).
+//! A page token encodes the position of a row in the audit log (time, node and kind: 8, 8 and 1
+//! bytes), and the number of the row's records on earlier pages (4 bytes).
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::v1;
 /// A ListAuditRecords request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListAuditRecords {
-    /// Which records the list has. Page tokens are valid only for the same filter.
+    /// Which records to list. Page tokens are valid only for the same filter.
     pub filter: Filter,
     /// The maximum number of records in the response.
     pub page_size: usize,
@@ -27,7 +27,7 @@ pub struct ListAuditRecords {
     pub freshness: Freshness,
 }
 
-/// Which records a list has.
+/// Selects the audit records to list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Filter {
     /// Kinds of record; at least one.
@@ -43,15 +43,15 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Whether the list has a record.
+    /// Whether a record matches the filter.
     pub fn has(&self, call: &AuditedCall, entry: &AuditEntry) -> bool {
         (self.since..self.until).contains(&entry.time)
             && (self.caller.is_empty() || self.caller == call.caller)
             && (self.account.is_empty() || self.is_account(&entry.account))
     }
 
-    /// Whether this is the name of the wanted account. A record has a UUID in the case in which
-    /// its caller wrote it.
+    /// Whether `name` is the wanted account. UUIDs match case-insensitively, because a record keeps
+    /// the caller's spelling.
     fn is_account(&self, name: &str) -> bool {
         let is_uuid = |name: &str| {
             let id = name.rsplit('/').next().and_then(|id| AccountId::new(id).ok());
@@ -83,12 +83,12 @@ impl Filter {
 pub struct Start {
     /// The row with the first record.
     pub place: AuditPlace,
-    /// The number of records of this row that earlier pages have had.
+    /// The number of this row's records that earlier pages returned.
     pub skipped: u32,
 }
 
 impl Start {
-    /// The token of the page of this list that begins here.
+    /// Encodes the page token for this position and filter.
     pub fn encode(&self, filter: &Filter) -> String {
         let mut bytes = self.place.time.0.to_be_bytes().to_vec();
         bytes.extend_from_slice(&self.place.node.to_be_bytes());

@@ -1,7 +1,7 @@
 //! Converts the requests for many accounts, and the errors of their items.
 //!
-//! An item that is malformed has an error of its own, so it does not stop the others. The paths in
-//! this error are those of a call for this item alone.
+//! A malformed item gets its own error, and does not stop the others. The field paths in that error
+//! are relative to the item, as in a single call.
 
 use holdfast_accounts::IdentifierRef;
 use holdfast_types::{FieldViolation, RealmId, Rejection};
@@ -26,7 +26,7 @@ pub struct BatchLookup {
     pub identifiers: Vec<Result<WantedIdentifier, Rejection>>,
     /// How fresh the response must be.
     pub freshness: Freshness,
-    /// What the response contains of each account.
+    /// The account fields to return.
     pub mask: ReadMask,
 }
 

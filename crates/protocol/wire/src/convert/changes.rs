@@ -32,12 +32,12 @@ const FIELDS: [&str; 14] = [
     "time_zone",
 ];
 
-/// Maximum number of fields in a filter. The node keeps them as long as the stream.
+/// Maximum number of fields in a filter. The node keeps them in memory while the stream is open.
 const FIELDS_MAX: usize = 1_000;
 
-/// The field to report for a cursor that does not fit this cluster.
+/// The field to report for a cursor that does not belong to this cluster.
 pub const CURSOR_FIELD: &str = "cursor";
-/// The field to report for a consistency token that does not fit this cluster.
+/// The field to report for a consistency token that does not belong to this cluster.
 pub const TOKEN_FIELD: &str = "consistency_token";
 
 /// A WatchAccounts request.
@@ -47,11 +47,11 @@ pub struct WatchAccounts {
     pub realm: RealmId,
     /// Where the stream begins.
     pub start: Start,
-    /// Which changes it has.
+    /// Which changes the stream delivers.
     pub filter: Filter,
     /// Whether each change comes with the account.
     pub include_accounts: bool,
-    /// Whether that comes with its secrets.
+    /// Whether the included account comes with its secrets.
     pub include_secrets: bool,
     /// Name of the consumer; may be empty.
     pub consumer: String,
@@ -60,9 +60,9 @@ pub struct WatchAccounts {
 /// Where a stream begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Start {
-    /// After the changes so far.
+    /// With the next change.
     Now,
-    /// After this position. The node checks that it is one of this cluster, and reports
+    /// After this position. The node checks that the cursor belongs to this cluster, and reports
     /// [`CURSOR_FIELD`] if not.
     Cursor(Cursor),
     /// After the position of this token. The node checks it in the same way, and reports
@@ -70,11 +70,11 @@ pub enum Start {
     Token(ConsistencyToken),
     /// With the first change at or after this time.
     Time(Millis),
-    /// With all accounts.
+    /// With a snapshot of all accounts.
     Snapshot,
 }
 
-/// Which changes a stream has. An empty set means no restriction.
+/// Selects the changes that a stream delivers. An empty set matches everything.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Filter {
     /// Kinds of change.
@@ -83,12 +83,12 @@ pub struct Filter {
     pub fields: BTreeSet<String>,
     /// Current states of the account.
     pub states: BTreeSet<AccountState>,
-    /// Whether the changes of items are among them.
+    /// Whether changes of items are included.
     pub items: bool,
 }
 
 impl Filter {
-    /// Identifies the filter in a cursor.
+    /// A hash of the filter, which binds a cursor to it.
     pub(super) fn digest(&self) -> [u8; 8] {
         let mut hasher = blake3::Hasher::new();
         for kind in &self.kinds {
@@ -113,9 +113,9 @@ impl Filter {
         self.states.is_empty() || self.states.contains(&state)
     }
 
-    /// Whether the stream has this change of an account that is in `state` now. A change that may
-    /// have altered the state passes the filter of states. Otherwise a client would not learn that
-    /// an account has left the set.
+    /// Whether the stream delivers this change of an account that is in `state` now. A change that
+    /// may have altered the state always passes the state filter. Otherwise a client would not
+    /// learn that an account no longer matches.
     pub fn has_change(&self, change: &ChangeEvent, state: AccountState) -> bool {
         let alters_state = match change.kind {
             ChangeKind::ItemsChanged if !self.items => return false,
@@ -275,7 +275,7 @@ fn fields(check: &mut Check, fields: Vec<String>) -> BTreeSet<String> {
 pub struct ListAccountChanges {
     /// Names the list. Page tokens are valid only for the same name.
     pub name: String,
-    /// Whether it has the changes of the account's items instead of its own.
+    /// Whether to list the changes of the account's items instead of those of the account itself.
     pub of_items: bool,
     /// The realm.
     pub realm: RealmId,
@@ -360,7 +360,7 @@ pub fn to_message(realm: &RealmId, time: Millis, change: ChangeEvent) -> v1::Acc
     }
 }
 
-/// An account as part of a snapshot, without its image.
+/// Converts an account to a snapshot entry, without the account's data.
 pub fn snapshot_to_message(realm: &RealmId, account: &Account) -> v1::AccountChange {
     v1::AccountChange {
         name: account_name(realm, &account.id),

@@ -21,7 +21,8 @@ impl Check {
         self.violations.push(FieldViolation::new(field, description));
     }
 
-    /// Reads the message at this position of a list. Its violations get the path to it.
+    /// Reads the element at index `at` of a list, and prefixes its violations with the element's
+    /// path.
     pub(super) fn within<T>(&mut self, list: &str, at: usize, read: impl FnOnce(&mut Self) -> T) -> T {
         let first = self.violations.len();
         let value = read(self);
@@ -67,7 +68,7 @@ impl Check {
         self.realm_id(field, realm)
     }
 
-    /// Reads the name of an owner of items: that of an account, or with `-` for the realm.
+    /// Reads the name of an item owner: an account name, in which the account `-` means the realm.
     pub(super) fn owner_name(&mut self, field: &str, name: &str) -> Option<(RealmId, AccountId)> {
         match name.strip_suffix("/accounts/-") {
             Some(realm) => Some((self.realm_name(field, realm)?, AccountId::realm())),

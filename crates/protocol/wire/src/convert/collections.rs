@@ -1,4 +1,4 @@
-//! Converts the collections and shares of a realm, in both directions.
+//! Converts the collections and quotas of a realm, in both directions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use super::time;
 use super::transactions::ttl_ms;
 use crate::v1;
 
-/// Reads the map in `field`.
+/// Reads the map of collections in `field`.
 pub(super) fn collections(
     check: &mut Check,
     field: &str,
@@ -82,7 +82,8 @@ fn collection(check: &mut Check, field: &str, message: &v1::Collection) -> Colle
     }
 }
 
-/// Sets the rules that `said` leaves open: as they were, or as sessions need them.
+/// Fills in the rules that the request `said` leaves unset, from the old rules or from the defaults
+/// for sessions.
 pub(super) fn complete(rules: &mut Collection, said: &v1::Collection, old: Option<&Collection>) {
     if let Some(old) = old {
         rules.sessions = said.sessions.unwrap_or(old.sessions);
@@ -175,7 +176,8 @@ pub fn to_message(collection: &Collection) -> v1::Collection {
     }
 }
 
-/// Reads the map in `field`. Unlike roles, shares also apply to callers without a certificate.
+/// Reads the per-caller quotas in `field`. Unlike roles, quotas also apply to callers without a
+/// certificate.
 pub(super) fn caller_shares(
     check: &mut Check,
     field: &str,

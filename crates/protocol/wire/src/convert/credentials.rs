@@ -24,7 +24,7 @@ use super::reads::{Freshness, freshness};
 use super::time;
 use crate::v1;
 
-/// The digits of a code, and how many seconds it is valid, if a request does not say.
+/// The default number of digits and period of a TOTP code.
 const TOTP_DIGITS: u32 = 6;
 const TOTP_PERIOD_SECONDS: u32 = 30;
 
@@ -163,9 +163,9 @@ pub fn list_credentials(message: v1::ListCredentialsRequest) -> Result<ListCrede
 /// The account of a GetLoginRecord request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LoginAccount {
-    /// The account that belongs to what a person typed.
+    /// The account with the identifier that a person typed.
     Typed(LoginName),
-    /// An account that the caller knows.
+    /// An account whose ID the caller already knows.
     Known(AccountId),
     /// The account that has the passkey with this id.
     Passkey(Vec<u8>),
@@ -327,7 +327,7 @@ fn read_value(check: &mut Check, path: &str, value: v1::credential::Value) -> Op
     })
 }
 
-/// `secret` gives what a response has of a part that contains the key.
+/// Converts a passkey for a response. `secret` passes or redacts each field that contains the key.
 fn passkey_to_message(passkey: Passkey, secret: impl Fn(Vec<u8>) -> Bytes) -> v1::Passkey {
     let details = *passkey.details;
     v1::Passkey {
@@ -399,7 +399,7 @@ fn read_totp(check: &mut Check, path: &str, totp: v1::Totp) -> Option<Totp> {
     })
 }
 
-/// Converts a credential for a response. Only GetLoginRecord returns `with_secrets`.
+/// Converts a credential for a response. Secrets are left empty unless `with_secrets` is set.
 pub fn to_message(credential: Credential, with_secrets: bool) -> v1::Credential {
     use v1::credential::Value;
     let text = |secret: Secret<String>| if with_secrets { secret.0 } else { String::new() };

@@ -1,4 +1,5 @@
-//! The cursor of WatchAccounts and the page token of ListAccountChanges. Both are sealed positions.
+//! The cursor of WatchAccounts and the page token of ListAccountChanges. Both are opaque,
+//! checksummed positions in the format of `sealed`.
 //!
 //! The digest of a cursor is that of the filter. Its position has these parts, with big-endian
 //! numbers:
@@ -14,10 +15,10 @@
 //!
 //! Releases up to 0.3.0 wrote the shard's epoch in place of the stamp, and never read it. So their
 //! nodes and programs can use today's cursors. An epoch reads as a stamp of 1970, so their cursors
-//! count as complete.
+//! count as having missed no purge.
 //!
-//! The digest of a page token is that of the account's name, and its position is the place of the
-//! next older change.
+//! The digest in a page token covers the account's name, and its position is that of the next older
+//! change.
 
 use bytes::Bytes;
 use holdfast_types::{
@@ -27,7 +28,7 @@ use holdfast_types::{
 use super::changes::Filter;
 use super::sealed::{self, take};
 
-/// The position of a stream, and what it belongs to.
+/// The position of a change stream, with the cluster, realm and shard that it belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cursor {
     /// The first 8 bytes of the cluster's id.

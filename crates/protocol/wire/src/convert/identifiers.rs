@@ -1,4 +1,4 @@
-//! Converts the requests of IdentifierService, and what CheckIdentifier has found.
+//! Converts the requests of IdentifierService, and the result of CheckIdentifier.
 
 use holdfast_accounts::limits::VERIFICATION_CODE_MS;
 use holdfast_accounts::{
@@ -45,7 +45,7 @@ pub fn check_identifier(message: v1::CheckIdentifierRequest) -> Result<CheckIden
     check.finish(read)
 }
 
-/// Converts what CheckIdentifier has found, without the consistency token.
+/// Converts the result of CheckIdentifier, without the consistency token.
 pub fn checked(realm: &RealmId, found: Availability) -> v1::CheckIdentifierResponse {
     use v1::IdentifierAvailability as Kind;
     let response = |kind: Kind, owner: &AccountId| v1::CheckIdentifierResponse {

@@ -1,7 +1,7 @@
 //! Converts the messages of ImportAccounts.
 //!
 //! An item is a mutation like any other, but its ids are derived from the import's id and the
-//! item's index. So a repeated item finds its own request record and takes effect once. The account
+//! item's index. So a resent item finds its own request record and takes effect once. The account
 //! id and the ids of credentials never change. The request id also contains a creation time, the
 //! *birth*, which the node chooses, because an import may take longer than the request window.
 
@@ -260,7 +260,7 @@ fn source_row(check: &mut Check, id: RequestId, item: v1::ImportItem) -> Option<
     ))))
 }
 
-/// What an item has besides the account's record.
+/// The credentials and secrets that an import item has besides the account's record.
 type Beside = (Vec<ImportedCredential>, Option<Box<NewSecrets>>);
 
 fn beside(
@@ -306,9 +306,9 @@ fn imported_credentials(
     read.collect()
 }
 
-/// Returns the credentials with which an account can be imported, and what is wrong with the
-/// others. A program can use this to import accounts without their invalid credentials, because the
-/// service rejects the whole item if one of them is invalid.
+/// Splits credentials into the valid ones and the violations of the others. The service rejects a
+/// whole item if one credential is invalid, so a program can use this to import the account without
+/// it.
 pub fn valid_credentials(messages: Vec<v1::Credential>) -> (Vec<v1::Credential>, Vec<FieldViolation>) {
     let (mut valid, mut read, mut violations) = (Vec::new(), Vec::new(), Vec::new());
     for (at, message) in messages.into_iter().enumerate() {

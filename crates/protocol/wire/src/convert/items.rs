@@ -138,7 +138,8 @@ pub fn to_message(name: String, item: Item) -> v1::Item {
     }
 }
 
-/// Converts what an item has if it is a session in a collection with these rules.
+/// Converts the session data of an item in a collection with these rules. `None` if the item is not
+/// a session.
 pub fn session_to_message(rules: &Collection, item: &Item) -> Option<v1::Session> {
     item.session
         .zip(item.expire_time)
@@ -222,7 +223,7 @@ pub fn batch_get_items(message: &v1::BatchGetItemsRequest) -> Result<GetItems, R
     check_count(&mut check, "names", message.names.len());
     let mut keys = Vec::with_capacity(message.names.len());
     for (at, name) in message.names.iter().enumerate() {
-        // Nearly all names are valid, so a path is made only for the others.
+        // Nearly all names are valid, so the field path is formatted only for invalid ones.
         let mut quiet = Check::new();
         let named = quiet.item_name("", name);
         match quiet.finish(named) {
@@ -244,19 +245,19 @@ pub fn batch_get_items(message: &v1::BatchGetItemsRequest) -> Result<GetItems, R
 pub struct ListItems {
     /// The realm.
     pub realm: RealmId,
-    /// The account. `None`: all, or the realm if the collection is its own.
+    /// The account. `None`: all accounts, or the realm if the collection belongs to the realm.
     pub account: Option<AccountId>,
-    /// The collection. `None`: all that callers write.
+    /// The collection. `None`: all collections that callers can write.
     pub collection: Option<String>,
-    /// The beginning of the keys.
+    /// The key prefix.
     pub prefix: String,
-    /// The least key.
+    /// The lower bound of the keys, inclusive.
     pub start_key: String,
-    /// The key after the last. Empty: none.
+    /// The upper bound of the keys, exclusive. Empty: no bound.
     pub end_key: String,
     /// Whether the greatest key comes first.
     pub descending: bool,
-    /// Whether a list of everything has the realm's own items.
+    /// Whether a list across all accounts includes the realm's own items.
     pub include_realm_items: bool,
     /// The maximum number of items in the response.
     pub page_size: usize,
@@ -310,7 +311,8 @@ pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection>
         );
     }
     let mut named = [&message.parent, "/", &prefix].concat();
-    // Only if they are used, so that the tokens of earlier releases stay valid.
+    // The range and order enter the digest only if they are set, so that the page tokens of earlier
+    // releases stay valid.
     if message.descending || !start_key.is_empty() || !end_key.is_empty() {
         named += &format!("\0{start_key}\0{end_key}\0{}", message.descending);
     }
@@ -326,7 +328,8 @@ pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection>
             if ![ALL, HELD_ITEMS].contains(&collection) {
                 check.collection("parent", collection);
             }
-            // Its errors would tell how the keys of forbidden collections begin.
+            // A key filter across all collections is refused, because its errors would reveal key
+            // prefixes of collections that the caller may not read.
             for (field, key) in [
                 ("prefix", &prefix),
                 ("start_key", &start_key),

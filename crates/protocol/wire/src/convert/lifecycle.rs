@@ -84,7 +84,7 @@ pub struct GetHeldAccount {
     pub realm: RealmId,
     /// The account.
     pub account: AccountId,
-    /// The case of the hold.
+    /// The case reference of the legal hold.
     pub case_reference: String,
     /// How fresh the response must be.
     pub freshness: Freshness,
@@ -146,7 +146,7 @@ pub fn end_sessions(message: v1::EndSessionsRequest) -> Result<WriteRequest, Rej
     super::mutations::finish(check, name, request_id, actor, Some(operation))
 }
 
-/// The message that says which collections the end of all sessions has reached.
+/// Converts the lists of collections that were and were not affected by ending all sessions.
 pub fn reach_to_message(reach: holdfast_types::SessionReach) -> v1::SessionReach {
     v1::SessionReach {
         reached_collections: reach.reached,

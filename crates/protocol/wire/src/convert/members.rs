@@ -167,10 +167,10 @@ pub fn confirm_time(message: v1::ConfirmTimeRequest) -> Result<(Millis, Actor), 
     check.finish(time.map(|time| (time, actor)))
 }
 
-/// What need not answer before a cluster is founded.
+/// What may be unreachable when a cluster is bootstrapped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Excused {
-    /// The backup place.
+    /// The backup location.
     pub place: bool,
     /// The addresses in `cluster.join`.
     pub nodes: bool,
@@ -206,9 +206,9 @@ pub fn set_log_level(message: v1::SetLogLevelRequest) -> Result<(Option<String>,
 /// A complete backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompleteBackup {
-    /// Its name.
+    /// The backup's name.
     pub name: String,
-    /// The moment whose state it has.
+    /// The point in time whose state the backup contains.
     pub state_time: Millis,
     /// Its size, bytes.
     pub size_bytes: u64,

@@ -15,7 +15,7 @@ pub struct SetMirror {
     pub realm: RealmId,
     /// The etag that the realm must have.
     pub etag: String,
-    /// The new mirror, without its generation. An empty caller is that of the request.
+    /// The new mirror, without its generation. An empty caller means the caller of this request.
     pub mirror: Option<Mirror>,
     /// Whether a person has confirmed that accounts may be overwritten.
     pub is_confirmed: bool,

@@ -32,7 +32,7 @@ pub struct WriteRequest {
     pub actor: Actor,
     /// The change.
     pub operation: Operation,
-    /// What the response contains of the account.
+    /// The account fields to return.
     pub mask: ReadMask,
 }
 
@@ -41,10 +41,11 @@ pub struct WriteRequest {
 pub enum AccountChoice {
     /// The caller chose the id.
     Named(AccountId),
-    /// A new account. Its id is derived from this request id, so every retry gets the same one.
-    /// A transaction with parts has such an id, too, which only places its record.
+    /// A new account. Its ID is derived from this request ID, so every retry gets the same one. A
+    /// transaction with parts has such an ID too, which only determines where its request record is
+    /// stored.
     Derived(RequestId),
-    /// The one that has this unique key, or the realm. The rules find out.
+    /// The owner of this unique key: an account or the realm. It is resolved during evaluation.
     OfKey(Box<ItemPlace>),
 }
 

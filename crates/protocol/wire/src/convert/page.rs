@@ -1,4 +1,4 @@
-//! The page token of ListAccounts: a sealed position, which is a slot (2 bytes) and an account id.
+//! The page token of ListAccounts. Its position is a slot (2 bytes) and an account ID.
 //!
 //! The digest covers only the parameters that select accounts, so a client may change the page size
 //! between pages.

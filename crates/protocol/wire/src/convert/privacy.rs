@@ -17,7 +17,7 @@ use super::{collections, page, time};
 use crate::v1;
 
 const DAY_MS: u64 = 86_400_000;
-/// The longest time of a rule for retention.
+/// The maximum period of a retention rule.
 const RETENTION_MS_MAX: u64 = 36_500 * DAY_MS;
 /// Maximum number of attributes that expire.
 const EXPIRING_MAX: usize = 100;
@@ -179,7 +179,7 @@ fn consumer(check: &mut Check, parent: &str, name: &str) -> Option<RealmId> {
 pub struct ListRetentionEffects {
     /// The realm.
     pub realm: RealmId,
-    /// The rules to try. `None`: those of the realm.
+    /// The retention rules to preview. `None`: the realm's current rules.
     pub rules: Option<Retention>,
     /// The last account of the page before.
     pub after: Option<AccountId>,
@@ -251,7 +251,7 @@ fn purpose_name(check: &mut Check, field: &str, name: &str) {
     }
 }
 
-/// Reads the map in `field`.
+/// Reads the map of purposes in `field`.
 pub(super) fn purposes(
     check: &mut Check,
     field: &str,
@@ -275,7 +275,7 @@ pub(super) fn purposes_to_message(all: &BTreeMap<String, Purpose>) -> BTreeMap<S
         .collect()
 }
 
-/// Reads the rules in `field`.
+/// Reads the retention rules in `field`.
 pub(super) fn retention(check: &mut Check, field: &str, message: &v1::Retention) -> Retention {
     let inactive = format!("{field}.inactive_accounts");
     let inactive_ms = message.inactive_accounts.and_then(|time| {

@@ -1,8 +1,8 @@
 //! The mask of a read: which fields of an account its response contains.
 //!
 //! A path is the name of a field, or a single entry of a map, such as `attributes.plan`. Attribute
-//! names may contain dots, so everything after the first dot is the name. A path that ends
-//! in `.*` stands for all entries whose names begin like it, as in `attributes.profile.*`.
+//! names may contain dots, so everything after the first dot is the name. A path that ends in `.*`
+//! stands for all entries with that prefix, as in `attributes.profile.*`.
 
 use std::collections::BTreeSet;
 
@@ -81,8 +81,8 @@ impl ReadMask {
         (self.0.as_ref()).is_none_or(|paths| paths.fields.contains("attributes"))
     }
 
-    /// The account as the response contains it. Its name is always there, because callers match
-    /// accounts by it.
+    /// Removes the fields that the mask does not select. The name always stays, because callers
+    /// match accounts by it.
     pub fn apply(&self, account: v1::Account) -> v1::Account {
         let Some(Paths {
             fields,
@@ -103,7 +103,7 @@ impl ReadMask {
     }
 }
 
-/// Whether one of these names and wildcards stands for the entry with this name.
+/// Whether one of the `wanted` names or wildcards matches `name`.
 fn selects(wanted: &BTreeSet<String>, name: &str) -> bool {
     let mut groups = name
         .match_indices('.')
@@ -135,7 +135,7 @@ pub(super) fn read_mask(check: &mut Check, message: Option<FieldMask>) -> ReadMa
                 map
             }
             Some((map @ ("attributes" | "labels"), name)) => {
-                // Labels have no dots, and so no groups.
+                // Label keys have no dots, so wildcards apply only to attributes.
                 let group = path.strip_suffix(".*").filter(|_| map == "attributes");
                 // A name that no entry can have would silently select nothing.
                 if let Err(why) = search_field(group.unwrap_or(path)) {

@@ -77,7 +77,7 @@ pub struct GetAccount {
     pub account: AccountId,
     /// How fresh the response must be.
     pub freshness: Freshness,
-    /// What the response contains.
+    /// The account fields to return.
     pub mask: ReadMask,
 }
 
@@ -104,7 +104,7 @@ pub struct BatchGetAccounts {
     pub accounts: Vec<AccountId>,
     /// How fresh the response must be.
     pub freshness: Freshness,
-    /// What the response contains.
+    /// The account fields to return.
     pub mask: ReadMask,
 }
 
@@ -162,7 +162,7 @@ pub struct LookupAccount {
     pub login_only: bool,
     /// How fresh the response must be.
     pub freshness: Freshness,
-    /// What the response contains.
+    /// The account fields to return.
     pub mask: ReadMask,
 }
 
@@ -213,7 +213,7 @@ pub struct ListAccounts {
     pub after: Option<Position>,
     /// How fresh the response must be.
     pub freshness: Freshness,
-    /// What the response contains.
+    /// The account fields to return.
     pub mask: ReadMask,
 }
 
@@ -251,7 +251,7 @@ pub struct ExportAccounts {
     pub states: BTreeSet<AccountState>,
     /// How fresh the response must be.
     pub freshness: Freshness,
-    /// What the response contains.
+    /// The account fields to return.
     pub mask: ReadMask,
     /// Whether each account comes with its secrets.
     pub include_secrets: bool,
@@ -284,7 +284,7 @@ pub struct ExportState {
     pub actor: Actor,
     /// Whether the node should keep the state on its disk.
     pub keep: bool,
-    /// The kept state to continue, and the last row of it that the caller has.
+    /// To resume an export: the name of the retained state, and the last row that the caller has.
     pub continued: Option<(uuid::Uuid, bytes::Bytes)>,
 }
 

@@ -50,7 +50,7 @@ pub fn token_after(realm: &RealmId) -> String {
     sealed::to_page_token(LIST, realm.as_str().as_bytes())
 }
 
-/// Converts what a realm and its callers store, for a response.
+/// Converts the storage usage of a realm and its callers for a response.
 pub fn usage_to_message(usage: Usage, callers: BTreeMap<String, Usage>) -> v1::RealmUsage {
     let count = |number: i64| u64::try_from(number).unwrap_or_default();
     v1::RealmUsage {
@@ -70,7 +70,7 @@ pub fn usage_to_message(usage: Usage, callers: BTreeMap<String, Usage>) -> v1::R
 pub struct RealmChange<T> {
     /// The realm.
     pub realm: RealmId,
-    /// What only this method has.
+    /// The fields that are specific to the method.
     pub details: T,
     /// Return the expected result, but change nothing.
     pub validate_only: bool,

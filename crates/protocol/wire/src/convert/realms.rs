@@ -28,9 +28,10 @@ const UPDATE_PATHS: &str = "config.quarantine, config.deletion_grace, config.req
      config.caller_shares, config.purposes, config.retention, config.username_issuer";
 
 const COLLECTIONS: &str = "config.collections";
-/// Whether a collection has a rule.
+/// A predicate for whether a collection sets a rule.
 type Has = fn(&v1::Collection) -> bool;
-/// Paths that add nothing to [`COLLECTIONS`], but that the releases without these rules refuse.
+/// Mask paths that are redundant with [`COLLECTIONS`]. They exist so that releases without these
+/// rules reject the request.
 const INSISTED: [(&str, Has); 4] = [
     ("config.collections.evict_oldest", v1::Collection::evict_oldest),
     ("config.collections.sessions", v1::Collection::sessions),
@@ -40,8 +41,8 @@ const INSISTED: [(&str, Has); 4] = [
     }),
 ];
 
-/// Makes earlier releases refuse a request that asks for one of the newer rules. They
-/// would ignore the field, and declare the collection without it.
+/// Adds mask paths that make earlier releases reject a request for one of the newer rules.
+/// Otherwise they would ignore the field, and declare the collection without it.
 pub fn insist_on_new_rules(realm: Option<&v1::Realm>, mask: Option<&mut prost_types::FieldMask>) {
     let Some((config, mask)) = realm.and_then(|realm| realm.config.as_ref()).zip(mask) else {
         return;
@@ -174,7 +175,8 @@ enum NewRule {
     QuarantineByKindMs(BTreeMap<IdentifierKind, u64>),
     PasskeyCounterMayReset(bool),
     UsernameIssuer(String),
-    /// With their messages, which show what the request leaves as it was.
+    /// The parsed collections and their messages. The messages show which fields the request left
+    /// unset.
     Collections(BTreeMap<String, Collection>, BTreeMap<String, v1::Collection>),
     Share(Share),
     CallerShares(BTreeMap<String, Share>),
@@ -194,7 +196,7 @@ impl NewRules {
         NewRules(rules.filter_map(read).collect())
     }
 
-    /// Whether the collections are among them.
+    /// Whether the new rules include the collections.
     pub fn has_collections(&self) -> bool {
         self.0.iter().any(|rule| matches!(rule, NewRule::Collections(..)))
     }

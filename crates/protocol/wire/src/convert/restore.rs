@@ -13,9 +13,9 @@ use super::time;
 use crate::v1;
 use crate::v1::AccountState as State;
 
-/// Refuses an account whose state says that it must not be used, if an import without `restore`
-/// would make it usable. An ACTIVE account may have restrictions: a program may read an account,
-/// add a restriction and import it. The account then becomes SUSPENDED.
+/// Rejects an account whose state forbids its use, if an import without `restore` would make it
+/// usable. An ACTIVE account may have restrictions: a program may read an account, add a
+/// restriction and import it. The account then becomes SUSPENDED.
 pub(super) fn state_is_kept(check: &mut Check, path: &str, account: &v1::Account) {
     if !account.legal_holds.is_empty() {
         let otherwise = "are set, and this import would end them. To keep them, import with `restore`. To import the \
@@ -42,8 +42,8 @@ pub(super) fn state_is_kept(check: &mut Check, path: &str, account: &v1::Account
     check.wrong(format!("{path}.state"), otherwise);
 }
 
-/// Refuses a patch that says that the account is suspended, deleted, merged or held, if the import
-/// would not make this true. Otherwise the caller would believe it.
+/// Rejects a patch that marks the account as suspended, deleted, merged or under legal hold, if the
+/// import would not apply that state. Otherwise the caller would assume that it had.
 pub(super) fn state_is_reached(check: &mut Check, path: &str, account: &v1::Account) {
     if !account.legal_holds.is_empty() {
         let otherwise = "are set, but an import places none. Use PlaceLegalHold, or leave them out";
@@ -125,7 +125,7 @@ fn merged_into(check: &mut Check, path: &str, account: &v1::Account) -> Option<A
 }
 
 /// Reads the deletion, if the state says that there is one. Restrictions and times must agree with
-/// the state. Otherwise an account could come back into use because a part of its record was lost.
+/// the state. Otherwise an account could become usable again because a part of its record was lost.
 fn deletion(check: &mut Check, path: &str, account: &v1::Account) -> Option<Deletion> {
     let state = State::try_from(account.state);
     let restricted = !account.restrictions.is_empty();

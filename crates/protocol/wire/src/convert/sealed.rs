@@ -24,7 +24,7 @@ pub(super) fn digest(hash: &blake3::Hash) -> [u8; 8] {
     digest
 }
 
-/// Seals a position that belongs to the parameters with this digest.
+/// Encodes a position with the digest of its parameters and a checksum.
 pub(super) fn seal(digest: [u8; 8], position: &[u8]) -> Vec<u8> {
     let mut bytes = vec![FORMAT];
     bytes.extend_from_slice(&digest);
@@ -34,8 +34,8 @@ pub(super) fn seal(digest: [u8; 8], position: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Returns the sealed position. The error is `damaged`, or `foreign` if the position belongs to
-/// other parameters.
+/// Decodes a position. The error is `damaged`, or `foreign` if the position belongs to other
+/// parameters.
 pub(super) fn open<'a>(
     digest: [u8; 8],
     bytes: &'a [u8],
@@ -50,7 +50,7 @@ pub(super) fn open<'a>(
     }
 }
 
-/// Returns the digest and the position. `None`: they are damaged.
+/// Decodes the digest and the position. `None`: the bytes are damaged.
 pub(super) fn open_any(bytes: &[u8]) -> Option<([u8; 8], &[u8])> {
     let (body, crc) = bytes.split_last_chunk::<4>()?;
     let (digest, position) = body.strip_prefix(&[FORMAT])?.split_first_chunk::<8>()?;
@@ -73,7 +73,7 @@ pub(super) fn of_page_token(
     open(digest, &bytes, DAMAGED, foreign).map(<[u8]>::to_vec)
 }
 
-/// Removes the first bytes.
+/// Removes the first `N` bytes from `rest` and returns them.
 pub(super) fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     let (head, tail) = rest.split_first_chunk::<N>()?;
     *rest = tail;

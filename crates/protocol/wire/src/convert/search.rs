@@ -1,4 +1,4 @@
-//! Converts SearchAccounts. The page token is the sealed position of the last row that was read.
+//! Converts SearchAccounts. The page token encodes the position of the last row that was read.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ pub struct SearchAccounts {
     pub after: Option<Vec<u8>>,
     /// How fresh the response must be.
     pub freshness: Freshness,
-    /// What the response contains.
+    /// The account fields to return.
     pub mask: ReadMask,
 }
 

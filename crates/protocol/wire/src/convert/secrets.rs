@@ -11,7 +11,7 @@ use super::check::Check;
 use super::{credentials, time};
 use crate::v1;
 
-/// The rows beside an account, for an export.
+/// Converts an account's credentials, login activity and consents for an export.
 pub fn to_message(
     credentials: Vec<Credential>,
     activity: LoginActivity,
@@ -50,8 +50,8 @@ pub fn to_message(
     }
 }
 
-/// Reads the secrets of an import's item. `imported` are its credentials as any import reads them.
-/// They get their ids and uses here.
+/// Reads the secrets of an import item. `imported` has the item's credentials, already parsed. This
+/// adds their IDs and usage data.
 pub(super) fn read(
     check: &mut Check,
     message: v1::AccountSecrets,

@@ -69,7 +69,8 @@ pub fn update_item(message: v1::UpdateItemRequest) -> Result<WriteRequest, Rejec
         Value::Json(text) => ItemValue::Json(text),
     });
     let expiry = expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time);
-    // An earlier release would ignore the field, and carry out the rest.
+    // An earlier release would ignore `remove_expiry` and apply the rest, so the two cannot be
+    // combined.
     if message.remove_expiry && (value.is_some() || expiry != Expiry::Default) {
         check.wrong(
             "remove_expiry",
@@ -255,7 +256,7 @@ fn stamp(check: &mut Check, path: StepPath, text: &str) -> Option<SessionStamp> 
     stamp
 }
 
-/// Checks what holds in every collection.
+/// Checks the rules for values that apply in every collection.
 fn check_value(check: &mut Check, step: &ItemStep) {
     let Some(value) = step.value() else { return };
     let field = || step.value_field();
@@ -266,7 +267,8 @@ fn check_value(check: &mut Check, step: &ItemStep) {
             format!("has {bytes} bytes; no collection allows more than {ITEM_VALUE_BYTES_MAX}"),
         );
     } else if let ItemValue::Json(text) = value
-        // This neither recurses nor builds a tree, and its errors repeat no part of the text.
+        // `IgnoredAny` neither recurses nor builds a tree, and its errors quote no part of the
+        // text.
         && let Err(error) = serde_json::from_str::<serde::de::IgnoredAny>(text)
     {
         check.wrong(field(), format!("is not JSON: {error}"));

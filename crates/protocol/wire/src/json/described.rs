@@ -1,4 +1,4 @@
-//! Requests as people read them in the audit log.
+//! Renders requests in readable form for the audit log.
 
 use prost_reflect::{DynamicMessage, ReflectMessage};
 use serde_json::Value;
@@ -34,7 +34,7 @@ impl Method {
     }
 }
 
-/// A message as JSON, also if a mask has a path without a spelling in camel case.
+/// Converts a message to JSON, even if a field mask has a path with no camelCase spelling.
 fn to_json(mut message: DynamicMessage) -> Option<Value> {
     serde_json::to_value(&message).ok().or_else(|| {
         masks::change_in_message(&mut message, masks::hide);

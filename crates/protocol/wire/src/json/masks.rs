@@ -1,14 +1,14 @@
 //! Field masks with underscores.
 //!
-//! In protobuf's JSON format, a mask has a capital letter for an underscore and the letter after
-//! it. But masks name attributes, too, and `attributes.line_1` has no such spelling. So underscores
-//! are hidden from prost-reflect, which would refuse them.
+//! In protobuf's JSON format, a field mask writes an underscore and the following letter as a
+//! capital letter. But masks also name attributes, and `attributes.line_1` has no such spelling. So
+//! underscores are replaced by a placeholder for prost-reflect, which would reject them.
 
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage};
 use serde_json::Value;
 
 const MASK: &str = "google.protobuf.FieldMask";
-/// Stands for an underscore. No valid path has it.
+/// The placeholder for an underscore. No valid path contains it.
 const HIDDEN: &str = "\0";
 
 /// Changes the text of a mask or of a path.

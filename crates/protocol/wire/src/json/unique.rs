@@ -1,12 +1,12 @@
-//! Refuses objects that have the same name twice. Readers of JSON keep only the last value, so the
-//! first would be lost silently.
+//! Rejects JSON objects with duplicate keys. JSON parsers keep only the last value, so the first
+//! would be lost silently.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-/// What the error begins with. The name follows in quotes.
+/// The prefix of the error message. The duplicate key follows in quotes.
 pub(super) const DUPLICATE: &str = "duplicate name";
 
 /// Any JSON in which names are unique.

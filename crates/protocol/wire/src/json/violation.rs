@@ -1,6 +1,6 @@
 //! Says what is wrong with a request in JSON: which field, and what it must be.
 //!
-//! Fields are named as in all other violations, as in `account.display_name`. The reader's own
+//! Fields are named as in all other violations, as in `account.display_name`. The parser's own
 //! messages are not passed on, because they contain values, and messages end up in logs.
 
 use holdfast_types::FieldViolation;
@@ -10,14 +10,14 @@ use serde_path_to_error::{Path, Segment};
 use super::unique::DUPLICATE;
 use crate::status::{MESSAGE, Problem};
 
-/// The type that the JSON at some place must have.
+/// The type that the JSON value at some path must have.
 enum Expected {
     One(Kind),
     List(Kind),
     Map(Kind),
 }
 
-/// The problem behind an error of the JSON reader. `path`: where it stopped.
+/// Converts an error of the JSON parser into a problem. `path` is where the parser stopped.
 pub(super) fn explained(request: &MessageDescriptor, path: &Path, error: &serde_json::Error) -> Problem {
     if !error.is_data() {
         // The message of a syntax error contains a position, but no value.
@@ -72,7 +72,7 @@ impl Expected {
         }
     }
 
-    /// What is expected one step further, which is appended to `path`.
+    /// The expected type one level deeper, at `segment`. Appends the segment to `path`.
     fn inside(&self, segment: &Segment, path: &mut String) -> Option<Self> {
         match (self, segment) {
             (Expected::List(kind), Segment::Seq { index }) => {
@@ -137,7 +137,7 @@ impl Expected {
                 _ => "must be an object",
             },
             Kind::Enum(choices) => {
-                // The first value means that none was chosen.
+                // Skip the enum's first value, which means "unspecified".
                 let names: Vec<String> = choices
                     .values()
                     .skip(1)

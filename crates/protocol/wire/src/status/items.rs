@@ -1,11 +1,11 @@
-//! The problems of ItemService. None repeats a key, because messages end up in logs.
+//! The problems of ItemService. None quotes an item key, because messages end up in logs.
 
 use holdfast_accounts::{Operation, StepPath, Transaction};
 use holdfast_types::{ItemObstacle, Refusal};
 
 use super::{Problem, Reason};
 
-/// The fact with the path of a field.
+/// The metadata key for the path of a field.
 const FIELD: &str = "field";
 
 impl Problem {
@@ -14,7 +14,7 @@ impl Problem {
         Problem::refused(refusal, &Operation::Transact(Transaction::default()))
     }
 
-    /// An item is not as the request needs it.
+    /// An item does not meet the request's requirements.
     pub fn of_item(obstacle: ItemObstacle) -> Self {
         match obstacle {
             ItemObstacle::Absent => {
@@ -88,7 +88,8 @@ pub(super) fn refused(obstacle: ItemObstacle, index: u32, operation: &Operation)
     about(&format!("{list}[{at}]{field}"), problem).fact("index", at)
 }
 
-/// The refusal of a part, as it would be of a transaction on that account, with the path to it.
+/// The refusal of one part of a transaction: the same as for a transaction on that account alone,
+/// plus the path of the part.
 pub(super) fn in_part(part: u32, refusal: &Refusal, operation: &Operation) -> Problem {
     let own = match operation {
         Operation::Transact(transaction) => transaction.parts.get(part as usize),

@@ -20,7 +20,7 @@ pub(super) fn not_the_mirror() -> Problem {
     )
 }
 
-/// Begins the description of a field that differs only in the parts that follow.
+/// The prefix of a description that lists which subfields of a field differ.
 const DIFFERS_IN: &str = "differs in ";
 
 /// The field that a path such as `credentials.display_name` is a part of.
@@ -33,7 +33,7 @@ fn field_of(path: &str) -> &str {
 
 pub(super) fn differs(paths: &[String]) -> Problem {
     let violation = |paths: &[String]| match field_of(&paths[0]) {
-        // The whole field sorts before its parts, and includes them.
+        // A path to the whole field sorts before those of its subfields, and covers them.
         field if paths[0] == field => FieldViolation::new(field, "differs"),
         field => FieldViolation::new(field, format!("{DIFFERS_IN}{}", paths.join(", "))),
     };
@@ -44,7 +44,7 @@ pub(super) fn differs(paths: &[String]) -> Problem {
     }
 }
 
-/// The fields that a comparison has found to differ, or their parts where it names them.
+/// The paths that a comparison found to differ: subfields where it names them, else whole fields.
 pub fn differing_paths(result: &v1::ImportItemResult) -> String {
     let violations = result.violations.iter();
     let paths = violations.map(|one| one.description.strip_prefix(DIFFERS_IN).unwrap_or(&one.field));

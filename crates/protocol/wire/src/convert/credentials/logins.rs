@@ -23,7 +23,8 @@ pub fn complete_login(mut message: v1::CompleteLoginRequest) -> Result<WriteRequ
         let session = check.required("session", message.session);
         session.map(|session| transactions::session(&mut check, session))
     } else {
-        // Nothing here may keep a failure from counting. A stranger may even choose a part of it.
+        // A failed login must always be counted, so its other fields are not validated. An attacker
+        // may control some of them.
         (message.password, message.used) = (None, None);
         (message.session).map(|session| transactions::session(&mut Check::new(), session))
     };
@@ -47,7 +48,7 @@ pub fn complete_login(mut message: v1::CompleteLoginRequest) -> Result<WriteRequ
     login(check, recorded, more)
 }
 
-/// Reads what both requests have. `more` is the rest.
+/// Reads the fields that RecordLogin and CompleteLogin share. `more` has the other fields.
 fn login(mut check: Check, message: v1::RecordLoginRequest, more: Login) -> Result<WriteRequest, Rejection> {
     let name = check.account_name("name", &message.name);
     let succeeded = match message.result() {

@@ -47,7 +47,8 @@ pub fn rotate_session(message: v1::RotateSessionRequest) -> Result<WriteRequest,
     )
 }
 
-/// Reads an EndSession request. The leader has yet to add what its scan finds.
+/// Reads an EndSession request. The leader later fills in the session's key and revision from a
+/// scan.
 pub fn end_session(message: v1::EndSessionRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.collection_name("parent", &message.parent);

@@ -112,8 +112,8 @@ fn of_one_account(
     })
 }
 
-/// Such a request has no `name`. So a release that does not know parts refuses it, and never
-/// carries out only some of it.
+/// Reads a transaction with parts. Such a request has no `name`, so a release that does not know
+/// parts rejects it instead of applying only some of it.
 fn with_parts(
     check: &mut Check,
     realm: Option<&RealmId>,
@@ -226,7 +226,7 @@ fn at_most(check: &mut Check, field: &str, count: usize, max: usize, what: &str)
     (count <= max).then_some(())
 }
 
-/// Checks what is limited or required of all accounts together.
+/// Checks the limits and requirements that apply to the transaction as a whole.
 fn check_whole(check: &mut Check, field: &str, transaction: &Transaction) {
     let values = transaction.all_steps().filter_map(ItemStep::value);
     let bytes: usize = values.map(|value| value.as_bytes().len()).sum();
@@ -248,7 +248,7 @@ fn check_whole(check: &mut Check, field: &str, transaction: &Transaction) {
     }
 }
 
-/// Reads all of a part but its name.
+/// Reads all fields of a part except its name.
 fn part(check: &mut Check, message: v1::TransactionPart) -> Transaction {
     let account = message.account.unwrap_or_default();
     let update = mutations::update(
@@ -267,7 +267,8 @@ fn part(check: &mut Check, message: v1::TransactionPart) -> Transaction {
     }
 }
 
-/// The conditions come first. A recorded refusal has a position in this order.
+/// Builds the steps, conditions first. A recorded refusal refers to a step by its index in this
+/// order.
 fn steps(check: &mut Check, conditions: Vec<v1::ItemCondition>, writes: Vec<v1::ItemWrite>) -> Vec<ItemStep> {
     let mut steps: Vec<ItemStep> = (0..)
         .zip(conditions)
