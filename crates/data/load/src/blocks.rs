@@ -1,6 +1,7 @@
-//! The format of temporary files: pairs of a key and a value, in sealed blocks.
+//! The format of temporary files: key-value pairs in encrypted blocks.
 //!
-//! A block opens only in its file and at its offset. So the seal also finds any damage.
+//! A block is authenticated with its file number and offset, so decryption also detects corrupt or
+//! misplaced blocks.
 
 use std::fs::File;
 use std::ops::Range;
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Error, Result};
 
-/// A block ends with the pair that makes it this long.
+/// A block is closed once it reaches this size.
 pub(crate) const BLOCK_BYTES: usize = 32 << 10;
 
 /// Appends a pair to a block.
@@ -26,7 +27,7 @@ pub(crate) fn push(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     }
 }
 
-/// Takes a key or a value that [`push`] has written.
+/// Reads the next key or value that [`push`] wrote, and advances `block`.
 pub(crate) fn take<'b>(block: &mut &'b [u8]) -> &'b [u8] {
     let length = decode_varint(block).expect("a block has whole pairs");
     let (part, rest) = block.split_at(length as usize);
@@ -38,7 +39,7 @@ pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
     bincode::serde::encode_to_vec(value, bincode::config::standard()).expect("plain data can be encoded")
 }
 
-/// Reads what [`encode`] has written, and also returns the bytes behind it.
+/// Decodes a value that [`encode`] wrote, and also returns the remaining bytes.
 pub(crate) fn decode<'b, T: Deserialize<'b>>(bytes: &'b [u8]) -> Result<(T, &'b [u8])> {
     let (value, length) = bincode::serde::borrow_decode_from_slice(bytes, bincode::config::standard())
         .map_err(Error::damaged)?;
@@ -53,7 +54,7 @@ pub(crate) struct Blocks {
 }
 
 impl Blocks {
-    /// No other file with this key has this number.
+    /// `number` must be unique among the files that are encrypted with `key`.
     pub(crate) fn new(file: File, number: u64, key: [u8; 32]) -> Self {
         let ring = Keyring::default();
         ring.insert(0, key.into());
@@ -64,7 +65,7 @@ impl Blocks {
         (u128::from(self.number) << 64 | u128::from(offset)).to_be_bytes()
     }
 
-    /// Moves `block` to the `end` of the file.
+    /// Encrypts `block`, writes it at offset `end`, advances `end` and clears `block`.
     pub(crate) fn append(&self, end: &mut u64, block: &mut Vec<u8>) -> Result<()> {
         let sealed = self
             .ring
@@ -78,7 +79,7 @@ impl Blocks {
         Ok(())
     }
 
-    /// Takes the first block of a part of the file.
+    /// Reads and decrypts the first block in the byte range `part`, and advances the range.
     fn first_of(&self, part: &mut Range<u64>) -> Result<Bytes> {
         let damaged = || Error::damaged(format!("the temporary file {} has changed", self.number));
         let mut head = [0; 4];
@@ -98,7 +99,7 @@ impl Blocks {
         Ok(block.into())
     }
 
-    /// The pairs in a part of the file.
+    /// The key-value pairs in a byte range of the file.
     pub(crate) fn pairs(self: Arc<Self>, mut part: Range<u64>) -> impl Iterator<Item = Result<Row>> {
         let (mut block, mut at) = (Bytes::new(), 0);
         std::iter::from_fn(move || {

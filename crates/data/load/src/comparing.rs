@@ -1,6 +1,7 @@
-//! Finds the lines that have touched the same account or claim.
+//! Finds the lines that access the same account or claim.
 //!
-//! A touch is a hash. If two different ones are equal, a line is only deferred needlessly.
+//! A *touch* is the hash of an account or claim that a line accesses. A hash collision only defers
+//! a line needlessly.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -11,7 +12,7 @@ use crate::sorter::Sorter;
 use crate::workers::in_order;
 use crate::{Result, Stage};
 
-/// A bit for each line.
+/// A bitmap with one bit per input line.
 pub(crate) struct Lines(Vec<AtomicU64>);
 
 impl Lines {
@@ -31,7 +32,7 @@ impl Lines {
 pub(crate) struct Collisions {
     /// The lines that share a touch with an earlier line.
     pub(crate) deferred: Lines,
-    /// The first line of each shared touch.
+    /// For each shared touch, the first line that has it.
     pub(crate) first: Lines,
 }
 

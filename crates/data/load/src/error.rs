@@ -4,7 +4,7 @@ use holdfast_consensus::RestoreError;
 use holdfast_keys::RootKeyError;
 use holdfast_storage::engine::EngineError;
 
-/// Why a load has stopped. What it has done so far stays in the directory.
+/// Why a load has stopped. Its progress so far stays in the directory.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The file or an option is wrong.
@@ -19,24 +19,24 @@ pub enum Error {
     /// The configured root key does not work.
     #[error("the root key is not available: {0}")]
     RootKey(#[from] RootKeyError),
-    /// This is not the load that was interrupted.
+    /// The input or the options differ from those of the interrupted load.
     #[error("the directory has an unfinished load, and {0} has changed since it began")]
     Changed(String),
     /// The disk is too small.
     #[error("the load needs about {} MiB more of the disk, and only {} MiB are free", needed_bytes.div_ceil(1 << 20), free_bytes >> 20)]
     NoRoom {
-        /// An estimate.
+        /// The estimated space that the load needs.
         needed_bytes: u64,
         /// The free space.
         free_bytes: u64,
     },
-    /// The next load begins anew.
+    /// No account was loaded. The next load starts from the beginning.
     #[error("the input has no account that can be stored, so no cluster was made")]
     NoAccount,
     /// A temporary file cannot be written or read.
     #[error("a temporary file in the data directory: {0}")]
     Io(#[from] std::io::Error),
-    /// Repeating the command does not help.
+    /// The load's stored data is corrupt, so a retry does not help.
     #[error("the unfinished load is damaged: {0}")]
     Damaged(String),
 }

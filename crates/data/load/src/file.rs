@@ -1,4 +1,4 @@
-//! A load from a file or a stream. It is read and reported by the code of an import.
+//! Loads a file or a stream. Parsing and reporting use the same code as an import.
 
 mod digest;
 
@@ -20,10 +20,11 @@ use crate::reading::{Batch, Line};
 use crate::sorter::Sorter;
 use crate::{Error, Order, Result, Stage, blocks};
 
-/// A batch ends with the record that makes its text this long.
+/// A batch is closed once the text of its records reaches this size.
 const BATCH_BYTES: usize = 256 << 10;
 
-/// Loads a file, or continues its load. If `shows_columns`, the screen gets their guessed meanings.
+/// Loads a file, or resumes its load. With `shows_columns`, the guessed meaning of each column is
+/// shown on `screen`.
 pub fn from_file(
     order: &Order,
     reading: &Reading,
@@ -69,7 +70,7 @@ pub fn from_file(
         read(&load, &input, &wanted, |meanings| {
             report.columns(meanings, shows_columns)
         })?;
-        // The file may still have been arriving.
+        // The file may have been written to during the load, for example by an unfinished copy.
         if last_write(reading, &input) != written {
             let why = format!(
                 "{} was changed or removed during the load, so no cluster was made",
@@ -87,7 +88,7 @@ pub fn from_file(
     })
 }
 
-/// The size and the time of a file. `None` for a stream, or if the file is gone.
+/// The size and modification time of the file. `None` for a stream, or if the file is gone.
 fn last_write(reading: &Reading, input: &Input) -> Option<(u64, SystemTime)> {
     let metadata = input.source.bytes().and(reading.file.metadata().ok())?;
     Some((metadata.len(), metadata.modified().ok()?))
@@ -154,7 +155,8 @@ fn read(load: &Load<'_>, input: &Input, wanted: &Wanted, show: impl FnOnce(Colum
     })
 }
 
-/// Skips the records of an earlier run. A mapping still has to meet its fields in them.
+/// Skips the records that an earlier run has read. They are still parsed until every mapped field
+/// has been seen.
 fn pass_over(records: &mut Records, count: u64, mut mapping: Option<&Mapping>) -> Result<()> {
     for _ in 0..count {
         let found = records
@@ -192,7 +194,8 @@ fn next_batch(
     }))
 }
 
-/// A stream shows only at its end that it lacks a field. A mistyped bar would let its people in.
+/// Fails if a mapped field never occurred, which a stream reveals only at its end. A mistyped name
+/// of a field that blocks accounts would let blocked users log in.
 fn require_fields(load: &Load<'_>, mapping: &Mapping) -> Result<()> {
     survey::check_met(mapping).or_else(|error| load.give_up().and(Err(error.into())))
 }

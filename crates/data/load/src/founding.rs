@@ -1,4 +1,4 @@
-//! The rows that the first leader of any other cluster writes: realms, keys and the feature level.
+//! The bootstrap rows, which the first leader normally writes: realms, keys and the feature level.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
@@ -19,7 +19,7 @@ use crate::{Error, Order, Result};
 pub(crate) struct Founding {
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
     pub(crate) realm: RealmNumber,
-    /// The rows of a line have this stamp plus its index.
+    /// The base stamp. The rows of a line get this stamp plus the line's index.
     pub(crate) stamp: Stamp,
 }
 
@@ -48,7 +48,8 @@ impl Founding {
             stored.value = keys::Keys::first(&receipt_key, wrapped, stamp.millis());
             new.add(stored.mutation());
         }
-        // Without these two, the first leader would read all rows in search of older ones.
+        // Mark both background sweeps as done. Otherwise the first leader would scan all rows for
+        // older formats.
         visit.value = visit::Visit::of_nothing(stored.value.current());
         new.add(visit.mutation());
         new.add(passkey_sweep::step(&new, &Keyring::default())?.unwrap_or_default());
@@ -67,7 +68,7 @@ impl Founding {
         }
     }
 
-    /// The data keys, and the ID of the one that seals.
+    /// Unwraps the data keys. Also returns the ID of the key that encrypts new rows.
     pub(crate) fn open_keys(&self, order: &Order) -> Result<(Keyring, Option<u8>)> {
         let stored = keys::read(self)?.value;
         let ring = match (&order.root, stored.current()) {

@@ -1,4 +1,5 @@
-//! What is kept of each line until it is reported. A stream or a view cannot be read again.
+//! The journal stores each line until it is reported, because a stream or a database view cannot be
+//! read again.
 
 use bytes::Bytes;
 use holdfast_client::v1;
@@ -8,10 +9,11 @@ use prost::Message;
 use crate::judge::Verdict;
 use crate::{Error, Result};
 
-/// A fast one, because most of the gain is that text and item repeat each other.
+/// A fast level suffices, because most of the gain comes from the overlap of a line's text and its
+/// item.
 const ZSTD_LEVEL: i32 = -1;
 
-/// A [line](crate::reading::Line), and what it does on the empty state.
+/// A [line](crate::reading::Line), and the result of evaluating it on the empty state.
 #[derive(Message)]
 #[prost(skip_debug)]
 pub(crate) struct Entry {
@@ -19,10 +21,10 @@ pub(crate) struct Entry {
     pub(crate) index: u64,
     #[prost(bytes = "bytes", tag = "2")]
     pub(crate) note: Bytes,
-    /// It stays encoded, because few lines need it again.
+    /// The import item. It stays encoded, because few lines need it again.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub(crate) item: Option<Bytes>,
-    /// `None`: no rows were spilled, and the item must be evaluated in its turn.
+    /// `None`: no rows were spilled, and any item must be evaluated later, in input order.
     #[prost(message, optional, tag = "4")]
     pub(crate) result: Option<v1::ImportItemResult>,
     #[prost(int64, tag = "5")]

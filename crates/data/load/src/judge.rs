@@ -32,11 +32,12 @@ pub(crate) fn state_at(stamp: Stamp) -> State {
     }
 }
 
-/// What an item does. A mirror's item may have writes although it is rejected.
+/// The result of evaluating an item. In mirror mode, even a rejected item may have writes.
 #[derive(Default)]
 pub(crate) struct Verdict {
     pub(crate) result: v1::ImportItemResult,
-    /// They are sealed. The realm's usage and its mark of a first account are not among them.
+    /// The rows to write, with secrets already encrypted. They exclude the realm's usage and its
+    /// first-account marker.
     pub(crate) writes: Vec<Write>,
     pub(crate) growth: Usage,
 }

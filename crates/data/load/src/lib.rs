@@ -1,7 +1,9 @@
-//! Makes the data directory of a new cluster's first node from a file or a view, without the log.
+//! Bulk load: builds the data directory of a new cluster's first node from a file or a database
+//! view, bypassing the Raft log.
 //!
-//! The result is that of an import into an empty realm. Nearly every line shares nothing with an
-//! earlier one, so an empty state gives it the right outcome. Only the others need their order.
+//! The result equals that of an import into an empty realm. Nearly every line shares no account or
+//! identifier with an earlier line, so it can be evaluated on an empty state, in parallel. Only the
+//! other lines must be evaluated in order.
 //!
 //! | stage | what it does |
 //! |---|---|
@@ -11,11 +13,13 @@
 //! | `sorting` | sorts the rows of all other lines into tables, one range of slots at a time |
 //! | `settling` | links the tables, evaluates the deferred lines in order, and reports every line |
 //!
-//! A deferred line sees the rows of later lines too, but they cannot affect it. It reads only what
-//! it or an earlier line has touched, and a later line with such a touch is deferred itself.
+//! A deferred line sees the rows of later lines too, but they cannot affect it. It reads only
+//! accounts and claims that it or an earlier line has touched, and a later line that touches one of
+//! them is deferred itself.
 //!
-//! `reading` and `sorting` continue at their checkpoint after a crash. The others begin again.
-//! All functions block, and need a runtime that another thread drives. The crate prints nothing.
+//! After a crash, `reading` and `sorting` resume at their checkpoint, and the other stages start
+//! over. All functions block, and need a runtime that another thread drives. The crate prints
+//! nothing.
 #![forbid(unsafe_code)]
 #![warn(clippy::print_stderr, clippy::print_stdout)]
 

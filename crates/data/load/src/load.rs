@@ -1,4 +1,4 @@
-//! The beginning and the end of a load, and the checkpoint at which it continues after a crash.
+//! Starts and finishes a load, and stores the checkpoint from which it resumes after a crash.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,10 +20,11 @@ use crate::judge::{Judge, SHARD, now, state_at};
 use crate::spill::{Layout, Spill};
 use crate::{Error, Order, Result, blocks};
 
-/// All that must be the same when a load continues, by its name in messages.
+/// The settings and inputs that must not change when a load resumes, keyed by their names in error
+/// messages.
 pub(crate) type Facts = BTreeMap<String, String>;
 
-/// Only the release that has written a checkpoint continues at it.
+/// The durable progress of a load. Only the release that wrote it can resume from it.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Checkpoint {
     facts: Facts,
@@ -35,11 +36,11 @@ pub(crate) struct Checkpoint {
     /// The durable length of each temporary file.
     pub(crate) lengths: Vec<u64>,
     pub(crate) read: Position,
-    /// Whether the input has ended there.
+    /// Whether the input has been read to its end.
     pub(crate) is_read: bool,
-    /// The number of rows in the tables of the files that are sorted.
+    /// The number of rows in the staged tables of all completely sorted files.
     pub(crate) sorted_rows: u64,
-    /// Set once all rows are stored, as JSON.
+    /// The load's summary as JSON. Set once all rows are stored.
     summary: Option<String>,
 }
 
@@ -48,9 +49,9 @@ pub(crate) struct Checkpoint {
 pub(crate) struct Position {
     /// The index of the last line.
     pub(crate) index: u64,
-    /// Bytes of a file, or users of a view.
+    /// The progress: bytes of a file, or users of a database view.
     pub(crate) units: u64,
-    /// What the input needs to continue there.
+    /// The input's own state for resuming at this position.
     pub(crate) bookmark: Option<Vec<u8>>,
 }
 
@@ -72,7 +73,7 @@ pub(crate) struct Load<'o> {
 }
 
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
-/// What the key of the temporary files is bound to.
+/// The name that the encrypted key of the temporary files is bound to.
 const KEY_NAME: &[u8] = b"load";
 
 impl<'o> Directory<'o> {
@@ -82,7 +83,8 @@ impl<'o> Directory<'o> {
             (RELEASE, rest) => Ok(blocks::decode::<Checkpoint>(rest)?.0),
             (other, _) => Err(Error::Changed(format!("the release (it was {other})"))),
         };
-        // A load that has read nothing may have been refused, so its options do not bind this one.
+        // Ignore an earlier load that read nothing: it may have been refused, so its options need
+        // not match.
         let earlier = noted
             .map(decode)
             .transpose()?
@@ -94,7 +96,7 @@ impl<'o> Directory<'o> {
         })
     }
 
-    /// Begins the load, or continues it. `options` has the mode of the import.
+    /// Begins the load, or resumes it. `options` has the mode of the import.
     pub(crate) fn begin(
         self,
         mut facts: Facts,
@@ -205,13 +207,14 @@ impl Load<'_> {
         Ok(())
     }
 
-    /// Makes the next load begin anew.
+    /// Discards the progress, so that the next load starts from the beginning.
     pub(crate) fn give_up(&self) -> Result<()> {
         self.note(|checkpoint| checkpoint.read = Position::default())?;
         remove_temporary_files(self.order)
     }
 
-    /// Calls `store`, unless an earlier run has completed it. Then makes the directory a node's.
+    /// Calls `store`, unless an earlier run has completed it. Then bootstraps the cluster in the
+    /// directory.
     pub(crate) fn finish(&self, store: impl FnOnce() -> Result<Summary>) -> Result<Summary> {
         let earlier = self.checkpoint.lock().summary.clone();
         let summary = match earlier {
@@ -224,7 +227,7 @@ impl Load<'_> {
         })?;
         remove_temporary_files(self.order)?;
         let stamp = self.judge.stamp(self.checkpoint.lock().read.index).next(now());
-        // The stamp of this row says from when on the change log is complete.
+        // The stamp of this row marks the time from which the change log is complete.
         self.write(stamp, &[founding::write(FEATURE_LEVEL)])?;
         let state = State {
             digest: rand::random(),
@@ -240,7 +243,8 @@ impl Load<'_> {
 fn remove_temporary_files(order: &Order) -> Result<()> {
     if order.folder.try_exists()? {
         std::fs::remove_dir_all(&order.folder)?;
-        // No pass would find files that a power cut has brought back.
+        // Sync the removal. Erasure compaction would not find files that reappear after a power
+        // failure.
         if let Some(parent) = order.folder.parent() {
             std::fs::File::open(parent)?.sync_all()?;
         }

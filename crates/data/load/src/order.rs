@@ -1,4 +1,4 @@
-//! What the caller of a load decides, and what it learns.
+//! The parameters of a load, and its progress reports.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,45 +11,46 @@ use holdfast_storage::engine::Engine;
 use holdfast_types::Realm;
 use tokio::runtime::Handle;
 
-/// The cluster to make.
+/// The parameters of a load, including the cluster to create.
 pub struct Order {
-    /// Its first node's data directory.
+    /// The engine on the data directory of the cluster's first node.
     pub engine: Arc<dyn Engine>,
     /// A folder for temporary files on the same disk. The load creates and removes it.
     pub folder: PathBuf,
-    /// Its ID and that node.
+    /// The cluster's ID and its first node.
     pub cluster: NewCluster,
-    /// `None`: the cluster seals no secrets.
+    /// The root keys. `None`: the cluster does not encrypt secrets.
     pub root: Option<RootKeys>,
     /// The new realm. A resumed load keeps the keys that it began with.
     pub realm: Realm,
-    /// Actor and reason, for restrictions.
+    /// The actor and reason that are recorded with restrictions.
     pub context: Option<v1::RequestContext>,
-    /// How much of the machine the load takes.
+    /// The resource limits of the load.
     pub limits: Limits,
-    /// Gets the progress.
+    /// Receives progress reports.
     pub observer: Arc<dyn Observer>,
-    /// Runs the calls of the engine, the root key and a move's source.
+    /// Runs the async calls to the engine, the root key and the source database of a move.
     pub runtime: Handle,
 }
 
-/// The sizes in which a load works. They have no effect on its result.
+/// The resource limits and batch sizes of a load. They do not affect its result.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
     /// The number of threads.
     pub threads: usize,
-    /// The memory of one thread that sorts.
+    /// The memory of each sorting thread.
     pub sort_bytes: usize,
     /// How much of the input should fall into one range of slots.
     pub range_bytes: u64,
-    /// The most lines that a thread takes at once.
+    /// The maximum number of lines that a thread takes at once.
     pub batch_lines: usize,
     /// The shortest time between two checkpoints.
     pub round: Duration,
 }
 
 impl Limits {
-    /// More would have little memory each, and would write too many small tables.
+    /// More sorting threads would each have too little memory, and would write too many small
+    /// tables.
     const SORTERS_MAX: usize = 8;
 
     pub(crate) fn sorters(&self) -> usize {
@@ -81,12 +82,12 @@ pub enum Stage {
     Settling,
 }
 
-/// Gets the progress of a load, from any thread.
+/// Receives the progress of a load, from any thread.
 pub trait Observer: Send + Sync {
-    /// A stage begins, with `done` of about `total` units behind it.
+    /// A stage begins. `done` of about `total` units are already complete.
     fn begin(&self, stage: Stage, done: u64, total: Option<u64>);
 
-    /// More units are done.
+    /// Another `units` units are complete.
     fn advance(&self, units: u64);
 
     /// A message for the operator.

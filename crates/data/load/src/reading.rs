@@ -1,7 +1,7 @@
 //! Evaluates each line on the empty state, and spills what later stages need.
 //!
-//! The threads work in rounds. Between two rounds, the files have exactly the lines so far. They
-//! are synced during the next round, and only then does the checkpoint name their lengths.
+//! The threads work in rounds. Between two rounds, the files contain exactly the lines read so far.
+//! They are synced during the next round, and only then are their lengths stored in the checkpoint.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -25,30 +25,32 @@ use crate::spill::JOURNAL;
 use crate::workers::in_order;
 use crate::{Error, Result, Stage};
 
-/// A crash loses up to two rounds.
+/// The maximum duration of a round. A crash loses up to two rounds of work.
 const ROUND_MAX: Duration = Duration::from_secs(30);
 
 /// A line of the input.
 pub(crate) struct Line {
-    /// From 1, and ascending.
+    /// The line's index, ascending from 1.
     pub(crate) index: u64,
-    /// `None`: the line is rejected as it is.
+    /// `None`: the line was rejected before evaluation.
     pub(crate) item: Option<v1::ImportItem>,
-    /// What the input needs to report the line.
+    /// Data that the input format needs to report the line's result.
     pub(crate) note: Vec<u8>,
 }
 
 /// Lines that are not converted yet.
 pub(crate) struct Batch<T> {
     pub(crate) lines: T,
-    /// These two are as in [`Position`], after the last line.
+    /// `units` and `bookmark` are the [`Position`] after the last line.
     pub(crate) units: u64,
     pub(crate) bookmark: Vec<u8>,
-    /// Whether the input may still turn out to have changed. No checkpoint may include it then.
+    /// Whether the input may still turn out to differ from the earlier run's. If so, no checkpoint
+    /// may include this batch.
     pub(crate) is_doubtful: bool,
 }
 
-/// The empty state. It notes the claims that are read, which include all that are written.
+/// A view of the empty state that records which claims are read. Every claim that a line writes is
+/// read first.
 struct Touched {
     state: Arc<Founding>,
     hashes: Mutex<Vec<u64>>,
@@ -73,7 +75,8 @@ impl View for Touched {
     }
 }
 
-/// The touch that stands for all rows of an account. A derived ID needs none.
+/// The touch for all rows of an account. An account without a given ID needs none, because derived
+/// IDs are unique.
 fn touch_of(id: &str) -> Option<u64> {
     (!id.is_empty()).then(|| {
         uuid::Uuid::try_parse(id).map_or_else(|_| xxh3_64(id.as_bytes()), |uuid| xxh3_64(uuid.as_bytes()))
@@ -89,7 +92,7 @@ pub(crate) fn realm_in(
 }
 
 impl Load<'_> {
-    /// Reads the batches behind the checkpoint. The input has about `total` units.
+    /// Reads the batches after the checkpoint. The input has about `total` units.
     pub(crate) fn read<T>(
         &self,
         total: Option<u64>,
@@ -172,9 +175,11 @@ impl Load<'_> {
         self.note(|checkpoint| (checkpoint.lengths, checkpoint.read, checkpoint.is_read) = round)
     }
 
-    /// Estimates the disk for the whole input from the lines so far.
+    /// Estimates the disk space for the whole input from the lines so far, and fails if too little
+    /// is free.
     fn require_room(&self, lengths: &[u64], read: &Position, total: Option<u64>, tells: bool) -> Result<()> {
-        // Tables replace the files of rows. One that is being sorted also has its runs and tables.
+        // Tables replace the row files. While a file is sorted, its runs and its tables need space
+        // too.
         let mut rows = lengths[self.layout.rows()].to_vec();
         rows.sort_unstable();
         let spilled: u64 = lengths.iter().sum();
@@ -230,7 +235,8 @@ impl Load<'_> {
             self.spill
                 .add(self.layout.of_touch(hash), &touch.to_be_bytes(), b"")?;
         }
-        // All lines share these rows, such as the ledger's last number. So this one is deferred.
+        // `Meta` rows, such as the erasure ledger's last number, are shared by all lines. So a line
+        // that writes one is deferred.
         if verdict.writes.iter().any(|write| write.row().0 == Family::Meta) {
             return Ok(entry);
         }

@@ -1,4 +1,4 @@
-//! Makes the tables the state, and gives each line its result in the order of the input.
+//! Ingests the staged tables, and determines each line's result in input order.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(crate) struct Settling<'l> {
 
 impl Load<'_> {
     /// Runs the stages after `reading`. `each` must ask for the [result](Settling::result) of every
-    /// line. It may leave out one that repeats the account of an earlier line.
+    /// line, but may skip a line that duplicates the account of an earlier one.
     pub(crate) fn settle(&self, mut each: impl FnMut(&mut Settling<'_>, Entry) -> Result<()>) -> Result<()> {
         let collisions = self.compare()?;
         let tables = self.sort(&collisions.deferred)?;
@@ -35,7 +35,7 @@ impl Load<'_> {
         order
             .observer
             .begin(Stage::Settling, 0, Some(self.spill.bytes(JOURNAL)));
-        // This takes back what an interrupted run has settled.
+        // Discard whatever an interrupted run wrote in this stage.
         for family in Family::STATE {
             order.runtime.block_on(staging.clear(family))?;
         }
@@ -72,7 +72,8 @@ impl Settling<'_> {
         self.collisions.deferred.has(line.index) || self.collisions.first.has(line.index)
     }
 
-    /// The result of a line. A deferred one takes effect now. `None`: it has no item.
+    /// The result of a line. A deferred line is evaluated and written now. `None`: the line has no
+    /// item.
     pub(crate) fn result(&mut self, line: Entry) -> Result<Option<v1::ImportItemResult>> {
         if line.result.is_some() && !self.collisions.deferred.has(line.index) {
             self.usage = self.usage + line.growth();
@@ -82,7 +83,8 @@ impl Settling<'_> {
             return Ok(None);
         };
         let view: Arc<dyn View> = self.load.order.engine.view().into();
-        // An identifier in an older form changes the realm's row.
+        // Reread the realm, because an identifier in an older canonical form changes the realm's
+        // row.
         self.realm = realm_in(&*view, self.realm.value.number, Some(&self.realm))?;
         let verdict = self.load.judge.decide(view, &self.realm, item)?;
         self.usage = self.usage + verdict.growth;
@@ -95,7 +97,8 @@ impl Settling<'_> {
     }
 
     fn end(self) -> Result<()> {
-        // An empty cluster would give every address away.
+        // Refuse to create an empty cluster, in which anyone could register the existing users'
+        // addresses.
         if !self.has_account {
             return self.load.give_up().and(Err(Error::NoAccount));
         }

@@ -1,7 +1,7 @@
 //! Sorts pairs by their keys, in a fixed amount of memory.
 //!
-//! What does not fit is written as sorted runs, which are merged at the end. Their file has no
-//! name, and its key is only in memory, so a crash leaves nothing behind.
+//! Pairs that do not fit are spilled as sorted runs, which are merged at the end. The spill file is
+//! unnamed and its encryption key is only in memory, so a crash leaves nothing behind.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -15,7 +15,7 @@ use holdfast_storage::engine::Row;
 use crate::Result;
 use crate::blocks::{self, BLOCK_BYTES, Blocks};
 
-/// The first bytes of a key, which decide most comparisons, and where its pair is.
+/// A key's first 16 bytes, which decide most comparisons, and the offset of its pair.
 type Entry = ([u64; 2], usize);
 
 pub(crate) struct Sorter {
@@ -29,7 +29,8 @@ pub(crate) struct Sorter {
 
 impl Sorter {
     pub(crate) fn new(folder: &Path, bytes_max: usize) -> Self {
-        // Only the pages that are used take memory, and growing would copy them.
+        // Reserve the full capacity: untouched pages use no memory, and growing would copy the
+        // data.
         Sorter {
             folder: folder.to_owned(),
             bytes_max,
@@ -41,7 +42,7 @@ impl Sorter {
     }
 
     pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
-        // The caller may keep each sorted pair as a row.
+        // Also count a `Row` per pair, because the caller may keep each sorted pair as one.
         let beside = (self.entries.len() + 1) * (size_of::<Entry>() + size_of::<Row>());
         if self.pairs.len() + key.len() + value.len() + beside > self.bytes_max {
             self.write_run()?;

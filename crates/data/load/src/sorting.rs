@@ -1,7 +1,7 @@
-//! Turns each file of rows into staged tables, and deletes it.
+//! Sorts each temporary file of rows into staged tables, and then deletes the file.
 //!
-//! The tables of one file are written one after the other. So after a crash, the file continues
-//! behind the rows that its tables have.
+//! The tables of one file are written in order. So after a crash, sorting resumes after the rows
+//! that are already in the file's tables.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +19,7 @@ use crate::sorter::Sorter;
 use crate::workers::in_order;
 use crate::{Error, Result, Stage, blocks};
 
-/// What is stored with a table.
+/// The metadata stored with a staged table.
 #[derive(Serialize, Deserialize)]
 struct Note {
     file: usize,
@@ -85,7 +85,8 @@ impl Load<'_> {
         Ok(tables)
     }
 
-    /// Stages the rows of a file behind the first `done`. Returns the number of all its rows.
+    /// Stages the rows of a file, skipping the first `done`. Returns the file's total number of
+    /// rows.
     fn sort_file(&self, file: usize, done: u64, deferred: &Lines, next: &AtomicU64) -> Result<u64> {
         let order = self.order;
         let mut sorter = Sorter::new(&order.folder, order.limits.sort_bytes);

@@ -1,7 +1,7 @@
-//! The temporary files that `reading` fills, and what goes into which.
+//! The temporary files that `reading` fills, and how data is partitioned among them.
 //!
-//! They are numbered: the journal of all lines, then the files of touches, then those of rows. No
-//! two files of rows have overlapping keys, so each is sorted by itself.
+//! The files are numbered: first the journal of all lines, then the files of touches, then the
+//! files of rows. The files of rows have disjoint key ranges, so each can be sorted separately.
 
 use std::fs::{self, File};
 use std::ops::Range;
@@ -17,12 +17,12 @@ use crate::{Error, Result};
 
 pub(crate) const JOURNAL: usize = 0;
 
-/// The files for this many ranges of slots.
+/// The file numbering for this many slot ranges.
 #[derive(Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Layout(usize);
 
 impl Layout {
-    /// Each range has a block in memory.
+    /// The maximum number of ranges. Each range buffers one block in memory.
     const RANGES_MAX: u64 = 1024;
 
     pub(crate) fn new(input_bytes: Option<u64>, range_bytes: u64) -> Self {
@@ -34,7 +34,8 @@ impl Layout {
         1..1 + self.0.div_ceil(2)
     }
 
-    /// The first has the families whose keys do not begin with a slot.
+    /// The numbers of the files of rows. The first file has the families whose keys do not begin
+    /// with a slot.
     pub(crate) fn rows(self) -> Range<usize> {
         self.touches().end..self.touches().end + 1 + self.0
     }
@@ -55,16 +56,17 @@ impl Layout {
     }
 }
 
-/// The files. One is open only while it is used, because there may be more than a process can have.
+/// The temporary files. Each is open only while in use, because there may be more than the limit on
+/// open files allows.
 pub(crate) struct Spill {
     folder: PathBuf,
     key: [u8; 32],
-    /// The length of each file, and its next block.
+    /// The length of each file, and the block being buffered for it.
     ends: Vec<Mutex<(u64, Vec<u8>)>>,
 }
 
 impl Spill {
-    /// Cuts the files to the lengths of a checkpoint.
+    /// Opens the files, and truncates them to the lengths of a checkpoint.
     pub(crate) fn open(folder: PathBuf, key: [u8; 32], lengths: &[u64]) -> Result<Self> {
         fs::create_dir_all(&folder)?;
         let ends = lengths

@@ -1,4 +1,5 @@
-//! A load that begins a move. Each user becomes what the mirror would make of it.
+//! The initial load of a migration from PostgreSQL (a *move*). Each user is converted as the mirror
+//! would convert it.
 
 use holdfast_client::v1;
 use holdfast_import::Summary;
@@ -12,13 +13,13 @@ use crate::load::{Directory, Load};
 use crate::reading::{Batch, Line};
 use crate::{Order, Result, blocks};
 
-/// About what a user would take in a file.
+/// The approximate size of one user in an input file.
 const USER_BYTES: u64 = 700;
-/// This many users with problems are queued together.
+/// The batch size for queuing users that could not be loaded cleanly.
 const QUEUED_TOGETHER: usize = 2_000;
 
-/// Loads the view of a move, or continues its load. `confirm` is the realm's ID, or empty. It
-/// allows the load to take the move over from another cluster.
+/// Loads the database view of a move, or resumes its load. `confirm` is the realm's ID, or empty.
+/// The ID allows the load to take the move over from another cluster.
 pub fn from_view(mut order: Order, moving: &Move, confirm: &str) -> Result<Summary> {
     let (runtime, generation) = (order.runtime.clone(), order.realm.revision);
     let cluster = order.cluster.cluster_id.to_string();
@@ -59,7 +60,7 @@ pub fn from_view(mut order: Order, moving: &Move, confirm: &str) -> Result<Summa
 
 fn read(load: &Load<'_>, loader: &Loader<'_>) -> Result<()> {
     let read = load.checkpoint.lock().read.clone();
-    // The outer `None` is the end of the view, and the inner one its beginning.
+    // The paging position: `None` is the end of the view, and `Some(None)` its beginning.
     let mut after: Option<Option<String>> = match &read.bookmark {
         Some(bookmark) => blocks::decode(bookmark)?.0,
         None => Some(None),
@@ -90,7 +91,7 @@ fn read(load: &Load<'_>, loader: &Loader<'_>) -> Result<()> {
     })
 }
 
-/// Returns the number of users, and of those that it has queued.
+/// Returns the total number of users, and the number that were queued because of a problem.
 fn settle(load: &Load<'_>, loader: &Loader<'_>) -> Result<(u64, u64)> {
     let queue = |ids: Vec<String>| load.order.runtime.block_on(loader.queue(&ids));
     let (mut users, mut queued, mut waiting) = (0, 0, Vec::new());

@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 
 use crate::Result;
 
-/// Calls `work` for each job on one of the threads, and `take` for each result on this thread. The
-/// threads are at most `ahead` jobs in front. All have ended when this returns.
+/// Calls `work` for each job on a worker thread, and `take` for each result, in order, on this
+/// thread. The workers run at most `ahead` jobs ahead, and have all ended when this returns.
 pub(crate) fn in_order<J, T: Send>(
     threads: usize,
     ahead: usize,
@@ -35,7 +35,7 @@ pub(crate) fn in_order<J, T: Send>(
                 }
             });
         }
-        // A result is missing only after a panic, which the scope passes on.
+        // A result is missing only after a panic, which the scope propagates.
         turns
             .into_iter()
             .map_while(|turn| turn.recv().ok())

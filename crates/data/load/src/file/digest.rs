@@ -1,4 +1,4 @@
-//! Proves that a resumed load reads the bytes that the earlier run has read.
+//! Verifies that a resumed load reads the same bytes as the earlier run.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-/// The beginning of an input.
+/// The length and digest of the part of an input that has been read.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Seen {
     bytes: u64,
@@ -21,7 +21,7 @@ pub(super) struct Digest {
     hasher: Xxh3,
     bytes: u64,
     has_ended: bool,
-    /// What the earlier run has read, until this one has read it too.
+    /// What the earlier run had read. Cleared once this run has read as far.
     pub(super) earlier: Option<Seen>,
     pub(super) differs: bool,
 }
@@ -34,7 +34,7 @@ impl Digest {
         }))
     }
 
-    /// What the next run has to find.
+    /// The input prefix that a resumed run must match.
     pub(super) fn seen(&self) -> Seen {
         self.earlier.unwrap_or(Seen {
             bytes: self.bytes,
@@ -43,7 +43,7 @@ impl Digest {
         })
     }
 
-    /// Adds the next bytes. None mean the end.
+    /// Adds the next bytes. An empty slice marks the end of the input.
     fn add(&mut self, mut next: &[u8]) {
         self.has_ended = next.is_empty();
         let before = self.bytes;
@@ -61,7 +61,7 @@ impl Digest {
     }
 }
 
-/// An input that fails once it differs from the earlier run's.
+/// A reader that fails once its input differs from the earlier run's.
 pub(super) struct Checked(pub(super) Box<dyn Read + Send>, pub(super) Arc<Mutex<Digest>>);
 
 impl Read for Checked {
