@@ -54,7 +54,8 @@ impl Client {
         .await
     }
 
-    /// Carries out up to 100 independent transactions in one call, in the same way.
+    /// Carries out up to 100 independent transactions in one call. Some may fail while others
+    /// succeed, so check the `error` of each result.
     pub async fn batch_transact(
         &self,
         mut request: v1::BatchTransactRequest,

@@ -1,4 +1,4 @@
-//! One call: repeats the same message until there is a response, a permanent error, or the deadline
+//! One call: resends the same message until there is a response, a permanent error, or the deadline
 //! has passed.
 
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ use crate::trace::Trace;
 /// client port or admin port, whichever was called.
 pub(crate) const LEADER_HINT: &str = "holdfast-leader";
 
-/// The reason of a node whose disk is nearly full. Another node may have space.
+/// The error reason of a node whose disk is nearly full. Another node may have space.
 pub(crate) const DISK_FULL: &str = "DISK_FULL";
 
 /// What a call may change. This decides when it may be retried.
@@ -34,9 +34,9 @@ pub(crate) const DISK_FULL: &str = "DISK_FULL";
 pub(crate) enum Effect {
     /// Changes nothing. Can always be retried.
     Read,
-    /// Changes something at most once per request id. Can always be retried. `drawn` means that
-    /// this call generated the id, so no earlier call can have used it. A batch has many ids, and
-    /// none here.
+    /// Idempotent: changes something at most once per request ID, so it can always be retried.
+    /// `drawn` means that this call generated the ID, so no earlier call can have used it. A batch
+    /// has one ID per change, so its `request_id` is `None`.
     Once { request_id: Option<String>, drawn: bool },
     /// Changes something without a request id, as administrative calls do. Can be retried only if
     /// no attempt had an effect.
@@ -161,9 +161,10 @@ impl Call<'_> {
         Err(error)
     }
 
-    /// How long the attempt after this many others may take.
+    /// The timeout of the next attempt, after `attempts` earlier ones.
     fn attempt_limit(&self, mut left: Duration, attempts: u32) -> Duration {
-        // Any voter may be frozen, so a spread read keeps time for another.
+        // Any voter may be frozen, so a load-balanced read reserves half its time for a retry on
+        // another node.
         if attempts == 0 && !self.opens_stream && self.nearby.is_some_and(|nearby| nearby.spreads) {
             left /= 2;
         }
@@ -177,7 +178,7 @@ impl Call<'_> {
         }
     }
 
-    /// Learns the cluster and the leader from the answer to an attempt without a batch.
+    /// Learns the cluster ID and the leader from the response to an unbatched attempt.
     fn hear<R>(&self, answer: Result<Response<R>, Status>, address: String) -> Result<R, Failed> {
         self.endpoints.parties().hear(&answer);
         let response = answer.map_err(|status| Failed { address, status })?;
@@ -187,7 +188,8 @@ impl Call<'_> {
         Ok(response.into_inner())
     }
 
-    /// Notes what an error says about a near node. A call in a batch has no attempt of its own.
+    /// Updates the health of a nearby node after an error. `near` is `None` for a batched call,
+    /// which has no attempt of its own.
     fn judge(&self, near: Option<Attempt<'_>>, error: &ClientError, address: &str) {
         match (near, self.nearby) {
             (Some(near), _) => near.end(is_of_the_node(error)),
@@ -207,7 +209,7 @@ impl Call<'_> {
         address.map(String::as_str).filter(|address| !address.is_empty())
     }
 
-    /// Sets the outcome of all attempts together.
+    /// Sets the error's outcome to the combined outcome of all attempts.
     fn finish(&self, error: &mut ClientError, attempts: u32, unknown: bool) {
         error.attempts = attempts;
         match &self.effect {
@@ -259,8 +261,9 @@ async fn pause(wait: Duration, deadline: Instant, error: &ClientError, node: &st
     deadline.saturating_duration_since(Instant::now()) >= ATTEMPT_MIN
 }
 
-/// The error of a node. It names the address if that may be the wrong one, or needs TLS. A node of
-/// another cluster counts as unavailable while some endpoint may still be right.
+/// Converts a node's status into an error. The message names the address if the address may be
+/// wrong or needs TLS. A node of another cluster counts as unavailable as long as some other
+/// endpoint may be right.
 pub(crate) fn error_of(endpoints: &Endpoints, status: &Status, address: &str) -> ClientError {
     let mut error = ClientError::from_status(status);
     let is_stranger = error.reason == WRONG_CLUSTER;
@@ -273,7 +276,7 @@ pub(crate) fn error_of(endpoints: &Endpoints, status: &Status, address: &str) ->
     error
 }
 
-/// Whether a read failed because of its node, so that another one may answer it.
+/// Whether the failure is specific to the node, so that another node may answer the read.
 fn is_of_the_node(error: &ClientError) -> bool {
     error.is_retryable() && (error.code != Code::ResourceExhausted || error.reason == "OVERLOADED")
 }
@@ -308,7 +311,7 @@ fn wrong_clock(metadata: &BTreeMap<String, String>) -> Option<String> {
 /// leader to try next.
 pub(crate) fn learn(endpoints: &Endpoints, error: &ClientError, hint: Option<&str>, address: &str) -> bool {
     if let Some(leader) = hint.filter(|leader| canonical_address(leader) != address) {
-        // Where this node cannot help, an address is worth a try before it has answered.
+        // If this node cannot serve the request, try the hinted address without probing it first.
         if !is_of_the_node(error) && error.reason != DISK_FULL {
             endpoints.leader_may_be(leader);
         } else if endpoints.leader_is(leader) && !endpoints.avoids_leader {

@@ -1,7 +1,7 @@
 //! The changes of accounts: a stream that resumes by itself, and the history of one account.
 //!
-//! Both prefer followers, so that the leader has its time for writes. They have connections of
-//! their own, so that a stream with much to deliver does not slow down other calls.
+//! Both prefer followers, to keep load off the leader. They use separate connections, so that a
+//! busy stream does not slow down other calls.
 
 use std::time::Duration;
 
@@ -19,10 +19,10 @@ use crate::error::{ClientError, Outcome};
 use crate::import::too_old;
 use crate::token::TOKEN_EXPIRED;
 
-/// Maximum time between two messages. An idle stream has one every five seconds.
+/// Maximum time between two messages. An idle stream gets a message every five seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 /// After a stream has moved away from the leader, it stays on its node for at least this long, even
-/// if that is the leader again. Without followers that work, it would otherwise move after each
+/// if that is the leader again. Without a healthy follower, it would otherwise move after each
 /// message.
 const LEAVE_AGAIN: Duration = Duration::from_secs(60);
 /// How long a stream waits before it asks for a token again.
@@ -42,7 +42,7 @@ fn try_elsewhere(status: Status) -> Status {
     }
 }
 
-/// Whether the source of tokens has given none, or one that has expired.
+/// Whether the token source returned no token, or an expired one.
 fn lacks_token(error: &ClientError) -> bool {
     (error.code == Code::Unauthenticated && error.reason.is_empty()) || error.reason == TOKEN_EXPIRED
 }
@@ -123,7 +123,8 @@ impl Watch {
             };
             match message {
                 Ok(Some(message)) => {
-                    // Such an account would seem to have lost its credentials.
+                    // An older node omits the secrets, so its accounts would seem to have lost
+                    // their credentials.
                     let is_bare = |one: &v1::AccountChange| one.account.is_some() && one.secrets.is_none();
                     if self.request.include_secrets && message.changes.iter().any(is_bare) {
                         self.stream = None;
@@ -178,8 +179,8 @@ impl Watch {
         Ok(())
     }
 
-    /// Opens the stream again. A token has worked before, so the lack of one is an outage of its
-    /// source rather than a wrong setting.
+    /// Reopens the stream. A token has worked before, so a missing token is treated as a temporary
+    /// outage of its source, not as a misconfiguration.
     async fn resume(&mut self) -> Result<(), ClientError> {
         let limit = self
             .options

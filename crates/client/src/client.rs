@@ -18,18 +18,18 @@ use crate::transport::{Connector, InvalidEndpoint};
 /// Maximum size of a response, in bytes. The service's own limit is far lower.
 pub(crate) const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// How long asking for the list of nodes may take. That is enough to pass a frozen node.
+/// The deadline for fetching the list of nodes. It allows a retry after a frozen node.
 const LIST_DEADLINE: Duration = Duration::from_secs(5);
 
 /// A connection to a cluster. Cheap to clone: clones share connections and the known leader.
 ///
 /// It has a function for each method of the API. A read without a consistency gets the one of its
-/// [`CallOptions`]. A change of an account without a request id gets a new one. Changes on the
-/// admin port have no request id, and are not retried if their outcome is unknown. Read the state
-/// then, and compare.
+/// [`CallOptions`]. An account change without a request ID gets a new one. Changes on the admin
+/// port have no request ID, and are not retried if their outcome is unknown. In that case, read the
+/// state to see whether the change took effect.
 ///
-/// Concurrent calls of a client and its clones are sent together, which costs both sides far less.
-/// Each call has the same result as alone.
+/// Concurrent calls of a client and its clones are batched, which costs both sides far less.
+/// Batching does not change the result of a call.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
@@ -41,7 +41,8 @@ pub struct Client {
 
 pub(crate) struct Shared {
     pub(crate) config: ClientConfig,
-    /// Admin ports learn their cluster apart from client ports.
+    /// A separate connector, because admin ports learn their cluster ID independently of client
+    /// ports.
     pub(crate) admin_connector: Connector,
     pub(crate) accounts: Endpoints,
     /// The same addresses, for calls that followers should answer.
@@ -57,8 +58,8 @@ impl Client {
     }
 
     /// Like [`connect`](Self::connect), but reads, exports and watches go to the healthy nodes of
-    /// the caller's zone, or else of its region. The client learns of these from its endpoints, in
-    /// the background. Until then, and without a near node, it chooses as usual.
+    /// the caller's zone, or else of its region. The client discovers these nodes through its
+    /// endpoints, in the background. Until then, or if no node is near, it routes calls as usual.
     pub fn connect_near(config: ClientConfig, near: Near) -> Result<Self, InvalidEndpoint> {
         Self::new(config, near, None)
     }
@@ -111,10 +112,10 @@ impl Client {
         })
     }
 
-    /// A clone that spreads its reads over all voters, or over all nodes of the caller's region if
-    /// it has one. The leader gets fewer reads the more changes this clone makes. The reads are as
-    /// fresh as before. A node that is slow or fails gets none for a while. Must run within a Tokio
-    /// runtime.
+    /// A clone that balances its reads over all voters, or over all nodes of the caller's region if
+    /// it has one. The more changes this clone makes, the fewer reads the leader gets. Consistency
+    /// is not affected. A node that is slow or fails gets no reads for a while. Must run within a
+    /// Tokio runtime.
     #[must_use]
     pub fn spreading_reads(&self) -> Client {
         let near = self.nearby.as_ref().map(|nearby| nearby.caller.clone());
@@ -135,15 +136,17 @@ impl Client {
         self
     }
 
-    /// Names the cluster's ID, so that even the first call goes to no other cluster. Without this,
-    /// client ports and admin ports each keep to the cluster that answers first.
+    /// Pins the client to the cluster with this ID, so that even the first call cannot reach
+    /// another cluster. Without this, client ports and admin ports are each pinned to the cluster
+    /// that answers first.
     pub fn of_cluster(self, id: &str) -> Result<Self, InvalidEndpoint> {
         self.shared.accounts.parties().keep_to(id)?;
         self.shared.admin_connector.parties.keep_to(id)?;
         Ok(self)
     }
 
-    /// The near nodes, unless reads go to the leader. Asks for their list if that is due.
+    /// The nearby nodes, or `None` if reads go to the leader. Refreshes the node list in the
+    /// background when that is due.
     fn nearby(&self) -> Option<&Nearby> {
         let nearby = self.nearby.as_deref()?;
         if nearby.wants_list() {
@@ -152,7 +155,8 @@ impl Client {
         Some(nearby)
     }
 
-    /// Boxed, because its call may start it again. After a failure, the earlier list stays.
+    /// Refreshes the node list. After a failure, the old list stays. The future is boxed, because
+    /// it is recursive.
     fn learn_nodes(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let options = CallOptions::deadline(LIST_DEADLINE);

@@ -3,8 +3,8 @@
 //! Membership changes can be sent to any node, and the leader makes them. They are methods of
 //! [`Client`]. Calls for a particular node, such as its status, draining or a snapshot, are methods
 //! of [`NodeClient`], which never uses another node. Changes have no request id, so the cluster
-//! could not recognize a repeated one. If the outcome of a change is unknown, the client reports
-//! that and does not retry.
+//! could not recognize a retry. If the outcome of a change is unknown, the client reports that and
+//! does not retry.
 
 use holdfast_api::v1;
 use holdfast_api::v1::cluster_service_client::ClusterServiceClient;

@@ -79,7 +79,7 @@ impl std::fmt::Debug for TlsOptions {
 pub struct CallOptions {
     /// Deadline of this call, including all attempts and waits.
     pub deadline: Option<Duration>,
-    /// Request id of a mutation whose message has none. Set it to repeat a call whose outcome is
+    /// Request id of a mutation whose message has none. Set it to retry a call whose outcome is
     /// unknown. By default, a new id is generated.
     pub request_id: Option<RequestId>,
     /// Consistency of a read whose message has none.

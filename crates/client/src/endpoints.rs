@@ -6,9 +6,9 @@
 //! learns the leader from responses and errors. An address that has just failed is not accepted as
 //! leader for a while. Followers keep naming a dead leader until they have elected another one.
 //!
-//! An address is not a node. One that a node advertises may be silent from here, or lead to another
-//! cluster, so it is probed first. One that is configured may be a balancer's, so a failure
-//! replaces its connection.
+//! An address does not identify a node. An advertised address may be unreachable from here, or lead
+//! to another cluster, so it is probed first. A configured address may be a load balancer, so its
+//! connection is replaced after a failure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,9 +27,9 @@ use crate::transport::{Connector, InvalidEndpoint};
 
 /// How long an address that has failed is not accepted as leader.
 const DISTRUST: Duration = Duration::from_millis(1_500);
-/// How long a probe waits, and the least time between two of one address.
+/// The timeout of a probe, and the minimum interval between two probes of one address.
 const PROBE: Duration = Duration::from_secs(2);
-/// Many calls fail together, so a connection is replaced only if it has this age.
+/// The minimum age at which a connection is replaced, because many calls fail at the same time.
 const RENEWAL: Duration = Duration::from_secs(1);
 /// How long it is remembered that an address leads to another cluster.
 const STRANGER: Duration = Duration::from_secs(10);
@@ -58,7 +58,7 @@ struct State {
     probed: BTreeMap<String, Instant>,
     /// When each address last led to another cluster.
     strangers: BTreeMap<String, Instant>,
-    /// Each with the time of its creation.
+    /// The channel to each address, with the time of its creation.
     channels: BTreeMap<String, (Channel, Instant)>,
 }
 
@@ -117,7 +117,7 @@ impl Endpoints {
         })
     }
 
-    /// Endpoints for calls that should leave the leader its time for writes.
+    /// Endpoints that prefer followers, to keep load off the leader.
     pub(crate) fn followers(
         seeds: &[String],
         connector: Connector,
@@ -186,7 +186,8 @@ impl Endpoints {
         &self.connector.parties
     }
 
-    /// Takes a configured address for the leader's at once, and any other when it has answered.
+    /// Handles a leader hint. A configured address is accepted at once, any other only after it has
+    /// answered a probe.
     pub(crate) fn leader_may_be(&self, address: &str) {
         let mut state = self.lock();
         if self.pinned || state.leader.as_deref() == Some(address) {
@@ -206,8 +207,8 @@ impl Endpoints {
         }
     }
 
-    /// Takes an address for the leader's if a node of this cluster answers there. Returns whether
-    /// this is new.
+    /// Probes an address, and accepts it as the leader's if a node of this cluster answers. Returns
+    /// whether the known leader changed.
     pub(crate) async fn reach_leader(&self, address: &str) -> bool {
         let address = canonical_address(address);
         let Some(channel) = self.channel(&mut self.lock(), &address) else {
@@ -234,7 +235,8 @@ impl Endpoints {
         has_answered && self.leader_is(&address)
     }
 
-    /// Stores that an address leads to another cluster. Returns whether some seed does not.
+    /// Records that an address leads to another cluster. Returns whether any seed is not known to
+    /// do so.
     pub(crate) fn is_another_left_after_stranger(&self, address: &str) -> bool {
         self.failed(address);
         let mut state = self.lock();
@@ -243,7 +245,7 @@ impl Endpoints {
         state.seeds.iter().any(|seed| !state.strangers.contains_key(seed))
     }
 
-    /// Stores that a node has named `address` as leader. Returns whether this is new.
+    /// Records that a node has named `address` as leader. Returns whether the known leader changed.
     pub(crate) fn leader_is(&self, address: &str) -> bool {
         if self.pinned {
             return false;
@@ -264,7 +266,7 @@ impl Endpoints {
         news
     }
 
-    /// Stores that an attempt on `address` failed, and that another node may work.
+    /// Records that an attempt on `address` failed, so that another node is tried next.
     pub(crate) fn failed(&self, address: &str) {
         let mut state = self.lock();
         state
@@ -287,7 +289,8 @@ impl Endpoints {
 }
 
 impl State {
-    /// The next seed that is not the leader and has not just failed, or else the next one.
+    /// The next seed that is not the leader and has not just failed. If there is none, simply the
+    /// next seed.
     fn follower(&self) -> &str {
         let now = Instant::now();
         let count = self.seeds.len();

@@ -18,11 +18,11 @@ use crate::transport::could_not_connect;
 pub enum Outcome {
     /// The mutation was not applied and never will be.
     NotApplied,
-    /// The mutation may have been applied, or may still be. Repeating it with the same request id
+    /// The mutation may have been applied, or may still be. Retrying it with the same request id
     /// returns the result.
     ///
-    /// If the caller set the request id, an earlier call with that id may have been applied. So
-    /// this is then the outcome of every failure, unless the cluster has looked up the id.
+    /// If the caller set the request ID, an earlier call with that ID may have been applied. So
+    /// every failure then has this outcome, unless the cluster has looked up the ID.
     Unknown,
 }
 
@@ -51,7 +51,7 @@ pub struct Failure {
     pub metadata: BTreeMap<String, String>,
     /// Number of attempts.
     pub attempts: u32,
-    /// The request id of the mutation. With it, the call can be repeated safely.
+    /// The request id of the mutation. With it, the call can be retried safely.
     pub request_id: Option<String>,
 }
 
@@ -124,8 +124,8 @@ impl ClientError {
         crate::retry::can_help(self) && !self.is_about_certificate()
     }
 
-    /// Whether this client's certificate was refused: it is missing, revoked, out of date, or from
-    /// another authority.
+    /// Whether this client's certificate was refused: it is missing, revoked, expired, or from
+    /// another CA.
     pub fn is_about_certificate(&self) -> bool {
         match self.reason.as_str() {
             "" => self.message.starts_with(NOT_ACCEPTED),
@@ -134,8 +134,8 @@ impl ClientError {
     }
 }
 
-/// How the message begins if a node has ended the handshake because of this client's certificate.
-/// Other nodes are still tried, because that node may have the wrong files.
+/// The prefix of the error message if a node aborted the TLS handshake because of this client's
+/// certificate. Other nodes are still tried, because that node may be misconfigured.
 const NOT_ACCEPTED: &str = "the node does not accept this client";
 
 /// The alerts with which a node ends such a handshake, and what they mean.
@@ -181,8 +181,8 @@ fn never_sent(status: &Status) -> bool {
 }
 
 /// The transport's message and its innermost cause, which is the most useful part, such as
-/// `Connection refused`. If there is neither, the meaning of the code. The cause is enough if the
-/// port needs TLS.
+/// `Connection refused`. If there is neither, the meaning of the code. If the port needs TLS, only
+/// that cause is given.
 fn transport_message(status: &Status) -> String {
     let mut message = status.message().to_owned();
     let mut cause = std::error::Error::source(status);

@@ -1,4 +1,4 @@
-//! Short forms of the usual calls of a [gathering](Client::gathering) client, for one realm.
+//! Shorthands for common calls in one realm, on a [batching](Client::gathering) client.
 
 use holdfast_api::v1;
 use holdfast_types::{AccountId, FieldViolation};
@@ -8,7 +8,8 @@ use crate::client::Client;
 use crate::config::CallOptions;
 use crate::error::{ClientError, Outcome};
 
-/// The reasons of a read that finds nothing. The items of a merged account are STATE_FORBIDS.
+/// The error reasons that mean "not found". Reading the items of a merged account fails with
+/// STATE_FORBIDS.
 const ABSENT: [&str; 4] = [
     "ACCOUNT_NOT_FOUND",
     "ACCOUNT_PURGED",
@@ -40,7 +41,7 @@ impl Client {
     }
 }
 
-/// What a read has found, if anything.
+/// Converts a "not found" error into `None`.
 fn found<T>(answer: Result<Option<T>, ClientError>) -> Result<Option<T>, ClientError> {
     answer.or_else(|error| match ABSENT.contains(&error.reason.as_str()) {
         true => Ok(None),
@@ -101,7 +102,7 @@ impl Gather {
         }))
     }
 
-    /// Puts and deletes items of one account, and changes the account, all or nothing.
+    /// Atomically puts and deletes items of one account, and changes the account.
     pub async fn transact(&self, request: v1::TransactRequest) -> Result<v1::TransactResponse, ClientError> {
         self.client.transact(request, &self.options).await
     }

@@ -1,8 +1,8 @@
 //! Sends the concurrent calls of any batchable method in one request.
 //!
-//! Only the sending of a call's first attempt changes. So deadlines, request ids and retries are
-//! those of a single call. Reads and changes each have a [`Lane`], which limits their batches in
-//! flight. The node is chosen for a whole batch, when that leaves.
+//! Batching affects only how a call's first attempt is sent. So deadlines, request IDs and retries
+//! work as for a single call. Reads and changes each have a [`Lane`], which limits their batches in
+//! flight. The node is chosen once per batch, when the batch is sent.
 
 mod exchange;
 mod lane;
@@ -26,15 +26,16 @@ use crate::endpoints::Endpoints;
 use crate::near::Nearby;
 use crate::trace::Trace;
 
-/// A larger request is sent alone. So a full batch is within the lowest limit that a node can have.
+/// Larger requests are not batched, so that a full batch fits the smallest message limit that a
+/// node can have.
 const REQUEST_BYTES_MAX: usize = 4 << 10;
-/// Stands for the node of a call whose batch never left, because its runtime has stopped.
+/// The node name in errors of a call whose batch was never sent, because its runtime stopped.
 const NO_NODE: &str = "the client's queue";
 
 impl Client {
-    /// A clone with batches of its own, in which even a lone call is sent. A usual client sends
-    /// such a call at once, by itself. Lists, streams, large requests, retries, attempts of less
-    /// than 20 ms, and calls to nodes before release 0.4.0 are always sent alone.
+    /// A clone with its own batches, which batches even a lone call. An ordinary client sends a
+    /// lone call at once, unbatched. Lists, streams, large requests, retries, attempts with a
+    /// timeout below 20 ms, and calls to nodes before release 0.4.0 are never batched.
     #[must_use]
     pub fn gathering(&self) -> Client {
         let gatherer = Gatherer::new(&self.shared.accounts, self.nearby.clone(), Lone::Batched);
@@ -43,7 +44,7 @@ impl Client {
         client
     }
 
-    /// A clone that sends each call alone.
+    /// A clone that never batches calls.
     #[must_use]
     pub fn without_gathering(&self) -> Client {
         let mut client = self.clone();
@@ -52,14 +53,15 @@ impl Client {
     }
 }
 
-/// How a call is sent while no other of its lane is under way.
+/// How a call is sent if no other call of its lane is in progress.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lone {
     Alone,
     Batched,
 }
 
-/// The lanes of a client. Reads may go to other nodes than changes, and must not wait for a disk.
+/// The lanes of a client. Reads have their own, because they may go to other nodes than changes,
+/// and must not wait behind disk syncs.
 #[derive(Clone)]
 pub(crate) struct Gatherer {
     lone: Lone,
@@ -75,8 +77,8 @@ pub(crate) struct Batched<'g, R> {
 }
 
 impl<R> Batched<'_, R> {
-    /// Sends the call with the next batch, for an attempt of this length that ends at `deadline`.
-    /// `None`: it must be sent alone.
+    /// Sends the call with the next batch. `limit` is the attempt's timeout, and `deadline` its
+    /// end. `None`: the call must be sent unbatched.
     pub(crate) async fn send(
         self,
         limit: Duration,
@@ -125,12 +127,13 @@ impl Gatherer {
         }
     }
 
-    /// Lets reads go to these nodes. Changes still share the batches of earlier clones.
+    /// Routes reads to these nodes. Changes still share their batches with earlier clones.
     pub(crate) fn read_from(&mut self, endpoints: &Endpoints, nearby: Arc<Nearby>) {
         self.reads = Lane::new(Route::new(endpoints.clone(), Some(nearby)));
     }
 
-    /// Begins a call, if a batch can carry it. It has a part of a batch unless it is sent alone.
+    /// Registers a call. `None` if it cannot be batched. The inner `None` means that it is sent
+    /// unbatched anyway.
     pub(crate) fn begin<M: Rpc, R: Message + Default>(
         &self,
         request: &M,

@@ -7,7 +7,8 @@
 //! and none is applied twice.
 //!
 //! Items that are available at the same time are sent in one message, up to a maximum number and
-//! size. With one message per item, HTTP/2 servers could take the many tiny frames for an attack.
+//! size. With one message per item, HTTP/2 servers could mistake the many tiny frames for an
+//! attack.
 //!
 //! If an *earlier* run of the same import has completed some items, the header of the first stream
 //! says so. These items are skipped, and [`ImportEvent::Resumed`] reports that. But the earlier run
@@ -79,7 +80,7 @@ pub enum ImportEvent {
     /// Always the first event. An earlier run has completed the items up to this index, and they
     /// are skipped. 0 means none.
     Resumed {
-        /// The index.
+        /// The last index that is skipped.
         after_index: u64,
     },
     /// The result of an item, in the order of the items.
@@ -124,9 +125,9 @@ struct Connection {
     address: String,
     /// Whether the node stores the credentials of items. Older releases ignore them.
     stores_credentials: bool,
-    /// The same for their `secrets`.
+    /// Whether the node stores the `secrets` of items.
     stores_secrets: bool,
-    /// The same for their `etag` and `remove_attributes`.
+    /// Whether the node honors the `etag` and `remove_attributes` of items.
     obeys_edits: bool,
     items: mpsc::Sender<v1::ImportAccountsRequest>,
     results: Streaming<v1::ImportAccountsResponse>,
@@ -429,8 +430,7 @@ impl Import {
         Some(ImportEvent::Resumed { after_index })
     }
 
-    /// Updates what is known about the service's limits. Returns whether the next attempt will
-    /// therefore be different.
+    /// Learns the service's limits from an error. Returns whether that changes the next attempt.
     fn learned(&mut self, error: &ClientError) -> bool {
         let fact = |key: &str| error.metadata.get(key).map(String::as_str);
         if error.reason == "LIMIT_EXCEEDED" && fact("what") == Some("message_bytes") {

@@ -10,16 +10,16 @@
 //! node. A call makes one or more attempts ([`retry`]) within one deadline. All attempts of a
 //! mutation have the same request id, and the cluster remembers the result for each id, so retries
 //! are safe. An error's [`Outcome`] is therefore `Unknown` in only two cases. Either the deadline
-//! passed first, and then repeating the call with [`Failure::request_id`] returns the result. Or
-//! the id is so old that the cluster may have forgotten it.
+//! passed first, and then retrying the call with [`Failure::request_id`] returns the result. Or the
+//! id is so old that the cluster may have forgotten it.
 //!
 //! With [`Client::connect_near`], reads stay in the caller's zone or region instead. With
 //! [`Client::spreading_reads`], they go to all voters.
 //!
 //! An [`Import`] gives the same guarantee for each item. An [`Export`] that breaks must be started
-//! again. A [`Watch`] follows all changes and resumes by itself. Concurrent calls are sent
-//! together. A [`Gather`] has short forms of some calls in one realm. [`Sessions`] begins, checks,
-//! rotates, lists and ends sessions.
+//! again. A [`Watch`] follows all changes and resumes by itself. Concurrent calls are batched. A
+//! [`Gather`] has shorthands for some calls in one realm. [`Sessions`] begins, checks, rotates,
+//! lists and ends sessions.
 //!
 //! The same code runs in production and in the simulation, except for opening connections.
 #![forbid(unsafe_code)]

@@ -1,5 +1,5 @@
-//! One function for each method without streams, made from the protocol. The method's options say
-//! which port serves it, and when it may be retried. Its comment is the function's documentation.
+//! Generates one function for each unary method of the protocol. The method's options say which
+//! port serves it, and when it may be retried. Its comment becomes the function's documentation.
 
 use holdfast_api::methods::{self, Rpc};
 use holdfast_api::v1;
@@ -15,8 +15,8 @@ use crate::gathering::Gatherer;
 use crate::request_id::new_request_id;
 
 macro_rules! method {
-    // These are written by hand. Two have no argument for their empty request, one is for
-    // followers, and batches have many request ids.
+    // These methods are written by hand: the first two take no request argument, the third prefers
+    // followers, and the batch methods have many request IDs.
     ($route:ident get_status $($rest:tt)*) => {};
     ($route:ident get_overview $($rest:tt)*) => {};
     ($route:ident list_account_changes $($rest:tt)*) => {};
@@ -60,7 +60,7 @@ pub(crate) fn account_service(channel: Channel) -> AccountServiceClient<Channel>
 }
 
 impl Client {
-    /// Completes a request, and returns its call on the port that serves it.
+    /// Fills in a request's defaults, and prepares its call on the port that serves it.
     fn prepare<'a, R: Rpc>(
         &'a self,
         request: &mut R,
@@ -79,7 +79,7 @@ impl Client {
 }
 
 impl NodeClient {
-    /// Completes a request, and returns its call on this node.
+    /// Fills in a request's defaults, and prepares its call on this node.
     fn prepare<'a, R: Rpc>(
         &'a self,
         request: &mut R,
@@ -89,8 +89,8 @@ impl NodeClient {
     }
 }
 
-/// Gives a request the consistency and the request id that it lacks. Returns what its call may
-/// change.
+/// Fills in a missing consistency and request ID. Returns the call's effect, which decides when it
+/// may be retried.
 fn complete<R: Rpc>(request: &mut R, options: &CallOptions) -> Effect {
     if let Some(consistency @ None) = request.consistency_mut() {
         consistency.clone_from(&options.consistency);

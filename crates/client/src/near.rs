@@ -1,11 +1,11 @@
-//! Chooses a near node for a read: one of the caller's zone, or else of its region.
+//! Chooses a nearby node for a read: one in the caller's zone, or else in its region.
 //!
-//! A batch or a lone read goes to the node that has been given the least work. One that has failed
-//! is left out for a while. So is one that is much slower than another near node, or has stopped
-//! answering. Without a near node that is well, reads go where they would go without a zone.
+//! A batch or a single read goes to the node that has been given the least work. A node is excluded
+//! for a while if it fails, stops answering, or is much slower than another nearby node. Without a
+//! healthy nearby node, reads are routed as if no zone were set.
 //!
-//! A client that spreads its reads prefers no zone. Without a region, all voters are near to it.
-//! It also counts the changes that it gives the leader, so that all nodes are equally busy.
+//! A client that spreads its reads prefers no zone. Without a region, all voters count as nearby.
+//! It also counts its changes as work for the leader, so that all nodes are equally busy.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -19,27 +19,28 @@ use tonic::transport::Channel;
 use crate::endpoints::{Endpoints, Target, canonical_address};
 use crate::transport::Connector;
 
-/// How long the list of nodes is used.
+/// How often the list of nodes is refreshed.
 const LIST_AGE_MAX: Duration = Duration::from_secs(30);
-/// The same if no near node is well, because one may have been added or replaced.
+/// How often the list is refreshed while no nearby node is healthy, because one may have been added
+/// or replaced.
 const LIST_AGE_IN_NEED: Duration = Duration::from_secs(2);
 /// How long a node that has failed or is slow gets no reads.
 const REST: Duration = Duration::from_secs(5);
 /// A node is slow if it takes this many times as long as the fastest one, and [`SLOW_MARGIN`] more.
 const SLOW_FACTOR: u32 = 3;
 const SLOW_MARGIN: Duration = Duration::from_millis(10);
-/// A node has stopped answering if calls have waited this much longer than a slow one takes.
+/// A node counts as unresponsive once calls have waited this much longer than the slow threshold.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
 
 /// A change costs the leader as much as this many reads, beyond what it costs a follower.
 const READS_PER_CHANGE: usize = 5;
-/// How much work a node can be ahead of the others, in reads. So a burst is soon forgotten.
+/// The cap on a node's lead in work over the others, in reads, so that a burst is soon forgotten.
 const LEAD_MAX: usize = 1_000;
-/// A node is chosen after it was passed over this often, so that its latency stays known.
+/// A node is chosen after being skipped this many times, to keep its latency measurement current.
 const PASSES_MAX: usize = 32;
 
-/// Where the caller runs, with the names of the settings `node.zone` and `node.region`. An empty
-/// name means none. Without a region, that of the zone's nodes is used.
+/// The caller's location, named as in the settings `node.zone` and `node.region`. An empty name
+/// means unset. Without a region, the region of the zone's nodes is used.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Near {
     /// The caller's zone.
@@ -56,15 +57,15 @@ pub(crate) struct Nearby {
     /// The changes that are not yet counted as the leader's work.
     changes: AtomicUsize,
     state: Mutex<State>,
-    /// Whether the first attempt to get the list has ended.
+    /// Whether the first attempt to fetch the list of nodes has ended.
     pub(crate) has_asked: watch::Sender<bool>,
 }
 
 struct State {
     nodes: Vec<Node>,
-    /// Decides between nodes with the same work.
+    /// A rotating offset that breaks ties between equally busy nodes.
     turn: usize,
-    /// When the list was last asked for.
+    /// When the list of nodes was last requested.
     asked: Option<Instant>,
 }
 
@@ -78,7 +79,7 @@ struct Node {
 
 #[derive(Default)]
 struct Load {
-    /// How much more work it has been given than the least busy node, in reads.
+    /// How much more work this node has been given than the least busy one, in reads.
     lead: usize,
     /// How often in a row another node was chosen.
     passes: usize,
@@ -86,12 +87,12 @@ struct Load {
 
 #[derive(Default)]
 struct Health {
-    /// How long its last answers took, newest first. Calls that were under way together count once,
-    /// or a single slow batch would fill this.
+    /// The node's last latencies, newest first. Concurrent calls count as one sample, or a single
+    /// slow batch would fill the array.
     took: [Option<Duration>; 4],
-    /// When the newest of those answers came.
+    /// When the newest sample was taken.
     timed: Option<Instant>,
-    /// The attempts in progress, and since when none of them has been answered.
+    /// The number of attempts in progress, and since when none of them has been answered.
     waiting: Option<(usize, Instant)>,
     /// How many attempts have begun since the last answer.
     unanswered: usize,
@@ -99,7 +100,7 @@ struct Health {
 }
 
 impl Health {
-    /// The fastest of the last answers, because some reads are slow on any node.
+    /// The minimum of the recent latencies, because some reads are slow on any node.
     fn latency(&self) -> Option<Duration> {
         self.took.into_iter().min().flatten()
     }
@@ -109,7 +110,7 @@ impl Health {
         self.waiting.map_or(Duration::ZERO, |(_, since)| now - since)
     }
 
-    /// Whether it may be frozen. A single attempt without an answer may just be a slow read.
+    /// Whether the node may be frozen. A single unanswered attempt may just be a slow read.
     fn is_late(&self, now: Instant, slow: Duration) -> bool {
         self.unanswered > 1 && self.silence(now) > slow
     }
@@ -119,7 +120,7 @@ impl Health {
     }
 }
 
-/// An attempt on a near node. It waits until this is dropped.
+/// An attempt on a nearby node. It counts as in progress until this is dropped.
 pub(crate) struct Attempt<'a> {
     nearby: &'a Nearby,
     address: String,
@@ -144,7 +145,7 @@ impl Nearby {
         }
     }
 
-    /// Whether the list should be asked for now. If so, notes that it is.
+    /// Whether the list of nodes is due for a refresh. If so, records the time of the request.
     pub(crate) fn wants_list(&self) -> bool {
         let mut state = self.state.lock();
         let is_in_need = state.nodes.iter().all(|node| node.health.rests_until.is_some());
@@ -160,7 +161,7 @@ impl Nearby {
         is_due
     }
 
-    /// Keeps the near nodes of this list.
+    /// Updates the nearby nodes from this list of all nodes.
     pub(crate) fn learn(&self, listed: &[v1::NodeEndpoint]) {
         let nowhere = v1::Location::default();
         let located = || {
@@ -183,7 +184,8 @@ impl Nearby {
         };
         for (node, at) in located().filter(|(_, at)| is_near(at)) {
             let address = canonical_address(&node.address);
-            // A node that was rebuilt has the address of its former self for a while.
+            // For a while, a rebuilt node is listed under both its old and its new ID, with the
+            // same address.
             if state.nodes.iter().any(|node| node.address == address) {
                 continue;
             }
@@ -214,7 +216,7 @@ impl Nearby {
         }
     }
 
-    /// Notes that the leader gets a change.
+    /// Counts a change as work for the leader.
     pub(crate) fn note_change(&self) {
         if self.spreads {
             self.changes.fetch_add(1, Ordering::Relaxed);
@@ -232,8 +234,8 @@ impl Nearby {
         }
     }
 
-    /// The near node for this many reads, if one is well. With `avoids_leader`, it is the leader
-    /// only if no other is.
+    /// Picks a healthy nearby node for this many reads. With `avoids_leader`, the leader is picked
+    /// only if no other node is healthy.
     fn pick(&self, leader: Option<&str>, avoids_leader: bool, reads: usize) -> Option<(Target, Attempt<'_>)> {
         let (mut state, now) = (self.state.lock(), Instant::now());
         let slow = state.rest_slow_nodes(now);
@@ -256,7 +258,8 @@ impl Nearby {
         }
         let first = turn % candidates.len();
         candidates.rotate_left(first);
-        // A frozen node would soon hold the reads of all callers.
+        // Prefer nodes that are not late, because a frozen node would soon block the reads of all
+        // callers.
         let node = candidates.into_iter().min_by_key(|node| {
             let is_late = node.health.is_late(now, slow);
             (is_late, node.load.passes <= PASSES_MAX, node.load.lead)
@@ -278,7 +281,7 @@ impl Nearby {
     }
 }
 
-/// The node for this many calls in one request: a near one if one is well, or else an endpoint.
+/// Chooses the node for a request with this many calls: a healthy nearby one, or else an endpoint.
 pub(crate) fn choose<'a>(
     nearby: Option<&'a Nearby>,
     endpoints: &Endpoints,
@@ -297,7 +300,7 @@ impl State {
         self.nodes.iter_mut().find(|node| node.address == address)
     }
 
-    /// Returns the latency above which a node is slow.
+    /// Excludes slow nodes for a while, and returns the latency above which a node counts as slow.
     fn rest_slow_nodes(&mut self, now: Instant) -> Duration {
         let fastest = self.nodes.iter().filter_map(|node| node.health.latency()).min();
         let slow = fastest.unwrap_or_default() * SLOW_FACTOR + SLOW_MARGIN;
@@ -313,7 +316,7 @@ impl State {
 }
 
 impl Attempt<'_> {
-    /// Notes how the attempt has ended. `has_failed`: another node may do better.
+    /// Records the result of the attempt. `has_failed` means that the node was at fault.
     pub(crate) fn end(self, has_failed: bool) {
         self.change(|health| {
             if has_failed {

@@ -1,4 +1,5 @@
-//! Who calls, and which cluster. A client keeps to the cluster that answers it first.
+//! The caller's identity and the expected cluster. A client is pinned to the first cluster that
+//! answers.
 
 use std::sync::{Arc, OnceLock};
 
@@ -13,7 +14,8 @@ use crate::transport::InvalidEndpoint;
 /// The reason with which a node of another cluster refuses a call.
 pub(crate) const WRONG_CLUSTER: &str = "WRONG_CLUSTER";
 
-/// What each request says about its two ends. Clones learn the cluster together.
+/// The caller's identity and the cluster ID, which every request carries. Clones share the learned
+/// cluster ID.
 #[derive(Clone)]
 pub(crate) struct Parties {
     caller: Option<MetadataValue<Ascii>>,
@@ -22,7 +24,7 @@ pub(crate) struct Parties {
 }
 
 impl Parties {
-    /// An empty name is not sent.
+    /// An empty caller name is not sent.
     pub(crate) fn new(caller: &str) -> Result<Self, InvalidEndpoint> {
         let value = (!caller.is_empty()).then(|| caller.parse()).transpose();
         Ok(Parties {
@@ -35,7 +37,7 @@ impl Parties {
         })
     }
 
-    /// Sets the cluster before any has answered.
+    /// Pins the cluster ID. Fails if the ID is invalid, or if another one is already set.
     pub(crate) fn keep_to(&self, cluster: &str) -> Result<(), InvalidEndpoint> {
         match cluster.parse::<MetadataValue<Ascii>>() {
             Ok(value) if *self.cluster.get_or_init(|| value.clone()) == value => Ok(()),
@@ -52,7 +54,8 @@ impl Parties {
         source.inspect(|source| source.forget()).is_some()
     }
 
-    /// Fails without the token, because the call would then have another caller.
+    /// Adds the caller, token and cluster ID to a request. Fails if no token is available, because
+    /// the call would then run under another identity.
     pub(crate) fn add_to(&self, request: &mut MetadataMap) -> Result<(), ClientError> {
         if let Some(token) = &self.token {
             let missing = |why| {
@@ -73,7 +76,7 @@ impl Parties {
         Ok(())
     }
 
-    /// Learns the cluster from an answer. This must come before any address in it is used.
+    /// Learns the cluster ID from a response. Call it before using any address in the response.
     pub(crate) fn hear<T>(&self, answer: &Result<Response<T>, Status>) {
         let metadata = answer.as_ref().map_or_else(Status::metadata, Response::metadata);
         if self.cluster.get().is_none()

@@ -1,7 +1,7 @@
 //! Everything that is stored about one person, as a stream.
 //!
 //! Opening the stream is retried like any call. Later failures end it, because another stream would
-//! show another moment.
+//! read a different snapshot.
 
 use holdfast_api::v1;
 use holdfast_api::v1::privacy_service_client::PrivacyServiceClient;

@@ -74,7 +74,7 @@ impl RetryPolicy {
     }
 }
 
-/// Whether repeating the same call can succeed.
+/// Whether retrying the same call can succeed.
 pub fn can_help(error: &ClientError) -> bool {
     if error.reason == "REQUEST_ID_EXPIRED" {
         // The id will still be expired.

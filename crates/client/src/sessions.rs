@@ -1,4 +1,5 @@
-//! Sessions that the store ends. The token is made here, and only its hash is ever sent.
+//! Login sessions that the store expires and revokes. The token is generated here, and only its
+//! hash is ever sent.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -14,9 +15,9 @@ use crate::client::Client;
 use crate::config::CallOptions;
 use crate::error::{ClientError, Outcome};
 
-/// How long a check waits for its slide.
+/// How long a check waits for the write that slides the session's expiry.
 const SLIDE_WAIT_MAX: Duration = Duration::from_secs(1);
-/// With a node of 0.6.0, a session in use is extended this often in its lifetime.
+/// Against a node of release 0.6.0, a session in use is extended this many times per lifetime.
 const EXTENSIONS: u32 = 10;
 
 /// The sessions in one collection that is declared with `sessions`. Cheap to clone.
@@ -29,7 +30,7 @@ pub struct Sessions {
     slides: bool,
 }
 
-/// What lets its holder in. Its `Debug` text does not show it.
+/// The secret that authenticates a session. Its `Debug` output is redacted.
 #[derive(Clone)]
 pub struct SessionToken(String);
 
@@ -70,18 +71,19 @@ impl Client {
 }
 
 impl Sessions {
-    /// The same, whose checks restart the idle timeout. A check writes only if a tenth of that
-    /// timeout has passed. It waits at most a second for the write, and only logs its failure.
+    /// Enables sliding expiry: each check restarts the idle timeout. A check writes only if a tenth
+    /// of that timeout has passed. It waits at most a second for the write, and only logs a
+    /// failure.
     pub fn sliding(self) -> Self {
         Sessions { slides: true, ..self }
     }
 
-    /// Completes a successful login with a new session. `record` is what the login was checked
-    /// against. `login` has its method, the credentials that it has used, and in `session` the
-    /// value and perhaps a lifetime.
+    /// Completes a successful login with a new session. `record` is the login record that the
+    /// credentials were checked against. `login` has the login method, the credentials used, and in
+    /// `session` the session's value and an optional lifetime.
     ///
     /// # Errors
-    /// Those of CompleteLogin. Do not let the person in then.
+    /// The errors of CompleteLogin. On any error, do not log the person in.
     pub async fn begin(
         &self,
         record: &v1::GetLoginRecordResponse,
@@ -102,7 +104,7 @@ impl Sessions {
                 session_stamp: record.session_stamp.clone(),
                 ..login.session.unwrap_or_default()
             }),
-            // A repeated id would meet the digest of another token.
+            // Always use a new request ID, because each call sends the hash of a new token.
             request_id: String::new(),
             ..login
         };
@@ -110,10 +112,12 @@ impl Sessions {
         Ok(SessionToken(token))
     }
 
-    /// The valid session of a token, with these fields of its account. `None`: there is none.
+    /// Returns the valid session of a token, with these fields of its account, or `None` if there
+    /// is none.
     ///
     /// # Errors
-    /// Also if the collection is not one of sessions, because a ban would then end none.
+    /// If the lookup fails, or if the collection is not declared with `sessions`, because a
+    /// restriction would then not end its sessions.
     pub async fn check(
         &self,
         token: &str,
@@ -144,7 +148,7 @@ impl Sessions {
         Ok(Some(checked))
     }
 
-    /// Slides a session if that is due, and returns its new expiry then.
+    /// Slides a session's expiry if that is due, and then returns the new expiry.
     async fn slide(
         &self,
         item: &mut v1::Item,
@@ -190,11 +194,11 @@ impl Sessions {
         Ok(updated.expire_time)
     }
 
-    /// Gives a session a new token, and perhaps a new value. The old token is then invalid. `None`:
-    /// the session has ended.
+    /// Gives a session a new token, and optionally a new value. The old token becomes invalid.
+    /// `None`: the session has ended.
     ///
     /// # Errors
-    /// Those of RotateSession. After an unknown outcome, the person may have to log in again.
+    /// The errors of RotateSession. After an unknown outcome, the person may have to log in again.
     pub async fn rotate(
         &self,
         token: &str,
@@ -214,7 +218,7 @@ impl Sessions {
     /// the last recorded use.
     ///
     /// # Errors
-    /// Those of ListItems. Also if the collection is not one of sessions.
+    /// The errors of ListItems. It also fails if the collection is not declared with `sessions`.
     pub async fn list(&self, account_id: &str) -> Result<Vec<v1::Item>, ClientError> {
         if account_id == "-" {
             let why = "`-` is no account, and would list the sessions of all";
@@ -252,7 +256,7 @@ impl Sessions {
     /// there is none.
     ///
     /// # Errors
-    /// Those of EndSession.
+    /// The errors of EndSession.
     pub async fn end_by_id(&self, account_id: &str, session_id: &str) -> Result<bool, ClientError> {
         let request = v1::EndSessionRequest {
             parent: self.collection_of(account_id),
@@ -266,7 +270,7 @@ impl Sessions {
     /// `false`, and ends nothing, if the token has no session.
     ///
     /// # Errors
-    /// Those of [`Sessions::check`] and EndSessions.
+    /// The errors of [`Sessions::check`] and EndSessions.
     pub async fn end_others(&self, token: &str) -> Result<bool, ClientError> {
         let Some(checked) = self.check(token, &[]).await? else {
             return Ok(false);
@@ -283,10 +287,10 @@ impl Sessions {
         Ok(found(self.client.end_sessions(request, &self.options).await)?.is_some())
     }
 
-    /// Lets a session last for this long from now. Returns `false` if it has ended.
+    /// Sets a session to expire `ttl` from now. Returns `false` if it has already ended.
     ///
     /// # Errors
-    /// Those of UpdateItem.
+    /// The errors of UpdateItem.
     pub async fn extend(&self, token: &str, ttl: Duration) -> Result<bool, ClientError> {
         let request = v1::UpdateItemRequest {
             name: self.name(token),
@@ -299,7 +303,7 @@ impl Sessions {
     /// Ends a session, unless it has ended already.
     ///
     /// # Errors
-    /// Those of DeleteItem.
+    /// The errors of DeleteItem.
     pub async fn end(&self, token: &str) -> Result<(), ClientError> {
         let request = v1::DeleteItemRequest {
             name: self.name(token),
@@ -311,7 +315,7 @@ impl Sessions {
     /// Ends all sessions of an account, in every collection of sessions.
     ///
     /// # Errors
-    /// Those of EndSessions.
+    /// The errors of EndSessions.
     pub async fn end_everywhere(&self, account_id: &str) -> Result<(), ClientError> {
         let request = v1::EndSessionsRequest {
             name: format!("{}/accounts/{account_id}", self.parent),
@@ -320,8 +324,8 @@ impl Sessions {
         self.client.end_sessions(request, &self.options).await.map(drop)
     }
 
-    /// Checks a session, and names it for the `kept_session` of a change of credentials. That
-    /// change then fails unless the session is still valid, and does not end it.
+    /// Checks a session, and returns it as the `kept_session` for a credential change. That change
+    /// then fails unless the session is still valid, and does not end the session.
     ///
     /// # Errors
     /// ITEM_NOT_FOUND if the session has ended, UPGRADE_UNFINISHED until the upgrade to 0.7.0 is
@@ -347,8 +351,8 @@ impl Sessions {
         Err(error)
     }
 
-    /// Names a session that a change of credentials does not end. The change takes effect even if
-    /// the session has ended, so prefer [`Sessions::required`].
+    /// Returns a `kept_session`, which a credential change does not end. The change takes effect
+    /// even if the session has already ended, so prefer [`Sessions::required`].
     pub fn kept(&self, token: &str) -> v1::KeptSession {
         v1::KeptSession {
             collection: self.collection.clone(),
@@ -388,13 +392,14 @@ fn has_id(item: &v1::Item) -> bool {
         .is_some_and(|session| !session.id.is_empty())
 }
 
-/// A time in a node's answer.
+/// Converts a timestamp from a response. A missing or invalid one becomes the Unix epoch.
 fn time(time: Option<Timestamp>) -> SystemTime {
     time.and_then(|time| time.try_into().ok())
         .unwrap_or(SystemTime::UNIX_EPOCH)
 }
 
-/// All libraries compute the same key, so that services in several languages share sessions.
+/// The item key of a session: the SHA-256 of its token. All client libraries compute the same key,
+/// so services in different languages can share sessions.
 fn key(token: &str) -> String {
     hex::encode(Sha256::digest(token))
 }

@@ -29,7 +29,7 @@ impl Call<'_> {
         S: Fn(Channel, Request<M>) -> F,
         F: Future<Output = Result<Response<Streaming<T>>, Status>>,
     {
-        // A stream stays on its node, so it waits a moment until the near ones are known.
+        // A stream stays on its node, so wait briefly until the nearby nodes are known.
         if let Some(nearby) = self.nearby {
             let mut has_asked = nearby.has_asked.subscribe();
             drop(tokio::time::timeout(LIST_PATIENCE, has_asked.wait_for(|has| *has)).await);

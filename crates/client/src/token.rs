@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 
-/// The reason after which a newer token may help.
+/// The error reason after which a newer token may help.
 pub(crate) const TOKEN_EXPIRED: &str = "TOKEN_EXPIRED";
-/// How long a token is used before its source is asked again.
+/// How long a token is cached before its source is asked again.
 const KEPT: Duration = Duration::from_secs(1);
 
 type Header = MetadataValue<Ascii>;
@@ -27,11 +27,13 @@ pub struct TokenSource {
 }
 
 impl TokenSource {
-    /// A file that something else renews, as Kubernetes does for service accounts.
+    /// Reads the token from a file that another process renews, as Kubernetes does for service
+    /// accounts.
     pub fn file(path: impl Into<PathBuf>) -> Self {
         let path: PathBuf = path.into();
         let name = match path.to_string_lossy() {
-            // Every JSON Web Token begins like this.
+            // Every JWT begins with `eyJ`. Keep a token that was passed as the path out of error
+            // messages.
             name if name.contains("eyJ") => "the file's name looks like a token".to_owned(),
             name => name.into_owned(),
         };
@@ -42,7 +44,8 @@ impl TokenSource {
         })
     }
 
-    /// A function that returns the current token. It must not wait: renew the token in a task.
+    /// Gets the current token from a function. The function must not block, so renew the token in a
+    /// background task.
     pub fn supplier(supply: impl Fn() -> Result<String, String> + Send + Sync + 'static) -> Self {
         Self::new(move || header(&supply()?))
     }
@@ -74,7 +77,8 @@ impl fmt::Debug for TokenSource {
     }
 }
 
-/// Reads enough of a file to see that it is too large.
+/// Reads a token file, up to twice the maximum token size, which is enough to detect an oversized
+/// file.
 fn read(path: &Path) -> std::io::Result<String> {
     std::io::read_to_string(std::fs::File::open(path)?.take(2 * TOKEN_BYTES_MAX as u64))
 }

@@ -26,7 +26,7 @@ impl Trace<'_> {
             Trace::Given(parent) => return parent.to_owned(),
             Trace::Fresh(id) => id.to_be_bytes(),
         };
-        // Every call needs one, and a table of digits takes a twentieth of the time of `format!`.
+        // This runs for every call, and a lookup table is twenty times faster than `format!`.
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
         let mut text = String::with_capacity(55);
         text.push_str("00-");
@@ -35,7 +35,7 @@ impl Trace<'_> {
             text.push(DIGITS[usize::from(byte & 15)].into());
         }
         text.push('-');
-        // The span is never exported, so its id can repeat a part of the trace's.
+        // The span is never exported, so its ID can reuse a part of the trace ID.
         text.extend_from_within(3..19);
         text.push_str("-01");
         text

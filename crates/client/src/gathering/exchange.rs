@@ -1,4 +1,4 @@
-//! One batch on its way: chooses the node, sends the request, and gives each call its answer.
+//! Sends one batch: chooses the node, sends the request, and gives each call its answer.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -20,15 +20,16 @@ use crate::endpoints::{Endpoints, Target};
 use crate::near::{self, Attempt, Nearby};
 use crate::trace::Trace;
 
-/// How long a node that lacks the method gets single calls. It may be upgraded by then.
+/// How long a node without the batch method gets only single calls. It may have been upgraded by
+/// then.
 const UNSUPPORTED: Duration = Duration::from_secs(60);
-/// By this time after the last deadline, each call of a batch has ended by itself.
+/// This long after the last deadline, every call of a batch has timed out by itself.
 const OVERDUE: Duration = Duration::from_secs(1);
 
-/// What becomes of a call. `None`: it was not carried out, and must be sent alone.
+/// The result of a batched call. `None`: it was not executed, and must be sent unbatched.
 type Reply = Option<Result<Bytes, Status>>;
 
-/// A call that waits for its batch to leave.
+/// A call that waits for its batch to be sent.
 pub(super) struct Waiting {
     pub(super) call: v1::BatchedCall,
     pub(super) deadline: Instant,
@@ -39,7 +40,7 @@ pub(super) struct Waiting {
 pub(super) struct Route {
     endpoints: Endpoints,
     nearby: Option<Arc<Nearby>>,
-    /// The addresses that lack the method, and until when they get no batch.
+    /// The addresses that lack the batch method, and until when they get no batches.
     unsupported: Mutex<BTreeMap<String, Instant>>,
 }
 
@@ -52,8 +53,8 @@ impl Route {
         }
     }
 
-    /// Sends the calls to one node, which it names in `node`. Drops `unanswered` at the first
-    /// answer or error.
+    /// Sends the calls to one node, and stores its address in `node`. Drops `unanswered` at the
+    /// first answer or error.
     pub(super) async fn send(
         &self,
         mut batch: Vec<Waiting>,
@@ -85,7 +86,7 @@ impl Route {
         let limit = deadline.saturating_duration_since(now) + OVERDUE;
         if let Ok(Err(rest)) = tokio::time::timeout(limit, exchange.run(target, calls)).await {
             for reply in exchange.replies.into_iter().flatten() {
-                // The caller may have left, here and below.
+                // The caller may have been cancelled, so send errors are ignored here and below.
                 drop(reply.send(rest.clone().map(Err)));
             }
         }
@@ -97,7 +98,7 @@ impl Route {
         unsupported.contains_key(address)
     }
 
-    /// The error of each call of a batch that was refused. `None`: they must be sent alone.
+    /// The error for every call of a refused batch. `None`: the calls must be sent unbatched.
     fn refusal(&self, address: String, status: Status) -> Option<Status> {
         if status.code() == Code::Unimplemented {
             self.unsupported
@@ -105,7 +106,7 @@ impl Route {
                 .insert(address, Instant::now() + UNSUPPORTED);
             return None;
         }
-        // Alone, each call gets its own answer.
+        // If the batch had no effect, resend the calls unbatched, so that each gets its own answer.
         let has_not_begun =
             ErrorView::of(&status).is_some_and(|view| view.outcome == OutcomeView::NotApplied);
         (!has_not_begun).then_some(status)
@@ -114,23 +115,23 @@ impl Route {
 
 struct Exchange<'r> {
     route: &'r Route,
-    /// By the position of the call. An answered one is `None`.
+    /// The reply channel of each call, by its index in the batch. `None` once it is answered.
     replies: Vec<Option<oneshot::Sender<Reply>>>,
-    /// Times the node from the departure of the batch to its first answer.
+    /// Measures the node's latency from sending the batch to its first answer.
     near: Option<Attempt<'r>>,
     unanswered: Option<oneshot::Sender<()>>,
 }
 
 impl Exchange<'_> {
-    /// Fails with the error of the calls that have no answer, or with `None` to have them sent
-    /// alone.
+    /// Runs the batch. The error is the status for all unanswered calls, or `None` to resend them
+    /// unbatched.
     async fn run(&mut self, target: Target, calls: Vec<v1::BatchedCall>) -> Result<(), Option<Status>> {
         let (route, parties) = (self.route, self.route.endpoints.parties());
         if route.lacks_batches(&target.address) {
             return Err(None);
         }
         let mut request = Request::new(v1::BatchRequest { calls });
-        // Alone, each call reports why there is no token.
+        // Without a token, resend the calls unbatched, so that each reports the reason.
         parties.add_to(request.metadata_mut()).map_err(|_| None)?;
         Trace::fresh().add_to(request.metadata_mut());
         let mut stub = BatchServiceClient::new(target.channel).max_decoding_message_size(ANSWER_BYTES_MAX);
@@ -139,7 +140,7 @@ impl Exchange<'_> {
         let mut answers = opened
             .map_err(|status| route.refusal(target.address, status))?
             .into_inner();
-        // The calls have begun, whatever the details say about the outcome.
+        // The calls may have been executed, so drop any details that claim otherwise.
         let broken =
             |status: Status| Status::unavailable(format!("the batch broke off: {}", status.message()));
         while let Some(response) = answers.message().await.map_err(broken)? {
@@ -149,7 +150,7 @@ impl Exchange<'_> {
     }
 
     fn deliver(&mut self, answers: Vec<v1::BatchedAnswer>) {
-        // A call that has failed reports that itself, and judges the leader that its error names.
+        // Failed calls update the node's health and handle leader hints themselves.
         if let Some(near) = self.near.take() {
             near.end(false);
         }

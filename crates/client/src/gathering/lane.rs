@@ -1,7 +1,7 @@
 //! A queue of calls that limits its batches in flight.
 //!
 //! A batch costs a node about as much as 30 cached reads. So under load, the backlog should form
-//! here, where it makes the next batch larger. A batch needs a slot to leave, and keeps the slot
+//! here, where it makes the next batch larger. A batch needs a slot to be sent, and keeps the slot
 //! until its first answer. Waiting for the last answer would let one slow call hold up all others.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,14 +17,14 @@ use super::exchange::{Route, Waiting};
 /// How many batches may be without an answer. With two, the node works on one while the client
 /// reads the answers of the other.
 const SLOTS: usize = 2;
-/// How long a batch keeps its slot at most, because its node may be frozen. So no call waits
-/// longer.
+/// The maximum time that a batch holds its slot, because its node may be frozen. This also bounds
+/// how long a call waits in the queue.
 pub(super) const WAIT_MAX: Duration = Duration::from_millis(10);
 
 pub(super) struct Lane {
     route: Route,
     slots: Semaphore,
-    /// The number of calls that are under way, with or without a batch.
+    /// The number of calls in progress, batched or not.
     running: AtomicUsize,
     queue: Mutex<Queue>,
 }
@@ -39,14 +39,14 @@ struct Queue {
 #[derive(Default)]
 struct Batch {
     calls: Vec<Waiting>,
-    /// The address of its node, once it has left.
+    /// The address of the batch's node, set once the batch is sent.
     node: Arc<OnceLock<String>>,
 }
 
-/// Counts a call as under way until it is dropped.
+/// Counts a call as in progress until this is dropped.
 pub(crate) struct Running<'l> {
     count: &'l AtomicUsize,
-    /// Whether no other call of the lane was under way when it began.
+    /// Whether no other call of the lane was in progress when this one began.
     pub(super) is_lone: bool,
 }
 
@@ -73,7 +73,8 @@ impl Lane {
         }
     }
 
-    /// Adds a call to the next batch. Returns where that batch will name its node.
+    /// Adds a call to the next batch. Returns the cell that will hold the address of the batch's
+    /// node.
     pub(super) fn add(self: &Arc<Self>, call: Waiting) -> Arc<OnceLock<String>> {
         let mut queue = self.queue.lock();
         let node = queue.next.node.clone();
@@ -108,7 +109,7 @@ struct Sender {
 impl Sender {
     async fn run(mut self) {
         let slot = self.lane.slots.acquire().await;
-        // Tasks that were woken together make their calls first.
+        // Yield, so that tasks that were woken at the same time can add their calls to this batch.
         tokio::task::yield_now().await;
         let batch = self.lane.take();
         self.has_taken = true;
@@ -123,7 +124,8 @@ impl Sender {
 }
 
 impl Drop for Sender {
-    /// A task ends with its runtime, and the client may still be used in another one.
+    /// Fails the queued calls if the runtime drops this task, so that the client still works in
+    /// another runtime.
     fn drop(&mut self) {
         if !self.has_taken {
             drop(self.lane.take());

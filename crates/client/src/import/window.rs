@@ -67,7 +67,7 @@ impl Window {
         items.any(|waiting| waiting.item.secrets.is_some())
     }
 
-    /// The same for an etag, and for attributes to remove.
+    /// Whether an item from this position on has an etag or attributes to remove.
     pub(super) fn has_edits(&self, from: usize) -> bool {
         let mut items = self.items.range(from..);
         items.any(|Waiting { item, .. }| !item.etag.is_empty() || !item.remove_attributes.is_empty())
@@ -145,7 +145,7 @@ impl Window {
         })
     }
 
-    /// Stores that the service refused a message as too large, and its limit if it named one.
+    /// Records that the service refused a message as too large, and its limit if it named one.
     /// Returns whether this changes what will be sent.
     pub(super) fn refuse_larger_than(&mut self, said: Option<usize>) -> bool {
         // If the limit is unknown, assume that the largest item cannot be sent.
@@ -158,7 +158,7 @@ impl Window {
         news
     }
 
-    /// Stores that the service has forgotten all results up to this index. Returns whether this is
+    /// Records that the service has forgotten all results up to this index. Returns whether this is
     /// new.
     pub(super) fn forget_through(&mut self, index: u64) -> bool {
         let news = index > self.forgotten_through;
