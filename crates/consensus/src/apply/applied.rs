@@ -150,7 +150,7 @@ impl Applied {
         self.engine.usage().unwrap_or_default()
     }
 
-    /// Flushes the memory tables, which include everything up to `snapshot`.
+    /// Flushes the memtables, which include everything up to `snapshot`.
     pub(crate) async fn flush(&self, snapshot: Option<LogId>) -> Result<(), EngineError> {
         crash_point!("snapshot.not-flushed").await;
         self.engine.flush().await?;

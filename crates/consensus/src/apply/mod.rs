@@ -14,8 +14,8 @@
 //! | `applied`, `hot_rows` | the state as readers see it, with recently read rows in memory |
 //! | `catch_up` | shows that a read waits for this node, not for the leader |
 //! | `recent_digests` | tells whether two members have the same state |
-//! | `doubts`, `suspicion` | keep a state out of use until another member has confirmed it, or while it differs from another |
-//! | `rehearsal` | lets a voter judge without a leader |
+//! | `doubts`, `suspicion` | keep an unconfirmed or disputed state out of use |
+//! | `rehearsal` | lets a voter compute a later digest without a leader, to resolve a dispute |
 
 pub(crate) mod applied;
 pub(crate) mod catch_up;

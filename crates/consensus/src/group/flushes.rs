@@ -1,8 +1,8 @@
-//! Flushes the engine's memory tables.
+//! Flushes the engine's memtables.
 //!
 //! A flush follows each snapshot, but not immediately. The part of the log that the snapshot covers
-//! is purged first. The engine does not write entries to a file that are purged while they are in a
-//! memory table, so most of the log is written only once: to the write-ahead log.
+//! is purged first. Entries that are purged while still in a memtable never reach a table file, so
+//! most of the log is written only once: to the write-ahead log.
 //!
 //! Purging the log before the state is flushed is safe, because both are in one write-ahead log. If
 //! the purge survives a crash, so does the state that was written before it.

@@ -10,7 +10,7 @@
 //! | `turns` | decides when a snapshot is taken |
 //! | `stream` | the chunks and their checks |
 //! | `outgoing`, `deliveries` | read the chunks for a member, and track its progress |
-//! | `incoming`, `staging` | write the chunks to tables beside the store, and resume after a crash |
+//! | `incoming`, `staging` | write the chunks to staged tables, and resume after a crash |
 //! | `install` | replaces the state with those tables |
 
 pub(crate) mod deliveries;

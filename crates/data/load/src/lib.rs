@@ -7,11 +7,11 @@
 //!
 //! | stage | what it does |
 //! |---|---|
-//! | `surveying` | looks for unknown fields and shared identifiers, only in another program's file |
-//! | `reading` | evaluates each line on the empty state, and spills its rows and what it has touched |
+//! | `surveying` | checks a third-party file for unknown fields and duplicate identifiers |
+//! | `reading` | evaluates each line on the empty state, and spills its rows and *touched* keys |
 //! | `comparing` | sorts the touches, and *defers* each line that shares one with an earlier line |
 //! | `sorting` | sorts the rows of all other lines into tables, one range of slots at a time |
-//! | `settling` | links the tables, evaluates the deferred lines in order, and reports every line |
+//! | `settling` | ingests the tables, evaluates deferred lines in order, and reports all lines |
 //!
 //! A deferred line sees the rows of later lines too, but they cannot affect it. It reads only
 //! accounts and claims that it or an earlier line has touched, and a later line that touches one of

@@ -8,14 +8,14 @@
 //! |---|---|
 //! | `archive` | chooses the backup, waits for the log, and reads it with the state machine |
 //! | `survey` | finds the accounts of a job |
-//! | `ties` | finds the changes that may only go back together |
-//! | `trails` | collects the rows of as many of them as fit into memory |
+//! | `ties` | finds the changes that may only be reverted together |
+//! | `trails` | collects the rows of as many accounts as fit into memory |
 //! | `timeline` | turns an account's rows into changes of `field`s |
-//! | `blame` | decides which fields can go back |
+//! | `blame` | decides which fields can be reverted |
 //! | `write` | carries out an `edit` with ordinary requests, under etags |
-//! | `knots` | joins the tied changes of all accounts |
-//! | `unwind`, `reversal` | take each knot back with one transaction, newest first |
-//! | `sessions` | ends those of the accounts that lose an identifier or a credential |
+//! | `knots` | groups the tied changes of all accounts into atomic *knots* |
+//! | `unwind`, `reversal` | revert each knot with one transaction, newest first |
+//! | `sessions` | ends the sessions of accounts that lose an identifier or a credential |
 //! | `undo`, `past`, `matching` | the three uses |
 //!
 //! This crate prints nothing and writes no file. An interrupted run can simply be run again,

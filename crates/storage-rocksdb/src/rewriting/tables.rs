@@ -1,4 +1,4 @@
-//! Which tables may contain dead rows, and their compaction.
+//! Finds and compacts the tables that may contain deleted or overwritten (*dead*) rows.
 //!
 //! Sequence numbers show this. When compaction writes the last level, it drops tombstones and older
 //! versions, and sets each remaining row's sequence number to 0, unless a view is older than the
