@@ -104,6 +104,18 @@ async fn django_switches_returns_and_finishes_under_wrong_passwords() {
     for ban in ["2 fraud", "3 fraud", "3 spam --for 30d", "4 banned", "4 spam"] {
         site.holdfast(&format!("account restrict {ban}"), 0, "").await;
     }
+    // The row's flag might mean something that the user can lift.
+    site.expect("verify", 7, "`accept = [\"restrictions.extra\"]`")
+        .await;
+    site.expect("back", 4, "open problems: 1, such as user \"4\"")
+        .await;
+    drop(run);
+    let settings = std::fs::read_to_string(site.cluster.path().join("move.toml")).unwrap();
+    site.write(
+        "move.toml",
+        &format!("accept = ['restrictions.extra']\n{settings}"),
+    );
+    let run = site.spawn("run");
     site.expect("verify", 0, "").await;
     site.expect(
         "back",

@@ -3,6 +3,8 @@
 //! A *lockout* is the restriction that Holdfast adds for a while after too many failed logins.
 //! Anyone can cause one, so it never counts as a difference, and must not set the source's flag.
 //! Every other restriction is a *ban*. For bans, what counts is how long the user cannot log in.
+//! A ban that both sides have proves nothing about the others. It may only mean "address not
+//! confirmed", which the user can lift.
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
@@ -27,6 +29,14 @@ pub(crate) const FIELD: &str = "restrictions";
 pub(crate) const CODE: &str = "restrictions.code";
 /// The path for a row that bans its user for longer than the account does.
 pub(crate) const EXPIRE_TIME: &str = "restrictions.expire_time";
+/// The path for an account's ban that the row lacks, while it has another of the account's bans
+/// that lasts as long. Only the operator knows whether that one is a flag for all bans.
+pub(crate) const EXTRA: &str = "restrictions.extra";
+
+/// Sources often store whole seconds.
+const END_PRECISION_MS: u64 = 1_000;
+/// Sources often store "forever" as a far date. This is 100 years.
+const FOREVER_MS: i64 = 36_500 * 86_400_000;
 
 /// Without an end, even this code is a ban.
 pub(crate) fn is_lockout(restriction: &v1::Restriction) -> bool {
@@ -58,19 +68,46 @@ fn differing_paths(
     row: &[v1::Restriction],
     now_ms: i64,
 ) -> Option<&'static [&'static str]> {
-    let codes_and_last_end = |all: &[v1::Restriction]| {
-        let bans = all.iter().filter(|one| !is_lockout(one) && end_ms(one) > now_ms);
-        let codes: BTreeSet<String> = bans.clone().map(|one| one.code.clone()).collect();
-        (codes, bans.map(end_ms).max())
+    let is_ban = |one: &&v1::Restriction| !is_lockout(one) && end_ms(one) > now_ms;
+    let codes = |all: &[v1::Restriction]| -> BTreeSet<String> {
+        all.iter().filter(is_ban).map(|one| one.code.clone()).collect()
     };
-    let (account_codes, account_end) = codes_and_last_end(account);
-    let (row_codes, row_end) = codes_and_last_end(row);
-    match account_end {
-        _ if account_codes == row_codes => None,
-        _ if row_end < account_end => Some(&[FIELD]),
-        _ if row_end <= account.iter().map(end_ms).max() => Some(&[CODE]),
-        None => Some(&[FIELD]),
-        Some(_) => Some(&[CODE, EXPIRE_TIME]),
+    if codes(account) == codes(row) {
+        return None;
+    }
+    let is_in = |all: &[v1::Restriction], one: &v1::Restriction| {
+        all.iter()
+            .any(|other| other.code == one.code && end_ms(other) == end_ms(one))
+    };
+    let last_end_only_in = |all: &[v1::Restriction], others: &[v1::Restriction]| {
+        all.iter()
+            .filter(is_ban)
+            .filter(|one| !is_in(others, one))
+            .map(end_ms)
+            .max()
+    };
+    let (account_end, row_end) = (last_end_only_in(account, row), last_end_only_in(row, account));
+    let lockout_end = account.iter().find(|one| is_lockout(one)).map(end_ms);
+    Some(match account_end {
+        _ if row.iter().filter(is_ban).map(end_ms).max() < account_end => &[FIELD],
+        _ if row_end < account_end => &[EXTRA],
+        _ if row_end <= account_end.max(lockout_end) => &[CODE],
+        None => &[FIELD],
+        Some(_) => &[CODE, EXPIRE_TIME],
+    })
+}
+
+/// Gives each of a row's restrictions the end of one of the account's, if the two differ only in
+/// how the source stores them.
+fn align_ends(account: &[v1::Restriction], row: &mut [v1::Restriction], now_ms: i64) {
+    let capped = |one: &v1::Restriction| end_ms(one).min(now_ms + FOREVER_MS);
+    for one in row {
+        let near = account
+            .iter()
+            .filter(|own| capped(own).abs_diff(capped(one)) < END_PRECISION_MS);
+        if let Some(own) = near.max_by_key(|own| (own.code == one.code, end_ms(own))) {
+            one.expire_time = own.expire_time;
+        }
     }
 }
 
@@ -81,10 +118,11 @@ fn of_row(user: &User) -> &[v1::Restriction] {
     }
 }
 
-/// Gives a row the lockout of its account, so that a comparison finds no difference in it.
-fn copy_lockout(account: &v1::Account, user: &mut User) {
+/// Removes from a row the differences that do not count: in lockouts, and in the precision of ends.
+fn align(account: &v1::Account, user: &mut User, now_ms: i64) {
     let User::Present(row) = user else { return };
     let row = &mut row.item.account.get_or_insert_default().restrictions;
+    align_ends(&account.restrictions, row, now_ms);
     row.retain(|one| !is_lockout(one));
     if let Some(lockout) = account.restrictions.iter().find(|one| is_lockout(one))
         && row.iter().all(|one| one.code != LOCKOUT)
@@ -131,15 +169,15 @@ impl Session<'_> {
         let accounts = self
             .accounts(&Vec::from_iter(ids.map(|(id, _)| id.clone())))
             .await?;
+        let now_ms = millis(SystemTime::now().into());
         for (id, user) in users.iter_mut() {
             if let Some(account) = accounts.get(id) {
-                copy_lockout(account, user);
+                align(account, user, now_ms);
                 results.remove(id);
             }
         }
         // The first result is not enough, because a difference hides a collision.
         let again = users.iter().filter(|(id, _)| accounts.contains_key(*id));
-        let now_ms = millis(SystemTime::now().into());
         for (id, mut result) in comparer.send(again).await? {
             if differs(&result)
                 && let Some(own) = differing_paths(&accounts[&id].restrictions, of_row(&users[&id]), now_ms)
@@ -171,7 +209,7 @@ impl Session<'_> {
 
     /// Reports each account whose bans a return replaces. Their terms are stored nowhere else.
     pub(crate) async fn warn_of_replaced_bans(&self) -> Attempt<()> {
-        let ids = self.differing_in(&[FIELD, CODE, EXPIRE_TIME]).await?;
+        let ids = self.differing_in(&[FIELD, CODE, EXPIRE_TIME, EXTRA]).await?;
         for page in ids.chunks(PAGE as usize) {
             let users = self.view.users(self.db, &page.iter().cloned().collect()).await?;
             for (id, account) in self.accounts(page).await? {
@@ -207,7 +245,12 @@ mod tests {
     fn only_the_code_differs_if_the_user_is_banned_for_equally_long() {
         for (account, row, expected) in [
             ("fraud", "banned", Some(&[CODE][..])),
-            ("banned fraud spam=50", "banned", Some(&[CODE])),
+            ("fraud spam=50", "banned", Some(&[CODE])),
+            ("inactive fraud", "inactive banned", Some(&[CODE])),
+            ("inactive fraud", "inactive", Some(&[EXTRA])),
+            ("inactive fraud", "inactive banned=50", Some(&[EXTRA])),
+            ("inactive login_failures=20", "inactive banned", Some(&[FIELD])),
+            ("inactive spam=50", "inactive banned", Some(&[CODE, EXPIRE_TIME])),
             ("fraud=50 login_failures=20", "banned=50", Some(&[CODE])),
             ("fraud=50", "banned", Some(&[CODE, EXPIRE_TIME])),
             ("fraud", "banned=50", Some(&[FIELD])),
@@ -221,6 +264,19 @@ mod tests {
             let found = differing_paths(&restrictions(account), &restrictions(row), 10_000);
             assert_eq!(found, expected, "{account} / {row}");
         }
+    }
+
+    #[test]
+    fn an_end_may_be_rounded_and_forever_may_be_a_date() {
+        let mut account = restrictions("fraud spam=50");
+        account[1].expire_time = Some(Timestamp {
+            seconds: 50,
+            nanos: 600_000_000,
+        });
+        let mut row = restrictions("a=50 b=51 c=52 d=32000000000 e=2000000000");
+        align_ends(&account, &mut row, 10_000);
+        let ends: Vec<i64> = row.iter().map(end_ms).collect();
+        assert_eq!(ends, [50_600, 50_600, 52_000, i64::MAX, 2_000_000_000_000]);
     }
 
     #[test]

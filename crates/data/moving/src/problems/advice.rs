@@ -1,9 +1,9 @@
 //! What an operator should do about a problem.
 //!
-//! No advice names a way to accept a difference in bans. That would lift a ban, or prolong it.
+//! No advice names a way to accept a difference in how long a user is banned.
 
 use super::{COLLISION, DIFFERS, PURGED, STRAY, UNREADABLE, VANISHED};
-use crate::restrictions::{CODE, EXPIRE_TIME, FIELD};
+use crate::restrictions::{CODE, EXPIRE_TIME, EXTRA, FIELD};
 use crate::settings::is_acceptable;
 
 /// The path of a row that has no account.
@@ -43,8 +43,14 @@ fn after_switch(paths: &[String]) -> String {
         )
     } else if has(EXPIRE_TIME) {
         format!(
-            "the row would stay banned after the restriction ends; wait until then, or let put_back store the end, \
-             map its column to restriction_ends.CODE, and run {REPAIR}"
+            "the row would stay banned after the restriction ends; wait until then; or, if your service honours a \
+             column for the end, let put_back write that instead of the flag, map it to restriction_ends.CODE with \
+             the row's code, and run {REPAIR}"
+        )
+    } else if has(EXTRA) {
+        format!(
+            "the row has only one of the account's bans; fix put_back and run {REPAIR}; or, if that one is the \
+             source's flag for all bans and only staff can lift it, set `accept = [{EXTRA:?}]` and restart `run`"
         )
     } else if !to_accept.is_empty() && to_accept.iter().all(|path| is_acceptable(path)) {
         format!(
