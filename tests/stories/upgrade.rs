@@ -100,8 +100,8 @@ async fn restart_all(cluster: &mut Cluster, load: &Load, program: &Program, opti
     assert_eq!(restarted, cluster.founders(), "each node once");
 }
 
-/// No request needs this level while the clocks are right. `crates/node/server/tests/clocks.rs` uses
-/// it before and after an upgrade is final.
+/// No request needs this level while the clocks are right. `crates/node/server/tests/clocks.rs`
+/// uses it before and after an upgrade is final.
 const CLOCK_LEVEL: u32 = 5;
 
 /// Makes a change that needs this feature level. An error has the reason of the refusal.

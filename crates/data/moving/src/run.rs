@@ -119,7 +119,7 @@ impl Move {
         }
     }
 
-    /// The general hints of these reasons say to connect to the restored cluster. A move needs more.
+    /// The usual hints only say to connect to the restored cluster. A move needs more.
     fn with_restore_hint(&self, error: Error) -> Error {
         match &error.kind {
             ErrorKind::Cluster(cause)
