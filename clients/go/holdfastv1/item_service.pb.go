@@ -684,8 +684,8 @@ type ListItemsRequest struct {
 	// `realms/{realm}/accounts/{account}/collections/{collection}`. `-` stands for all accounts or
 	// all collections but those of sessions, and the call fails at an item that the caller may not
 	// read. Operators can list `_held`, which has the items that were replaced or removed under a
-	// legal hold. Those whose space is not free yet, such as ended sessions, are not in the order of
-	// the keys. A list of several pages can miss one whose space is freed meanwhile.
+	// legal hold. Ended or expired items that still await cleanup are listed there too, but not in
+	// key order. If cleanup moves one between two pages, the list can miss it.
 	Parent string `protobuf:"bytes,1,opt,name=parent,proto3" json:"parent,omitempty"`
 	// Only items whose keys begin with this text. `parent` must then name one collection.
 	Prefix string `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
