@@ -123,7 +123,7 @@ holdfast_metrics::table! {
     counter DUTY_STEPS_TOTAL = "holdfast_duty_steps_total" ["duty"];
     /// Errors of background work, by task
     counter DUTY_ERRORS_TOTAL = "holdfast_duty_errors_total" ["duty"];
-    /// How much of a background task's round is done, from 0 to 1; NaN: not known, or there is no round
+    /// Progress of a background task's round, from 0 to 1; NaN: not known, or there is no round
     gauge DUTY_PROGRESS_RATIO = "holdfast_duty_progress_ratio";
     /// How long a background task has been failing; 0: it works
     gauge DUTY_FAILING_SECONDS: Seconds = "holdfast_duty_failing_seconds";
