@@ -8,7 +8,7 @@ use std::time::Duration;
 use holdfast_backup::{BackupError, Patience, Place, Stop, Stops, time_text};
 use holdfast_markers::planted;
 use holdfast_node_shard::Shard;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::backups::{self, Backups, Problem};
 use crate::privacy;
@@ -109,7 +109,7 @@ async fn store_until(
     for end in [began + time / 2, deadline] {
         // A mount that hangs can block a task, so the timer runs in another one.
         let mut task = tokio::spawn(store(shard.clone(), backups.clone(), location.to_owned()));
-        match timeout_at(end, &mut task).await {
+        match timeout(end.saturating_duration_since(Instant::now()), &mut task).await {
             Ok(Ok(stored)) => return stored.map_err(|problem| problem.to_string()),
             Ok(Err(panic)) => return Err(panic.to_string()),
             Err(_) => task.abort(),
