@@ -119,8 +119,9 @@ async fn one_region_is_restored_grows_to_five_voters_and_shrinks_again() {
     refused(&machines.run_job("members"), 5, "has a leader");
 
     let set = format!("{FOLDER},{NEW_CLUSTER}");
+    // All volumes are lost, so nothing can complete the archive.
     machines.upgrade(&format!(
-        "{set},restore.node=10,restore.cluster=5f1f8f5e-8a8d-4f5b-9a57-1f2f4a6f7d11"
+        "{set},restore.acceptDataLoss=true,restore.node=10,restore.cluster=5f1f8f5e-8a8d-4f5b-9a57-1f2f4a6f7d11"
     ));
     succeeded(machines.run_job("fill"));
     machines.upgrade(&set);
