@@ -46,7 +46,7 @@ fn is_kept(family: Family) -> bool {
 }
 
 /// Whether a row is cached as soon as it is written. Session rows are, because session checks
-/// follow soon. Other small items look the same here, but are evicted early if nobody reads them.
+/// follow soon. Other small items match too, but the cache soon evicts rows that are never read.
 fn is_read_soon(family: Family, key: &[u8], value: &[u8]) -> bool {
     let is_kind = |kind: RowKind| kind.family() == family && kind.has_key(key);
     let is_of_item = is_kind(RowKind::Item) || is_kind(RowKind::Inventory);

@@ -1,8 +1,8 @@
 //! Distinguishes two clusters that have the same ID.
 //!
 //! An operator chooses the cluster ID, so empty nodes can bootstrap a second cluster with the same
-//! ID. But the directory names of the initial members, the *founders*, are random, and members of
-//! every release know them. Their hash identifies one bootstrap, called a *founding*.
+//! ID. But the directory names of the initial members, the *founders*, are random, and nodes of
+//! every release store these names. A hash of the names identifies one bootstrap (a *founding*).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

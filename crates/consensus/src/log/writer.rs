@@ -48,7 +48,7 @@ pub(crate) async fn writes_flow(engine: &dyn Engine) {
 
 /// Where to report that a request is durable.
 pub(crate) enum Done {
-    /// Nobody waits for the request, so it needs no sync of its own.
+    /// No caller waits for this write, so it does not trigger a sync.
     NotAwaited,
     /// To openraft, for appended entries.
     Flushed(IOFlushed<TypeConfig>),

@@ -28,8 +28,8 @@ impl Pace {
         self.round_trips[0] = round_trip;
     }
 
-    /// The shortest recent round trip, so that one slow answer does not make the leader count as
-    /// distant.
+    /// The shortest recent round trip to the leader. With an average, one slow answer could make a
+    /// nearby leader seem far away.
     pub(super) fn round_trip(&self) -> Duration {
         self.round_trips.into_iter().min().unwrap_or_default()
     }

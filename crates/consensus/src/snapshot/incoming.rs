@@ -1,7 +1,7 @@
 //! Receives a snapshot into staged tables.
 //!
 //! The leader first *offers* the snapshot. This node checks that its disk has room, and answers
-//! with the last row that it has of this snapshot. The leader sends the rows after that one. So a
+//! with the last row that it has already received. The leader resumes after that row. So a
 //! transfer continues after a broken connection, and after a restart of this node.
 //!
 //! The rows of an unfinished snapshot are deleted when another one is offered, when the rest no

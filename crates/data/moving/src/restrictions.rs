@@ -23,14 +23,14 @@ use crate::view::{PAGE, User, Users};
 /// The code of a lockout.
 pub(crate) const LOCKOUT: &str = "login_failures";
 
-/// The field. As a path, it means that one side lacks a ban of the other.
+/// The field's name. As a differing path, it means that only the account or only the row has a ban.
 pub(crate) const FIELD: &str = "restrictions";
 /// The path for a row that bans its user for as long as the account does, but with other codes.
 pub(crate) const CODE: &str = "restrictions.code";
 /// The path for a row that bans its user for longer than the account does.
 pub(crate) const EXPIRE_TIME: &str = "restrictions.expire_time";
-/// The path for an account's ban that the row lacks, while it has another of the account's bans
-/// that lasts as long. Only the operator knows whether that one is a flag for all bans.
+/// The path for a row that lacks one ban of the account, but has a second that lasts as long. Only
+/// the operator knows whether the source uses that second ban as its flag for all bans.
 pub(crate) const EXTRA: &str = "restrictions.extra";
 
 /// Sources often store whole seconds.

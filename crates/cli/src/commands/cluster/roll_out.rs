@@ -127,7 +127,7 @@ impl Job<'_> {
         let context = self.context();
         Ok(Some(match self.next().await? {
             Action::Done => return Ok(None),
-            Action::Mend(pod) => {
+            Action::ReplaceBroken(pod) => {
                 self.api.delete(&pod).await?;
                 format!("replacing pod {}, which does not work", pod.name)
             }

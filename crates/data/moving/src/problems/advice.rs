@@ -49,7 +49,7 @@ fn after_switch(paths: &[String]) -> String {
         )
     } else if has(EXTRA) {
         format!(
-            "the row has only one of the account's bans; fix put_back and run {REPAIR}; or, if that one is the \
+            "the row has only one of the account's bans; fix put_back and run {REPAIR}; or, if that ban is the \
              source's flag for all bans and only staff can lift it, set `accept = [{EXTRA:?}]` and restart `run`"
         )
     } else if !to_accept.is_empty() && to_accept.iter().all(|path| is_acceptable(path)) {

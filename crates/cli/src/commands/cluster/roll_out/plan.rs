@@ -35,7 +35,7 @@ impl Layout {
 #[derive(Debug, PartialEq)]
 pub(super) enum Action {
     /// Delete an outdated pod that the cluster does without already.
-    Mend(Pod),
+    ReplaceBroken(Pod),
     /// Replace an outdated pod that works.
     Restart {
         pod: Pod,
@@ -75,7 +75,7 @@ impl View {
         }
         // This comes before readiness, because the others may need this pod for a majority.
         if let Some(pod) = self.pods.iter().find(|pod| pod.is_outdated && self.is_stuck(pod)) {
-            return Ok(Action::Mend(pod.clone()));
+            return Ok(Action::ReplaceBroken(pod.clone()));
         }
         if let Some(pod) = current().find(|pod| !pod.is_ready) {
             return Err(unready(pod));
@@ -92,7 +92,7 @@ impl View {
                 .iter()
                 .find(|pod| pod.is_outdated && self.is_cut_off(pod))
             {
-                Some(pod) => Ok(Action::Mend(pod.clone())),
+                Some(pod) => Ok(Action::ReplaceBroken(pod.clone())),
                 None => Err(wait(why)),
             },
             Step::Restart { node_id, admin } => {
