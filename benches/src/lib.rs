@@ -15,9 +15,9 @@ use holdfast_accounts::{
 };
 use holdfast_machine::{Body, Command, Expect, Mutation, Reply, State, apply};
 use holdfast_storage::engine::{Batch, Engine};
-use holdfast_storage::faulty::{FaultyDisk, FaultyEngine};
 use holdfast_storage::overlay::Staged;
 use holdfast_storage::{command, schema};
+use holdfast_storage_testing::faulty::{FaultyDisk, FaultyEngine};
 use holdfast_types::{
     AccountId, Actor, Caller, ClaimKey, IdentifierKind, Millis, Realm, RealmConfig, RealmId, RealmNumber,
     RequestId, ShardEpoch, ShardId, Stamp,

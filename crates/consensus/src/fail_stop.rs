@@ -303,7 +303,7 @@ impl View for FailStopView {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
 
     use super::*;
 

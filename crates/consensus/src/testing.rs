@@ -58,7 +58,7 @@ where
 
 #[cfg(test)]
 mod tests {
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
 
     use super::*;
 

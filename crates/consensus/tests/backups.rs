@@ -13,7 +13,7 @@ use holdfast_consensus::{
 use holdfast_machine::{Body, Command, Mutation, Sequenced, State, add_row, envelope};
 use holdfast_storage::command;
 use holdfast_storage::engine::Engine;
-use holdfast_storage::faulty::FaultyDisk;
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::{ClusterId, Family, Millis, ShardEpoch, ShardId, Stamp};
 use uuid::Uuid;
 

@@ -8,7 +8,7 @@ use holdfast_consensus::{
     PeerAddresses, ProposeError, Role, StartError,
 };
 use holdfast_storage::engine::{Engine, Stall};
-use holdfast_storage::faulty::FaultyDisk;
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::ClusterId;
 use tokio::time::Instant;
 use uuid::Uuid;

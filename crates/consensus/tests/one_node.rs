@@ -14,10 +14,10 @@ use holdfast_consensus::{
 use holdfast_machine::{Body, Command, Mutation, Write};
 use holdfast_storage::command;
 use holdfast_storage::engine::{Batch, Engine, EngineError, Seq, Stall, Usage, View};
-use holdfast_storage::faulty::{FaultyDisk, FaultyEngine};
 use holdfast_storage::kept::KeptViews;
 use holdfast_storage::rewriting::Rewriting;
 use holdfast_storage::staging::Staging;
+use holdfast_storage_testing::faulty::{FaultyDisk, FaultyEngine};
 use holdfast_types::{ClusterId, Family, Millis, ShardEpoch, ShardId};
 use tokio::time::Instant;
 use uuid::Uuid;

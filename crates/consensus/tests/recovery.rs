@@ -11,8 +11,8 @@ use holdfast_consensus::{
 use holdfast_machine::{Body, Command, Expect, Sequenced, State, add_row, envelope};
 use holdfast_storage::command;
 use holdfast_storage::engine::Engine;
-use holdfast_storage::faulty::FaultyDisk;
 use holdfast_storage::schema::member::{self, Member};
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::{ClusterId, Family, Millis, ShardId};
 use tokio::time::Instant;
 use uuid::Uuid;

@@ -14,7 +14,7 @@ use holdfast_consensus::{ConsensusConfig, EncodedCommand, FatalSink, Group, LogW
 use holdfast_machine::{Body, Command, Mutation, State, Write};
 use holdfast_storage::command;
 use holdfast_storage::engine::Engine;
-use holdfast_storage::faulty::FaultyDisk;
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::{ClusterId, Family, Millis, NodeId, ShardEpoch};
 use madsim::rand::{Rng, thread_rng};
 use madsim::runtime::{Handle, NodeHandle, Runtime};

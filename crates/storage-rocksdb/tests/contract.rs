@@ -1,6 +1,6 @@
 //! The RocksDB engine passes the contract suite for all engines.
 
-use holdfast_storage::contract;
+use holdfast_storage_testing::contract;
 
 use crate::support::subject::Stores;
 

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
-use holdfast_storage::contract::differential::{self, Turn};
-use holdfast_storage::contract::{Factory, Subject};
 use holdfast_storage::engine::{Engine, EngineError};
-use holdfast_storage::faulty::{FaultyDisk, FaultyEngine};
+use holdfast_storage_testing::contract::differential::{self, Turn};
+use holdfast_storage_testing::contract::{Factory, Subject};
+use holdfast_storage_testing::faulty::{FaultyDisk, FaultyEngine};
 use holdfast_types::SplitMix64;
 use proptest::collection::vec;
 use proptest::prelude::*;

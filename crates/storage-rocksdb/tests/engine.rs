@@ -6,9 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_storage::contract::staging::ingest_rows;
 use holdfast_storage::engine::{Batch, Direction, Engine, EngineError, Stall};
 use holdfast_storage_rocksdb::{OpenOptions, RocksEngine};
+use holdfast_storage_testing::contract::staging::ingest_rows;
 use holdfast_types::Family;
 
 use crate::support::{copy, count_rows, key, open, store_files, write_rows};

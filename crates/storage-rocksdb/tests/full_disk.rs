@@ -12,11 +12,11 @@ use std::process::Command;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_storage::contract::rewriting::run;
-use holdfast_storage::contract::staging::ingest_rows;
 use holdfast_storage::engine::{Batch, Engine, EngineError};
 use holdfast_storage::rewriting::{Obstacle, Pass, Progress};
 use holdfast_storage_rocksdb::{OpenOptions, RocksEngine};
+use holdfast_storage_testing::contract::rewriting::run;
+use holdfast_storage_testing::contract::staging::ingest_rows;
 use holdfast_types::Family;
 
 use crate::support::{count_rows, key, runtime, skip};

@@ -28,9 +28,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use holdfast_storage::contract::staging::ingest_rows;
 use holdfast_storage::engine::{Engine, EngineError};
 use holdfast_storage_rocksdb::RocksEngine;
+use holdfast_storage_testing::contract::staging::ingest_rows;
 use holdfast_types::Family;
 
 use crate::support::load::{self, Model};

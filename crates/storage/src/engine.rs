@@ -1,6 +1,6 @@
 //! The engine interface, through which all data reaches the disk. RocksDB implements it in
-//! production, and the fault-injecting engine in simulations. Both pass [the contract
-//! suite](crate::contract).
+//! production, and the fault-injecting engine in simulations. Both pass the contract suite in
+//! `holdfast-storage-testing`.
 //!
 //! Requirements that the traits cannot express are documented on the methods. The suite has a test
 //! for each.

@@ -7,19 +7,17 @@
 //! on the disk. [`command`] is the stored form of the commands in the Raft log. [`staging`] loads
 //! rows in bulk, and [`rewriting`] removes deleted rows from the files.
 //!
-//! The feature `testing` adds `faulty`, an engine that injects faults, and `contract`, the test
-//! suite that every engine must pass.
+//! `holdfast-storage-testing` has an engine that injects faults, and the test suite that every
+//! engine must pass.
 //!
 //! This crate awaits only engines, and does not depend on RocksDB, openraft or a file system.
 #![forbid(unsafe_code)]
 
 pub mod command;
-#[cfg(any(test, feature = "testing"))]
-pub mod contract;
 pub mod engine;
-#[cfg(any(test, feature = "testing"))]
-pub mod faulty;
 pub mod kept;
+#[cfg(test)]
+mod memory_store;
 pub mod overlay;
 pub mod proposed;
 mod proto;

@@ -181,8 +181,8 @@ impl View for ProposedView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::{Batch, Engine};
-    use crate::faulty::FaultyDisk;
+    use crate::engine::Batch;
+    use crate::memory_store::MemoryStore;
 
     const FAMILY: Family = Family::Account;
 
@@ -200,12 +200,12 @@ mod tests {
 
     #[test]
     fn the_newest_entry_decides_what_a_row_is() {
-        let engine = FaultyDisk::new(1).open().unwrap();
+        let engine = MemoryStore::default();
         let mut batch = Batch::default();
         for key in ["a", "b", "c", "d"] {
             batch.put(FAMILY, key, "applied");
         }
-        engine.write(batch).unwrap();
+        engine.write(batch);
         let earlier = vec![
             written(&[("b", Some("first")), ("c", Some("first"))]),
             written(&[("c", None), ("e", Some("second")), ("x", Some("outside"))]),
@@ -244,7 +244,7 @@ mod tests {
 
     #[test]
     fn writes_that_are_taken_back_leave_nothing() {
-        let engine = FaultyDisk::new(1).open().unwrap();
+        let engine = MemoryStore::default();
         let view = ProposedView::new(Arc::from(engine.view()), vec![written(&[("b", Some("first"))])]);
         let write = |key: &'static str, value: Option<&'static str>| {
             view.write(FAMILY, Bytes::from(key), value.map(Bytes::from))

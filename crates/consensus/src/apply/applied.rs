@@ -292,7 +292,11 @@ impl Applied {
     /// The state of a node that has applied nothing.
     #[cfg(test)]
     pub(crate) fn nothing() -> Arc<Applied> {
-        let engine: Arc<dyn Engine> = Arc::new(holdfast_storage::faulty::FaultyDisk::new(1).open().unwrap());
+        let engine: Arc<dyn Engine> = Arc::new(
+            holdfast_storage_testing::faulty::FaultyDisk::new(1)
+                .open()
+                .unwrap(),
+        );
         let stored = Stored::load(&*engine.view(), ShardId(0)).unwrap();
         Arc::new(Applied::open(engine, ShardId(0), &stored, 1 << 20).unwrap())
     }

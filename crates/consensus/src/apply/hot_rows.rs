@@ -355,7 +355,7 @@ impl View for HotView {
 #[cfg(test)]
 mod tests {
     use holdfast_storage::engine::Engine;
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
 
     use super::*;
 

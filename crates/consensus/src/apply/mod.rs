@@ -529,7 +529,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 mod tests {
     use bytes::BytesMut;
     use holdfast_machine::{Sequenced, add_row, envelope};
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
     use openraft::entry::RaftEntry;
     use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 

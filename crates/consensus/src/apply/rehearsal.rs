@@ -151,7 +151,7 @@ mod tests {
     use bytes::BytesMut;
     use holdfast_machine::{Command, Expect, Guard, Mutation, Sequenced, add_row, envelope};
     use holdfast_storage::engine::Engine;
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
     use holdfast_types::{Millis, ShardEpoch, Stamp};
     use openraft::entry::RaftEntry;
 

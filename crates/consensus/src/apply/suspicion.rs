@@ -96,7 +96,7 @@ impl Suspicion {
 #[cfg(test)]
 #[cfg(not(madsim))]
 mod tests {
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
 
     use super::*;
 

@@ -134,7 +134,7 @@ impl Others {
 
 #[cfg(all(test, not(madsim)))]
 mod tests {
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
 
     use super::*;
 

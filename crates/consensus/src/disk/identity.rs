@@ -341,7 +341,7 @@ impl Directories {
 
 #[cfg(all(test, not(madsim)))]
 mod tests {
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
 
     use super::*;
 

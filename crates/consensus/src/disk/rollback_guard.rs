@@ -258,7 +258,7 @@ pub(crate) fn put_back(node: NodeId, has: Option<u64>, had: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
 
     use super::*;
 

@@ -661,7 +661,7 @@ mod tests {
     use std::time::Duration;
 
     use holdfast_storage::engine::{Batch, EngineError};
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
     use openraft::entry::RaftEntry;
     use openraft_rt::Oneshot;
 

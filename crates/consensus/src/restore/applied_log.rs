@@ -164,7 +164,7 @@ fn stored_bytes(entry: &LogEntry) -> usize {
 #[cfg(test)]
 mod tests {
     use holdfast_storage::engine::Engine;
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
     use holdfast_types::ShardId;
     use openraft::entry::RaftEntry;
     use openraft::storage::{IOFlushed, RaftLogStorage};

@@ -443,7 +443,7 @@ pub(super) fn refuse_a_node(engine: &dyn Engine) -> Result<(), RestoreError> {
 #[allow(clippy::unwrap_used, reason = "helpers of tests panic, too")]
 mod tests {
     use holdfast_machine::layout;
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
     use holdfast_wire::internal as wire;
 
     use super::*;

@@ -225,7 +225,7 @@ impl StateChecks {
 #[cfg(test)]
 mod tests {
     use holdfast_storage::engine::{Batch, Engine};
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
 
     use super::*;
     use crate::disk::codec;

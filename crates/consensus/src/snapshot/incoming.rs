@@ -236,7 +236,7 @@ pub(crate) async fn next_part(
 #[cfg(all(test, not(madsim)))]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
     use holdfast_types::Family;
 
     use super::*;

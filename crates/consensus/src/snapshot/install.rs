@@ -149,7 +149,7 @@ mod tests {
 
     use bytes::Bytes;
     use holdfast_storage::engine::Row;
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
 
     use super::*;
     use crate::type_config::{StoredMembership, log_id};

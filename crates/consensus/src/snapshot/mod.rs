@@ -271,7 +271,7 @@ fn place_between(first: &[u8], last: &[u8], key: &[u8]) -> f64 {
 #[cfg(test)]
 mod tests {
     use holdfast_storage::engine::Batch;
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
 
     use super::*;
 

@@ -143,7 +143,7 @@ impl Attempt {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use holdfast_storage::engine::{Batch, Engine};
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
 
     use super::*;
     use crate::snapshot::CHUNK_BYTES;

@@ -228,7 +228,7 @@ pub(super) async fn ingest(
 mod tests {
     use std::time::Duration;
 
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
     use holdfast_types::ShardId;
 
     use super::*;

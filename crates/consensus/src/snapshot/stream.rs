@@ -176,7 +176,7 @@ fn checksum<'r>(rows: impl IntoIterator<Item = (&'r Bytes, &'r Bytes)>) -> u32 {
 #[cfg(test)]
 mod tests {
     use holdfast_storage::engine::{Batch, Engine};
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
     use holdfast_types::ShardId;
 
     use super::*;

@@ -8,9 +8,9 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_storage::contract::rewriting::run;
 use holdfast_storage::engine::{Direction, Engine, Op, Row};
 use holdfast_storage::rewriting::Pass;
+use holdfast_storage_testing::contract::rewriting::run;
 use holdfast_types::SplitMix64;
 use rocksdb::WaitForCompactOptions;
 

@@ -26,10 +26,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_storage::contract::staging::ingest_rows;
 use holdfast_storage::engine::{Batch, Direction, Engine, EngineError, Op, Row, View};
 use holdfast_storage::rewriting::Pass;
 use holdfast_storage_rocksdb::RocksEngine;
+use holdfast_storage_testing::contract::staging::ingest_rows;
 use holdfast_types::{Family, SplitMix64};
 
 use super::{key, log_file, open};

@@ -10,13 +10,13 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_storage::contract::{Factory, Subject};
 use holdfast_storage::engine::{Batch, Checked, Engine, EngineError, Seq, Stall, Usage, View};
 use holdfast_storage::kept::KeptViews;
 use holdfast_storage::rewriting::Rewriting;
 use holdfast_storage::staging::Staging;
 use holdfast_storage_rocksdb::RocksEngine;
 use holdfast_storage_rocksdb::search::texts_in;
+use holdfast_storage_testing::contract::{Factory, Subject};
 use holdfast_types::{Family, SplitMix64};
 
 use super::wal::Log;

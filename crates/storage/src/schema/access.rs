@@ -150,8 +150,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::engine::{Batch, Engine};
-    use crate::faulty::FaultyDisk;
+    use crate::engine::Batch;
+    use crate::memory_store::MemoryStore;
 
     fn rules() -> AccessRules {
         let rule = |caller: &str, roles: &[Role]| (caller.to_owned(), roles.iter().copied().collect());
@@ -201,13 +201,13 @@ mod tests {
 
     #[test]
     fn the_row_is_decoded_again_only_if_it_changed() {
-        let engine = FaultyDisk::new(0).open().unwrap();
+        let engine = MemoryStore::default();
         assert_eq!(read_again(&*engine.view(), None).unwrap(), None);
         let store = |stamp, rules: &AccessRules| {
             let mut batch = Batch::default();
             let value = envelope::encode(0, stamp, &encode(rules));
             batch.put(FAMILY, Bytes::from_static(&KEY), value);
-            engine.write(batch).unwrap();
+            engine.write(batch);
         };
         store(Stamp(9), &rules());
         let first = read_again(&*engine.view(), None).unwrap().unwrap();

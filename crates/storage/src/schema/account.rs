@@ -372,8 +372,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::engine::{Batch, Engine};
-    use crate::faulty::FaultyDisk;
+    use crate::engine::Batch;
+    use crate::memory_store::MemoryStore;
     use crate::schema::arbitrary::{self, account, account_id, hex};
 
     proptest! {
@@ -485,8 +485,7 @@ mod tests {
 
     #[test]
     fn a_listing_sees_its_realm_only_and_goes_on_after_any_id() {
-        let disk = FaultyDisk::new(0);
-        let engine = disk.open().unwrap();
+        let engine = MemoryStore::default();
         let realms = [1, 2, 3].map(arbitrary::realm);
         let mut batch = Batch::default();
         for realm in &realms {
@@ -496,7 +495,7 @@ mod tests {
                 batch.put(FAMILY, key(realm, &account.id), value);
             }
         }
-        engine.write(batch).unwrap();
+        engine.write(batch);
         let view = engine.view();
         for realm in &realms {
             let mut all: Vec<AccountId> = Vec::new();
@@ -530,8 +529,7 @@ mod tests {
 
     #[test]
     fn a_listing_ends_at_damage() {
-        let disk = FaultyDisk::new(0);
-        let engine = disk.open().unwrap();
+        let engine = MemoryStore::default();
         let realm = arbitrary::realm(1);
         let mut batch = Batch::default();
         for number in 0..3 {
@@ -541,7 +539,7 @@ mod tests {
                 "damage",
             );
         }
-        engine.write(batch).unwrap();
+        engine.write(batch);
         let found: Vec<_> = accounts_after(&*engine.view(), &realm, None).collect();
         assert_eq!(found.len(), 1);
         assert!(matches!(found[0], Err(EngineError::Damaged { .. })));

@@ -237,8 +237,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::engine::{Batch, Engine};
-    use crate::faulty::{FaultyDisk, FaultyEngine};
+    use crate::engine::Batch;
+    use crate::memory_store::MemoryStore;
     use crate::schema::arbitrary::hex;
 
     fn at(time: u64, kind: AuditKind) -> AuditPlace {
@@ -271,13 +271,13 @@ mod tests {
         }]
     }
 
-    fn store(engine: &FaultyEngine, place: AuditPlace, records: &Bytes) {
+    fn store(engine: &MemoryStore, place: AuditPlace, records: &Bytes) {
         let Write::Put { key, body, .. } = append(&*engine.view(), place, records).unwrap() else {
             panic!("records are stored")
         };
         let mut batch = Batch::default();
         batch.put(FAMILY, key, envelope::encode(0, Stamp(1), &body));
-        engine.write(batch).unwrap();
+        engine.write(batch);
     }
 
     proptest! {
@@ -309,7 +309,7 @@ mod tests {
 
     #[test]
     fn rows_come_back_newest_first() {
-        let engine = FaultyDisk::new(0).open().unwrap();
+        let engine = MemoryStore::default();
         let stored = encode(Millis(100), AuditKind::Export, &records());
         for time in [100, 300, 200] {
             store(&engine, at(time, AuditKind::Export), &stored);
@@ -333,7 +333,7 @@ mod tests {
 
     #[test]
     fn old_rows_expire_by_time_and_by_size() {
-        let engine = FaultyDisk::new(0).open().unwrap();
+        let engine = MemoryStore::default();
         let stored = encode(Millis(100), AuditKind::Export, &records());
         for time in 0..100 {
             store(&engine, at(time, AuditKind::Refusal), &stored);
@@ -356,7 +356,7 @@ mod tests {
 
     #[test]
     fn rows_of_a_node_whose_clock_is_behind_count_too() {
-        let engine = FaultyDisk::new(0).open().unwrap();
+        let engine = MemoryStore::default();
         let stored = encode(Millis(100), AuditKind::Export, &records());
         for time in 0..20 {
             let behind = at(time, AuditKind::Act);

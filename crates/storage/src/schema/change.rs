@@ -204,8 +204,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::engine::{Batch, Engine};
-    use crate::faulty::FaultyDisk;
+    use crate::engine::Batch;
+    use crate::memory_store::MemoryStore;
     use crate::schema::arbitrary::{change_event, hex};
 
     proptest! {
@@ -288,13 +288,13 @@ mod tests {
 
     #[test]
     fn the_log_is_read_from_any_place_and_one_shard_at_a_time() {
-        let engine = FaultyDisk::new(0).open().unwrap();
+        let engine = MemoryStore::default();
         let mut batch = Batch::default();
         for (shard, index, sequence) in [(0, 1, 0), (0, 2, 0), (0, 2, 1), (0, 9, 0), (1, 1, 0)] {
             let value = envelope::encode(0, Stamp(index), &encode(RealmNumber(1), &event()));
             batch.put(FAMILY, layout::change_key(ShardId(shard), index, sequence), value);
         }
-        engine.write(batch).unwrap();
+        engine.write(batch);
         let view = engine.view();
         let places = |index, sequence| -> Vec<(u64, u32)> {
             let rows = changes_from(&*view, ShardId(0), index, sequence).map(Result::unwrap);

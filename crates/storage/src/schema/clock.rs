@@ -134,12 +134,11 @@ pub(super) fn correct_item(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::Engine;
-    use crate::faulty::FaultyDisk;
+    use crate::memory_store::MemoryStore;
 
     #[test]
     fn the_stored_bytes_stay_the_same() {
-        let mut record = read(&*FaultyDisk::new(0).open().unwrap().view()).unwrap();
+        let mut record = read(&*MemoryStore::default().view()).unwrap();
         (record.value.unconfirmed_ms, record.value.since_stamp) = (1, 2);
         record.value.confirm_time_ms = 3;
         let correction = Correction {

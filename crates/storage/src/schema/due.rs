@@ -192,8 +192,8 @@ mod tests {
     use proptest::sample::select;
 
     use super::*;
-    use crate::engine::{Batch, Engine};
-    use crate::faulty::FaultyDisk;
+    use crate::engine::Batch;
+    use crate::memory_store::MemoryStore;
     use crate::schema::arbitrary::{self, account_id, hex};
 
     const ACTIONS: [DueAction; 3] = [
@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     fn a_sweep_finds_what_is_due_in_every_bucket_and_realm() {
-        let engine = FaultyDisk::new(0).open().unwrap();
+        let engine = MemoryStore::default();
         let realms = [1, 2].map(arbitrary::realm);
         let mut batch = Batch::default();
         for number in 0..300_u64 {
@@ -257,7 +257,7 @@ mod tests {
             let value = envelope::encode(0, Stamp(number), &encode(DueAction::PurgeAccount));
             batch.put(FAMILY, key(&realms[number as usize % 2], &due), value);
         }
-        engine.write(batch).unwrap();
+        engine.write(batch);
         for now in [0, 150, 299, 1_000] {
             let mut found: Vec<DueRow> = dues_until(&*engine.view(), Millis(now), Bucket(0))
                 .collect::<Result<_, _>>()

@@ -98,12 +98,12 @@ mod tests {
     use holdfast_types::Stamp;
 
     use super::*;
-    use crate::engine::{Batch, Engine};
-    use crate::faulty::FaultyDisk;
+    use crate::engine::Batch;
+    use crate::memory_store::MemoryStore;
 
     #[test]
     fn a_cluster_without_the_row_has_level_1() {
-        let engine = FaultyDisk::new(0).open().unwrap();
+        let engine = MemoryStore::default();
         assert_eq!(read(&*engine.view()).unwrap(), 1);
         let Write::Put {
             family, key, body, ..
@@ -114,7 +114,7 @@ mod tests {
         assert_eq!((&key[..], &body[..]), (&b"\0\0\0\0f"[..], &[8, 7][..]));
         let mut batch = Batch::default();
         batch.put(family, key, envelope::encode(0, Stamp(9), &body));
-        engine.write(batch).unwrap();
+        engine.write(batch);
         assert_eq!(read(&*engine.view()).unwrap(), 7);
     }
 }

@@ -173,8 +173,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::engine::{Batch, Engine};
-    use crate::faulty::FaultyDisk;
+    use crate::engine::Batch;
+    use crate::memory_store::MemoryStore;
     use crate::schema::arbitrary;
 
     fn progress(resume_after_index: u64, update_time: u64) -> ImportProgress {
@@ -238,7 +238,7 @@ mod tests {
 
     #[test]
     fn only_imports_at_rest_are_forgotten() {
-        let engine = FaultyDisk::new(0).open().unwrap();
+        let engine = MemoryStore::default();
         let realm = arbitrary::realm(1);
         let mut batch = Batch::default();
         for number in 0..10_u64 {
@@ -246,7 +246,7 @@ mod tests {
             let value = envelope::encode(0, Stamp(number), &encode(&progress(1, number)));
             batch.put(FAMILY, key(&realm, import, &Caller::new("a")), value);
         }
-        engine.write(batch).unwrap();
+        engine.write(batch);
         let writes = |before, limit| {
             let found = forget(&*engine.view(), Millis(before), limit).unwrap();
             found.map_or(0, |mutation| mutation.writes.len())

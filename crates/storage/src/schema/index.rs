@@ -242,8 +242,8 @@ mod tests {
     use holdfast_types::Stamp;
 
     use super::*;
-    use crate::engine::{Batch, Engine};
-    use crate::faulty::{FaultyDisk, FaultyEngine};
+    use crate::engine::Batch;
+    use crate::memory_store::MemoryStore;
     use crate::schema::arbitrary::hex;
 
     const REALM: RealmNumber = RealmNumber(7);
@@ -285,8 +285,8 @@ mod tests {
     }
 
     /// An engine with these index rows, and with each account's list of them.
-    fn engine(rows: &[(&str, &[Bytes])]) -> FaultyEngine {
-        let engine = FaultyDisk::new(0).open().unwrap();
+    fn engine(rows: &[(&str, &[Bytes])]) -> MemoryStore {
+        let engine = MemoryStore::default();
         let mut batch = Batch::default();
         let mut put =
             |key: Bytes, record: &[u8]| batch.put(FAMILY, key, envelope::encode(0, Stamp(1), record));
@@ -297,7 +297,7 @@ mod tests {
                 put(key(REALM, entry, &id(account)), b"");
             }
         }
-        engine.write(batch).unwrap();
+        engine.write(batch);
         engine
     }
 
@@ -380,7 +380,7 @@ mod tests {
 
     #[test]
     fn a_search_ends_at_damage() {
-        let engine = FaultyDisk::new(0).open().unwrap();
+        let engine = MemoryStore::default();
         let mut batch = Batch::default();
         let bad = start(
             REALM,
@@ -391,7 +391,7 @@ mod tests {
             .concat(),
         );
         batch.put(FAMILY, bad.freeze(), "");
-        engine.write(batch).unwrap();
+        engine.write(batch);
         let search = Search {
             field: SearchField::Email,
             states: [AccountState::Active].into(),

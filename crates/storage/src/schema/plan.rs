@@ -153,25 +153,25 @@ mod tests {
     };
 
     use super::*;
-    use crate::engine::{self, Engine};
-    use crate::faulty::{FaultyDisk, FaultyEngine};
+    use crate::engine;
+    use crate::memory_store::MemoryStore;
     use crate::overlay::Staged;
     use crate::schema::arbitrary;
 
     /// The rows of realm 1, whose own row exists, in a cluster with the lowest feature level.
-    fn view(engine: &FaultyEngine) -> RowView {
+    fn view(engine: &MemoryStore) -> RowView {
         view_in(engine, &State::new(ShardId(0)))
     }
 
-    fn view_in(engine: &FaultyEngine, state: &State) -> RowView {
+    fn view_in(engine: &MemoryStore, state: &State) -> RowView {
         let view: Arc<dyn engine::View> = Arc::from(engine.view());
         let realm = realm::read(&*view, RealmNumber(1)).unwrap().unwrap();
         RowView::new(view, Arc::new(realm)).for_a_plan(state, 0)
     }
 
     /// An engine with one realm.
-    fn founded() -> (FaultyEngine, State) {
-        let engine = FaultyDisk::new(0).open().unwrap();
+    fn founded() -> (MemoryStore, State) {
+        let engine = MemoryStore::default();
         let mut state = State::new(ShardId(0));
         let founded = realm::mutation(&arbitrary::realm(1), Expect::Absent);
         assert!(matches!(run(&engine, &mut state, founded), Reply::Applied { .. }));
@@ -179,11 +179,11 @@ mod tests {
     }
 
     /// Encodes a plan on this view and applies it.
-    fn carry_out(engine: &FaultyEngine, state: &mut State, view: &RowView, plan: &Plan) -> Reply {
+    fn carry_out(engine: &MemoryStore, state: &mut State, view: &RowView, plan: &Plan) -> Reply {
         run(engine, state, encode_plan(view, plan).unwrap())
     }
 
-    fn run(engine: &FaultyEngine, state: &mut State, mutation: Mutation) -> Reply {
+    fn run(engine: &MemoryStore, state: &mut State, mutation: Mutation) -> Reply {
         let command = Command {
             era: holdfast_types::Era::FIRST,
             epoch: ShardEpoch(1),
@@ -193,7 +193,7 @@ mod tests {
         let view = engine.view();
         let mut staged = Staged::new(&*view);
         let reply = apply(state, &mut staged, 1, &command).unwrap();
-        engine.write(staged.into_batch()).unwrap();
+        engine.write(staged.into_batch());
         reply
     }
 

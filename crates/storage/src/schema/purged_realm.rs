@@ -150,12 +150,12 @@ mod tests {
     use holdfast_machine::envelope;
 
     use super::*;
-    use crate::engine::{Batch, Engine};
-    use crate::faulty::FaultyDisk;
+    use crate::engine::Batch;
+    use crate::memory_store::MemoryStore;
 
     #[test]
     fn golden_bytes() {
-        let (engine, mut batch) = (FaultyDisk::new(0).open().unwrap(), Batch::default());
+        let (engine, mut batch) = (MemoryStore::default(), Batch::default());
         let rows: [(&[u8], &[u8]); 2] = [
             (b"\0\0\0\0pshop/\0\0\0\x02", b"\x08\x02\x10\x07\x1a\x04lake"),
             (b"\0\0\0\0o\0\0\0\x02ann", b"\x08\x07\x10\x03\x18\x04\x20\x05"),
@@ -167,7 +167,7 @@ mod tests {
                 envelope::encode(0, Stamp(9), record),
             );
         }
-        engine.write(batch).unwrap();
+        engine.write(batch);
         let view = engine.view();
         let shop = PurgedRealm {
             id: RealmId::new("shop").unwrap(),

@@ -363,8 +363,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::engine::{Batch, Engine};
-    use crate::faulty::FaultyDisk;
+    use crate::engine::Batch;
+    use crate::memory_store::MemoryStore;
     use crate::schema::arbitrary::{self, any_realm, hex};
 
     proptest! {
@@ -464,7 +464,7 @@ mod tests {
 
     #[test]
     fn a_known_realm_is_decoded_again_only_if_it_changed() {
-        let engine = FaultyDisk::new(0).open().unwrap();
+        let engine = MemoryStore::default();
         let store = |stamp, realm: &Realm| {
             let mut batch = Batch::default();
             batch.put(
@@ -472,7 +472,7 @@ mod tests {
                 key(realm.number),
                 envelope::encode(0, stamp, &encode(realm)),
             );
-            engine.write(batch).unwrap();
+            engine.write(batch);
         };
         let again = |known: Option<&Arc<Versioned<Realm>>>| {
             read_again(&*engine.view(), RealmNumber(1), known)
@@ -500,7 +500,7 @@ mod tests {
 
     #[test]
     fn realms_are_found_by_number_and_listed() {
-        let engine = FaultyDisk::new(0).open().unwrap();
+        let engine = MemoryStore::default();
         let mut batch = Batch::default();
         for number in [3, 1, 2] {
             for write in mutation(&arbitrary::realm(number), Expect::Absent).writes {
@@ -516,7 +516,7 @@ mod tests {
         // Neighbouring rows: the shard's own state, and a row of another shard.
         batch.put(FAMILY, [&PREFIX[..4], b"s"].concat(), "state");
         batch.put(FAMILY, [0, 0, 0, 1, b'r', 0, 0, 0, 1].to_vec(), "elsewhere");
-        engine.write(batch).unwrap();
+        engine.write(batch);
         let view = engine.view();
         let found = read(&*view, RealmNumber(2)).unwrap().unwrap();
         assert_eq!(

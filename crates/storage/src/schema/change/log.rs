@@ -281,8 +281,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::engine::{Batch, Engine};
-    use crate::faulty::{FaultyDisk, FaultyEngine};
+    use crate::engine::Batch;
+    use crate::memory_store::MemoryStore;
     use crate::schema::change::encode;
 
     const SHARD: ShardId = ShardId(0);
@@ -294,7 +294,7 @@ mod tests {
 
     /// A log with a change of an account at each of these indexes. The stamp is ten times the
     /// index.
-    fn log(floor: u64, changes: &[(u64, &str, u64, Option<u64>)]) -> FaultyEngine {
+    fn log(floor: u64, changes: &[(u64, &str, u64, Option<u64>)]) -> MemoryStore {
         let changes = changes.iter().map(|(index, account, revision, previous)| {
             let previous = previous.map(|index| index * 10);
             (index * 10, *account, *revision, previous)
@@ -304,8 +304,8 @@ mod tests {
 
     /// A log with these changes: the stamp, the account, its revision, and its previous stamp. The
     /// last digit of the stamp is the position within the entry, and the others are the index.
-    fn log_of_entries(floor: u64, changes: &[(u64, &str, u64, Option<u64>)]) -> FaultyEngine {
-        let engine = FaultyDisk::new(0).open().unwrap();
+    fn log_of_entries(floor: u64, changes: &[(u64, &str, u64, Option<u64>)]) -> MemoryStore {
+        let engine = MemoryStore::default();
         let mut batch = Batch::default();
         for (stamp, account, revision, previous) in changes {
             let event = ChangeEvent {
@@ -330,7 +330,7 @@ mod tests {
             ..State::new(SHARD)
         };
         batch.put(Family::Meta, layout::state_key(SHARD), state.encode());
-        engine.write(batch).unwrap();
+        engine.write(batch);
         engine
     }
 

@@ -7,8 +7,8 @@ use holdfast_machine::{Body, Command, Reply, State, apply};
 use holdfast_types::{Account, AccountState, Deletion, Millis, SearchField, ShardEpoch, ShardId};
 
 use super::*;
-use crate::engine::{self, Direction, Engine};
-use crate::faulty::{FaultyDisk, FaultyEngine};
+use crate::engine::{self, Direction};
+use crate::memory_store::MemoryStore;
 use crate::overlay::Staged;
 use crate::schema::arbitrary::{self, hex};
 use crate::schema::{RowView, encode_plan, index};
@@ -17,14 +17,14 @@ const REALM: RealmNumber = RealmNumber(1);
 
 /// One replica.
 struct Replica {
-    engine: FaultyEngine,
+    engine: MemoryStore,
     state: State,
 }
 
 impl Replica {
     fn new() -> Self {
         let mut replica = Replica {
-            engine: FaultyDisk::new(0).open().unwrap(),
+            engine: MemoryStore::default(),
             state: State::new(ShardId(0)),
         };
         assert!(replica.apply(realm::mutation(&arbitrary::realm(1), Expect::Absent)));
@@ -42,7 +42,7 @@ impl Replica {
         let view = self.engine.view();
         let mut staged = Staged::new(&*view);
         let reply = apply(&mut self.state, &mut staged, 1, &command).unwrap();
-        self.engine.write(staged.into_batch()).unwrap();
+        self.engine.write(staged.into_batch());
         matches!(reply, Reply::Applied { .. })
     }
 

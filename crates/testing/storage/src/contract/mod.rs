@@ -23,7 +23,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use holdfast_types::Family;
 
-use crate::engine::{Engine, EngineError};
+use holdfast_storage::engine::{Engine, EngineError};
 
 /// Creates stores to test.
 #[async_trait]

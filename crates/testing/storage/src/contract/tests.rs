@@ -13,11 +13,11 @@ use holdfast_types::Family;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::engine::{Batch, EngineError, Op, Row, Seq, Stall, Usage, View};
 use crate::faulty::{FaultyDisk, FaultyEngine};
-use crate::kept::KeptViews;
-use crate::rewriting::Rewriting;
-use crate::staging::{StagedTable, Staging, StagingLimits};
+use holdfast_storage::engine::{Batch, EngineError, Op, Row, Seq, Stall, Usage, View};
+use holdfast_storage::kept::KeptViews;
+use holdfast_storage::rewriting::Rewriting;
+use holdfast_storage::staging::{StagedTable, Staging, StagingLimits};
 
 /// The bug planted in an engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

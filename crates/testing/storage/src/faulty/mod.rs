@@ -9,7 +9,7 @@
 //!
 //! - [`FaultyDisk::crash`] keeps *any* prefix of the batches written since the last sync, and never
 //!   part of a batch (a torn last record has a wrong checksum, so it counts as lost);
-//! - [staged tables](crate::staging) are ingested and discarded one after the other in random
+//! - [staged tables](holdfast_storage::staging) are ingested and discarded one after the other in random
 //!   order, so a crash keeps any subset of them;
 //! - after a failed sync the engine stops, and even a restart without power failure may lose
 //!   unsynced data;
@@ -20,13 +20,13 @@
 //! - while writes are stopped, a write blocks its caller's thread, as in RocksDB. A simulation has
 //!   only one thread, so it calls [`FaultyDisk::hold_writers_with`] to pause the caller instead;
 //! - after [`FaultyDisk::keep_remnants_with`], deleted rows stay on the disk until an [erasure
-//!   compaction](crate::rewriting) removes them, and [`FaultyDisk::find`] finds them;
+//!   compaction](holdfast_storage::rewriting) removes them, and [`FaultyDisk::find`] finds them;
 //! - dropping an engine writes and syncs nothing.
 //!
 //! Its random choices depend only on the seed, and its only clock is the runtime's. So the same
 //! calls always produce the same disk.
 //!
-//! [`EngineError::Damaged`]: crate::engine::EngineError::Damaged
+//! [`EngineError::Damaged`]: holdfast_storage::engine::EngineError::Damaged
 
 mod disk;
 mod engine;

@@ -1,4 +1,4 @@
-//! The requirements on [erasure compaction](crate::rewriting).
+//! The requirements on [erasure compaction](holdfast_storage::rewriting).
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use holdfast_types::Family;
 use super::Subject;
 use super::duties::{get, pairs, put, rows, write};
 use super::staging::ingest_rows;
-use crate::engine::Batch;
-use crate::rewriting::{Obstacle, Pass, Progress};
+use holdfast_storage::engine::Batch;
+use holdfast_storage::rewriting::{Obstacle, Pass, Progress};
 
 /// The prefix of the texts that these tests search for.
 pub const MARKER: &str = "personal-";

@@ -9,8 +9,8 @@ use holdfast_types::Family;
 
 use super::FaultyEngine;
 use super::remnants::row_contains;
-use crate::engine::{EngineError, Row};
-use crate::staging::{StagedTable, Staging, StagingLimits};
+use holdfast_storage::engine::{EngineError, Row};
+use holdfast_storage::staging::{StagedTable, Staging, StagingLimits};
 
 /// A staged table with its rows.
 pub(super) struct Stored {

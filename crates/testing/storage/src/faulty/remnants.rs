@@ -14,7 +14,7 @@ use bytes::Bytes;
 use holdfast_types::Family;
 
 use super::image::Image;
-use crate::engine::{Batch, Op};
+use holdfast_storage::engine::{Batch, Op};
 
 /// A row as it was written: family, key and value.
 pub(super) type Version = (Family, Bytes, Bytes);

@@ -18,7 +18,7 @@ use super::image::Image;
 use super::kept::Kept;
 use super::remnants::{Remnants, row_contains};
 use super::staging::Stored;
-use crate::engine::{Batch, EngineError, Op, Row, Seq, Stall, View};
+use holdfast_storage::engine::{Batch, EngineError, Op, Row, Seq, Stall, View};
 
 /// The current faults of a disk. The default is a healthy disk. [`FaultyDisk::configure`] changes
 /// the faults while the disk is in use.
@@ -43,7 +43,7 @@ pub struct Faults {
     pub reads_stalled: bool,
     /// The size of the file system. A write that does not fit fails and stops the engine.
     pub capacity_bytes: Option<u64>,
-    /// The value of [`crate::engine::Engine::stall`]. While writes are stopped, a write blocks its
+    /// The value of [`holdfast_storage::engine::Engine::stall`]. While writes are stopped, a write blocks its
     /// caller's thread, as in RocksDB.
     pub stall: Stall,
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_types::Family;
 use rpds::RedBlackTreeMapSync;
 
-use crate::engine::{Batch, Op, Row};
+use holdfast_storage::engine::{Batch, Op, Row};
 
 /// Rows of all families. Cloning costs a few reference counts, because the tables are persistent
 /// trees that share all unchanged parts.

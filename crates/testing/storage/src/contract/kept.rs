@@ -1,4 +1,4 @@
-//! The requirements on [kept views](crate::kept).
+//! The requirements on [kept views](holdfast_storage::kept).
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
@@ -6,7 +6,7 @@ use holdfast_types::Family;
 
 use super::Subject;
 use super::duties::{get, pairs, put, rows, scan, write};
-use crate::engine::{Batch, Direction, EngineError};
+use holdfast_storage::engine::{Batch, Direction, EngineError};
 
 /// A kept view has the same rows after later writes, a restart and a crash.
 pub async fn a_kept_view_outlives_the_process<S: Subject>(mut subject: S) {

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use super::engine::{FaultyEngine, FaultyView};
 use super::image::Image;
 use super::remnants::{Version, row_contains};
-use crate::engine::{Direction, Engine, EngineError, Row, Usage, View};
-use crate::kept::{KeptViews, check_name, costs_too_much, released};
+use holdfast_storage::engine::{Direction, Engine, EngineError, Row, Usage, View};
+use holdfast_storage::kept::{KeptViews, check_name, costs_too_much, released};
 
 /// The kept views of a disk, by name.
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! The requirements on [`Staging`](crate::staging::Staging).
+//! The requirements on [`Staging`](holdfast_storage::staging::Staging).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -7,7 +7,7 @@ use holdfast_types::Family;
 
 use super::Subject;
 use super::duties::{pairs, put, rows, write};
-use crate::engine::{Engine, EngineError, Row};
+use holdfast_storage::engine::{Engine, EngineError, Row};
 
 const HEALTHY: &str = "a healthy engine stages and ingests";
 

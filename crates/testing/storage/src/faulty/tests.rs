@@ -8,9 +8,9 @@ use bytes::Bytes;
 use holdfast_types::Family;
 
 use super::*;
-use crate::engine::{Batch, Direction, Engine, EngineError, Seq, Stall};
-use crate::rewriting::{Obstacle, Progress, Rewriting};
-use crate::staging::Staging;
+use holdfast_storage::engine::{Batch, Direction, Engine, EngineError, Seq, Stall};
+use holdfast_storage::rewriting::{Obstacle, Progress, Rewriting};
+use holdfast_storage::staging::Staging;
 
 fn put(key: u64, value: &'static str) -> Batch {
     let mut batch = Batch::default();

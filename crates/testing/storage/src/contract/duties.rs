@@ -8,7 +8,7 @@ use holdfast_types::Family;
 
 use super::staging::ingest_rows;
 use super::{Factory, Subject};
-use crate::engine::{Batch, Direction, Engine, EngineError, Row, Seq, View};
+use holdfast_storage::engine::{Batch, Direction, Engine, EngineError, Row, Seq, View};
 
 /// The operations of a batch take effect in their order.
 pub async fn a_batch_applies_in_order<S: Subject>(subject: S) {

@@ -14,10 +14,10 @@ use parking_lot::{Mutex, MutexGuard};
 use super::disk::{Disk, Flipped, Shared};
 use super::image::Image;
 use super::slow_reads;
-use crate::engine::{AtOnce, Batch, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View};
-use crate::kept::KeptViews;
-use crate::rewriting::Rewriting;
-use crate::staging::Staging;
+use holdfast_storage::engine::{AtOnce, Batch, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View};
+use holdfast_storage::kept::KeptViews;
+use holdfast_storage::rewriting::Rewriting;
+use holdfast_storage::staging::Staging;
 
 /// An engine on a [`FaultyDisk`](super::FaultyDisk).
 pub struct FaultyEngine {

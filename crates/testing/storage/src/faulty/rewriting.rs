@@ -1,4 +1,4 @@
-//! [Erasure compaction](crate::rewriting) on the simulated disk.
+//! [Erasure compaction](holdfast_storage::rewriting) on the simulated disk.
 //!
 //! Each family takes one step, which lasts longer than a flush and can fail like one. A step has
 //! its effect at its end, so a power cut loses it. While any earlier view is open, a step removes
@@ -11,8 +11,8 @@ use holdfast_types::Family;
 
 use super::FaultyEngine;
 use super::remnants::Version;
-use crate::engine::{Engine, EngineError};
-use crate::rewriting::{Obstacle, Progress, Rewrite, Rewriting};
+use holdfast_storage::engine::{Engine, EngineError};
+use holdfast_storage::rewriting::{Obstacle, Progress, Rewrite, Rewriting};
 
 /// How long a step takes besides its flush.
 const STEP: Duration = Duration::from_millis(10);

@@ -18,7 +18,7 @@ use holdfast_types::{Family, SplitMix64};
 
 use super::Subject;
 use super::duties::{ingest, scan, write};
-use crate::engine::{Batch, Direction, Engine, Op, Row, View};
+use holdfast_storage::engine::{Batch, Direction, Engine, Op, Row, View};
 
 /// Enough families to notice if they are mixed up. They include each use that engines treat
 /// differently: permanent rows, queues, logs and single rows.
