@@ -41,7 +41,7 @@ impl FailStop {
         FailStop { engine, fatal }
     }
 
-    fn watched(&self, view: Box<dyn View>) -> Box<dyn View> {
+    fn wrap_view(&self, view: Box<dyn View>) -> Box<dyn View> {
         let fatal = self.fatal.clone();
         Box::new(FailStopView { view, fatal })
     }
@@ -62,7 +62,7 @@ impl FailStop {
 /// Reports every engine error, although the sink keeps only the first one. A later error usually
 /// follows from an earlier one. But the earlier one may have happened in the background, where no
 /// caller could report it.
-fn told<T>(fatal: &FatalSink, result: Result<T, EngineError>) -> Result<T, EngineError> {
+fn report_error<T>(fatal: &FatalSink, result: Result<T, EngineError>) -> Result<T, EngineError> {
     if let Err(error) = &result
         && !matches!(error, EngineError::NotKept { .. } | EngineError::Locked { .. })
     {
@@ -75,7 +75,7 @@ fn told<T>(fatal: &FatalSink, result: Result<T, EngineError>) -> Result<T, Engin
 impl Engine for FailStop {
     fn write(&self, batch: Batch) -> Result<Seq, EngineError> {
         self.unless_failed()?;
-        told(&self.fatal, self.engine.write(batch))
+        report_error(&self.fatal, self.engine.write(batch))
     }
 
     async fn sync(&self) -> Result<Seq, EngineError> {
@@ -84,7 +84,7 @@ impl Engine for FailStop {
         if planted!("retry-after-failed-sync") {
             return synced;
         }
-        told(&self.fatal, synced)
+        report_error(&self.fatal, synced)
     }
 
     async fn write_and_sync(&self, batch: Batch, written: Written) -> Result<Seq, EngineError> {
@@ -93,16 +93,16 @@ impl Engine for FailStop {
         if planted!("retry-after-failed-sync") {
             return synced;
         }
-        told(&self.fatal, synced)
+        report_error(&self.fatal, synced)
     }
 
     async fn flush(&self) -> Result<Seq, EngineError> {
         self.unless_failed()?;
-        told(&self.fatal, self.engine.flush().await)
+        report_error(&self.fatal, self.engine.flush().await)
     }
 
     fn view(&self) -> Box<dyn View> {
-        self.watched(self.engine.view())
+        self.wrap_view(self.engine.view())
     }
 
     fn rewriting(&self) -> &dyn Rewriting {
@@ -125,7 +125,7 @@ impl Engine for FailStop {
 
     async fn check_rows(&self, family: Family, from: Bytes, bytes_max: u64) -> Result<Checked, EngineError> {
         self.unless_failed()?;
-        told(&self.fatal, self.engine.check_rows(family, from, bytes_max).await)
+        report_error(&self.fatal, self.engine.check_rows(family, from, bytes_max).await)
     }
 
     fn condemn(&self, message: String) -> EngineError {
@@ -151,17 +151,17 @@ impl Engine for FailStop {
 impl KeptViews for FailStop {
     async fn keep(&self, name: &str) -> Result<Box<dyn View>, EngineError> {
         self.unless_failed()?;
-        let view = told(&self.fatal, self.engine.kept_views().keep(name).await)?;
-        Ok(self.watched(view))
+        let view = report_error(&self.fatal, self.engine.kept_views().keep(name).await)?;
+        Ok(self.wrap_view(view))
     }
 
     async fn open(&self, name: &str) -> Result<Option<Box<dyn View>>, EngineError> {
-        let view = told(&self.fatal, self.engine.kept_views().open(name).await)?;
-        Ok(view.map(|view| self.watched(view)))
+        let view = report_error(&self.fatal, self.engine.kept_views().open(name).await)?;
+        Ok(view.map(|view| self.wrap_view(view)))
     }
 
     async fn release(&self, name: &str) -> Result<(), EngineError> {
-        told(&self.fatal, self.engine.kept_views().release(name).await)
+        report_error(&self.fatal, self.engine.kept_views().release(name).await)
     }
 }
 
@@ -179,7 +179,7 @@ impl Staging for FailStop {
         note: Bytes,
     ) -> Result<(), EngineError> {
         self.unless_failed()?;
-        told(
+        report_error(
             &self.fatal,
             self.engine.staging().stage(number, family, rows, note).await,
         )
@@ -187,22 +187,22 @@ impl Staging for FailStop {
 
     async fn staged(&self) -> Result<Vec<StagedTable>, EngineError> {
         self.unless_failed()?;
-        told(&self.fatal, self.engine.staging().staged().await)
+        report_error(&self.fatal, self.engine.staging().staged().await)
     }
 
     async fn discard(&self, from: u64) -> Result<(), EngineError> {
         self.unless_failed()?;
-        told(&self.fatal, self.engine.staging().discard(from).await)
+        report_error(&self.fatal, self.engine.staging().discard(from).await)
     }
 
     async fn clear(&self, family: Family) -> Result<(), EngineError> {
         self.unless_failed()?;
-        told(&self.fatal, self.engine.staging().clear(family).await)
+        report_error(&self.fatal, self.engine.staging().clear(family).await)
     }
 
     async fn ingest(&self, tables: &[StagedTable]) -> Result<(), EngineError> {
         self.unless_failed()?;
-        told(&self.fatal, self.engine.staging().ingest(tables).await)
+        report_error(&self.fatal, self.engine.staging().ingest(tables).await)
     }
 }
 
@@ -210,7 +210,7 @@ impl Rewriting for FailStop {
     fn begin(&self) -> Result<Box<dyn Rewrite>, EngineError> {
         self.unless_failed()?;
         Ok(Box::new(FailStopRewrite {
-            rewrite: told(&self.fatal, self.engine.rewriting().begin())?,
+            rewrite: report_error(&self.fatal, self.engine.rewriting().begin())?,
             node: FailStop::new(self.engine.clone(), self.fatal.clone()),
         }))
     }
@@ -225,21 +225,21 @@ struct FailStopRewrite {
 #[async_trait]
 impl Rewrite for FailStopRewrite {
     fn has_earlier_view(&self) -> Result<bool, EngineError> {
-        told(&self.node.fatal, self.rewrite.has_earlier_view())
+        report_error(&self.node.fatal, self.rewrite.has_earlier_view())
     }
 
     async fn rewrite_some(&mut self) -> Result<Option<Progress>, EngineError> {
         self.node.unless_failed()?;
-        told(&self.node.fatal, self.rewrite.rewrite_some().await)
+        report_error(&self.node.fatal, self.rewrite.rewrite_some().await)
     }
 
     async fn earlier_kept_view(&self) -> Result<Option<String>, EngineError> {
-        told(&self.node.fatal, self.rewrite.earlier_kept_view().await)
+        report_error(&self.node.fatal, self.rewrite.earlier_kept_view().await)
     }
 
     async fn leftover(&self) -> Result<Option<Obstacle>, EngineError> {
         self.node.unless_failed()?;
-        told(&self.node.fatal, self.rewrite.leftover().await)
+        report_error(&self.node.fatal, self.rewrite.leftover().await)
     }
 }
 
@@ -251,10 +251,14 @@ struct FailStopView {
 
 impl FailStopView {
     /// `absent` is what the read returns for rows that do not exist.
-    fn told<T>(&self, read: Result<T, EngineError>, absent: impl FnOnce() -> T) -> Result<T, EngineError> {
+    fn report_error<T>(
+        &self,
+        read: Result<T, EngineError>,
+        absent: impl FnOnce() -> T,
+    ) -> Result<T, EngineError> {
         match read {
             Err(EngineError::Damaged { .. }) if planted!("damage-taken-for-absence") => Ok(absent()),
-            read => told(&self.fatal, read),
+            read => report_error(&self.fatal, read),
         }
     }
 }
@@ -262,19 +266,19 @@ impl FailStopView {
 #[async_trait]
 impl View for FailStopView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.told(self.view.get(family, key), || None)
+        self.report_error(self.view.get(family, key), || None)
     }
 
     fn get_at_once(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
-        self.told(self.view.get_at_once(family, key), || AtOnce::Known(None))
+        self.report_error(self.view.get_at_once(family, key), || AtOnce::Known(None))
     }
 
     async fn fetch(&self, rows: &[(Family, Bytes)]) -> Result<Vec<Option<Bytes>>, EngineError> {
-        self.told(self.view.fetch(rows).await, || vec![None; rows.len()])
+        self.report_error(self.view.fetch(rows).await, || vec![None; rows.len()])
     }
 
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
-        self.told(self.view.multi_get(family, keys), || vec![None; keys.len()])
+        self.report_error(self.view.multi_get(family, keys), || vec![None; keys.len()])
     }
 
     fn scan<'v>(
@@ -285,7 +289,7 @@ impl View for FailStopView {
         direction: Direction,
     ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
         let rows = self.view.scan(family, from, to, direction);
-        Box::new(rows.map(|row| told(&self.fatal, row)))
+        Box::new(rows.map(|row| report_error(&self.fatal, row)))
     }
 
     fn scan_once<'v>(
@@ -296,7 +300,7 @@ impl View for FailStopView {
         Box::new(
             self.view
                 .scan_once(family, from)
-                .map(|row| told(&self.fatal, row)),
+                .map(|row| report_error(&self.fatal, row)),
         )
     }
 }
@@ -363,7 +367,7 @@ mod tests {
     #[test]
     fn a_locked_row_does_not_stop_the_node() {
         let fatal = FatalSink::new();
-        assert!(told::<()>(&fatal, Err(EngineError::Locked { key_id: 1 })).is_err());
+        assert!(report_error::<()>(&fatal, Err(EngineError::Locked { key_id: 1 })).is_err());
         assert_eq!(fatal.reason(), None);
     }
 

@@ -57,7 +57,7 @@ impl FatalSink {
         match AssertUnwindSafe(task).catch_unwind().await {
             Ok(output) => output,
             Err(panic) => {
-                let message = said(&*panic);
+                let message = panic_message(&*panic);
                 self.report(format!(
                     "{what} panicked ({message}). This is a bug in Holdfast, please report it. Restart the node: all \
                      acknowledged data is on its disk"
@@ -112,7 +112,7 @@ impl Default for FatalSink {
 }
 
 /// The message of a panic.
-fn said(panic: &(dyn Any + Send)) -> &str {
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<&'static str>().copied();
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str))
         .unwrap_or("without a message")

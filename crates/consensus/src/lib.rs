@@ -59,7 +59,7 @@ pub use apply::catch_up::CatchUp;
 pub use apply::recent_digests::StateDigest;
 pub use apply::suspicion::Disputes;
 pub use config::{ConsensusConfig, Directory, PeerAddresses, PeerTls};
-pub use disk::founding::{Founding, TwoClusters};
+pub use disk::bootstrap::{BootstrapId, TwoClusters};
 pub use disk::identity::Owner;
 pub use error::{
     BarrierError, FlushError, InitializeError, MembershipError, ProposeError, StartError, Timeout,
@@ -74,10 +74,10 @@ pub use restore::amend::Amending;
 pub use restore::applied_log::{AppliedLog, LogPart};
 pub use restore::bookmark::{Bookmark, RowsSummary};
 pub use restore::from_backup::{Needed, Restoration, RestoreError, Restored};
-pub use restore::from_tables::Unfounded;
+pub use restore::from_tables::LoadTarget;
 pub use restore::new_cluster::NewCluster;
-pub use restore::recovery::{FormerMember, Survivor, found_from_survivor, stored_entries};
-pub use restore::replay::{Moment, Replay, ReplayError, Replayed, archived_command};
+pub use restore::recovery::{FormerMember, Survivor, bootstrap_from_survivor, stored_entries};
+pub use restore::replay::{PointInTime, Replay, ReplayError, Replayed, archived_command};
 pub use restore::state_export::{DamagedChunk, StateChecks, StateExport, chunk_rows, first_row};
 pub use snapshot::staging::NoRoom;
 pub use status::{

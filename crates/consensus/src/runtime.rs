@@ -7,8 +7,8 @@
 //! - `spawn_blocking` runs the function in place instead of on another thread. openraft itself
 //!   never calls it.
 //! - `timeout` is implemented here, because the simulator has no `timeout_at`.
-//! - A panic in a task that openraft starts inside [`raising`], directly or indirectly, stops the
-//!   node. With openraft's own adapter only the task would end, and the node would continue to
+//! - A panic in a task that openraft starts inside [`report_panics`], directly or indirectly, stops
+//!   the node. With openraft's own adapter only the task would end, and the node would continue to
 //!   answer health checks and stale reads.
 
 use std::fmt;
@@ -40,12 +40,12 @@ pub(crate) type PeerServerOf<S> = PeerServiceServer<S, tonic::codegen::IdentityI
 
 tokio::task_local! {
     /// Receives a report if the current task panics.
-    static PANICS: FatalSink;
+    static PANIC_SINK: FatalSink;
 }
 
 /// Runs a future that starts openraft's tasks, so that their panics are reported.
-pub(crate) async fn raising<F: Future>(fatal: &FatalSink, future: F) -> F::Output {
-    PANICS.scope(fatal.clone(), future).await
+pub(crate) async fn report_panics<F: Future>(fatal: &FatalSink, future: F) -> F::Output {
+    PANIC_SINK.scope(fatal.clone(), future).await
 }
 
 /// Lets all other tasks that are ready run first.
@@ -53,21 +53,23 @@ pub(crate) async fn raising<F: Future>(fatal: &FatalSink, future: F) -> F::Outpu
 /// A task that is woken by a message runs before all others on its thread, and would find only that
 /// one message in its queue. A task that works in batches calls this, so that others can send more
 /// first.
-pub(crate) async fn others_first() {
+pub(crate) async fn yield_to_others() {
     tokio::task::yield_now().await;
 }
 
 /// Runs work that may block, without blocking a thread of the runtime. A simulation has only one
 /// thread, and runs the work in place.
-pub(crate) fn run_aside(work: impl FnOnce() + Send + 'static) {
+pub(crate) fn spawn_detached(work: impl FnOnce() + Send + 'static) {
     #[cfg(not(madsim))]
     drop(tokio::task::spawn_blocking(work));
     #[cfg(madsim)]
     work();
 }
 
-/// Like [`run_aside`], for work with a result. The work begins at once.
-pub(crate) fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> BoxFuture<'static, T> {
+/// Like [`spawn_detached`], for work with a result. The work begins at once.
+pub(crate) fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> BoxFuture<'static, T> {
     #[cfg(madsim)]
     return Box::pin(std::future::ready(work()));
     #[cfg(not(madsim))]
@@ -85,24 +87,24 @@ pub(crate) fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static
 }
 
 /// A queue shared by several consumer tasks. One consumer at a time drains all waiting items.
-pub(crate) struct Shared<T>(Arc<tokio_sync::Mutex<tokio_sync::mpsc::UnboundedReceiver<T>>>);
+pub(crate) struct SharedQueue<T>(Arc<tokio_sync::Mutex<tokio_sync::mpsc::UnboundedReceiver<T>>>);
 
-impl<T> Clone for Shared<T> {
+impl<T> Clone for SharedQueue<T> {
     fn clone(&self) -> Self {
-        Shared(Arc::clone(&self.0))
+        SharedQueue(Arc::clone(&self.0))
     }
 }
 
-impl<T> Shared<T> {
+impl<T> SharedQueue<T> {
     pub(crate) fn new(queue: tokio_sync::mpsc::UnboundedReceiver<T>) -> Self {
-        Shared(Arc::new(tokio_sync::Mutex::new(queue)))
+        SharedQueue(Arc::new(tokio_sync::Mutex::new(queue)))
     }
 
     /// Takes everything that is waiting, at least one item. `None` if the queue is closed.
     pub(crate) async fn take(&self) -> Option<Vec<T>> {
         let mut queue = self.0.lock().await;
         let first = queue.recv().await?;
-        Some(with_those_behind(first, &mut queue))
+        Some(drain_after(first, &mut queue))
     }
 
     /// Like [`take`](Self::take), but lets other tasks run after the first item has arrived, so
@@ -111,25 +113,25 @@ impl<T> Shared<T> {
     pub(crate) async fn take_after_others(&self) -> Option<Vec<T>> {
         let mut queue = self.0.lock().await;
         let first = queue.recv().await?;
-        others_first().await;
-        Some(with_those_behind(first, &mut queue))
+        yield_to_others().await;
+        Some(drain_after(first, &mut queue))
     }
 
     /// Takes what is waiting now, if anything. Returns nothing while another consumer is taking
     /// items.
     pub(crate) fn take_waiting(&self) -> Vec<T> {
         match self.0.try_lock() {
-            Ok(mut queue) => waiting_in(&mut queue).collect(),
+            Ok(mut queue) => drain_queue(&mut queue).collect(),
             Err(_) => Vec::new(),
         }
     }
 }
 
-fn with_those_behind<T>(first: T, queue: &mut tokio_sync::mpsc::UnboundedReceiver<T>) -> Vec<T> {
-    std::iter::once(first).chain(waiting_in(queue)).collect()
+fn drain_after<T>(first: T, queue: &mut tokio_sync::mpsc::UnboundedReceiver<T>) -> Vec<T> {
+    std::iter::once(first).chain(drain_queue(queue)).collect()
 }
 
-fn waiting_in<T>(queue: &mut tokio_sync::mpsc::UnboundedReceiver<T>) -> impl Iterator<Item = T> {
+fn drain_queue<T>(queue: &mut tokio_sync::mpsc::UnboundedReceiver<T>) -> impl Iterator<Item = T> {
     std::iter::from_fn(|| queue.try_recv().ok())
 }
 
@@ -199,52 +201,52 @@ impl fmt::Debug for Runtime {
 
 /// A point in monotonic time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Moment(pub(crate) tokio::time::Instant);
+pub(crate) struct RaftInstant(pub(crate) tokio::time::Instant);
 
-impl std::ops::Add<Duration> for Moment {
+impl std::ops::Add<Duration> for RaftInstant {
     type Output = Self;
     fn add(self, other: Duration) -> Self {
-        Moment(self.0 + other)
+        RaftInstant(self.0 + other)
     }
 }
 
-impl std::ops::AddAssign<Duration> for Moment {
+impl std::ops::AddAssign<Duration> for RaftInstant {
     fn add_assign(&mut self, other: Duration) {
         self.0 += other;
     }
 }
 
-impl std::ops::Sub<Duration> for Moment {
+impl std::ops::Sub<Duration> for RaftInstant {
     type Output = Self;
     fn sub(self, other: Duration) -> Self {
-        Moment(self.0 - other)
+        RaftInstant(self.0 - other)
     }
 }
 
-impl std::ops::Sub<Moment> for Moment {
+impl std::ops::Sub<RaftInstant> for RaftInstant {
     type Output = Duration;
-    fn sub(self, other: Moment) -> Duration {
+    fn sub(self, other: RaftInstant) -> Duration {
         self.0 - other.0
     }
 }
 
-impl std::ops::SubAssign<Duration> for Moment {
+impl std::ops::SubAssign<Duration> for RaftInstant {
     fn sub_assign(&mut self, other: Duration) {
         self.0 -= other;
     }
 }
 
-impl Instant for Moment {
+impl Instant for RaftInstant {
     fn now() -> Self {
-        Moment(tokio::time::Instant::now())
+        RaftInstant(tokio::time::Instant::now())
     }
 
     fn checked_add(&self, duration: Duration) -> Option<Self> {
-        self.0.checked_add(duration).map(Moment)
+        self.0.checked_add(duration).map(RaftInstant)
     }
 
     fn checked_sub(&self, duration: Duration) -> Option<Self> {
-        self.0.checked_sub(duration).map(Moment)
+        self.0.checked_sub(duration).map(RaftInstant)
     }
 }
 
@@ -252,7 +254,7 @@ impl AsyncRuntime for Runtime {
     type JoinError = tokio::task::JoinError;
     type JoinHandle<T: OptionalSend + 'static> = tokio::task::JoinHandle<T>;
     type Sleep = tokio::time::Sleep;
-    type Instant = Moment;
+    type Instant = RaftInstant;
     type TimeoutError = Elapsed;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
     type ThreadLocalRng = rand::rngs::ThreadRng;
@@ -264,10 +266,10 @@ impl AsyncRuntime for Runtime {
     {
         // Boxed. Otherwise the code that runs a task would be compiled for each task of openraft.
         let future: BoxFuture<'static, T::Output> = Box::pin(future);
-        match PANICS.try_with(FatalSink::clone) {
+        match PANIC_SINK.try_with(FatalSink::clone) {
             Ok(fatal) => {
                 let guarded = fatal.clone().guard("raft", future);
-                tokio::spawn(PANICS.scope(fatal, guarded).in_current_span())
+                tokio::spawn(PANIC_SINK.scope(fatal, guarded).in_current_span())
             }
             Err(_) => tokio::spawn(future),
         }
@@ -430,33 +432,33 @@ impl<T: OptionalSend> OneshotSender<T> for OnceSender<T> {
     }
 }
 
-pub(crate) struct Watched<T>(tokio_sync::watch::Sender<T>);
-pub(crate) struct Watcher<T>(tokio_sync::watch::Receiver<T>);
+pub(crate) struct WatchTx<T>(tokio_sync::watch::Sender<T>);
+pub(crate) struct WatchRx<T>(tokio_sync::watch::Receiver<T>);
 
-impl<T> Clone for Watched<T> {
+impl<T> Clone for WatchTx<T> {
     fn clone(&self) -> Self {
-        Watched(self.0.clone())
+        WatchTx(self.0.clone())
     }
 }
 
-impl<T> Clone for Watcher<T> {
+impl<T> Clone for WatchRx<T> {
     fn clone(&self) -> Self {
-        Watcher(self.0.clone())
+        WatchRx(self.0.clone())
     }
 }
 
 impl Watch for Channels {
-    type Sender<T: OptionalSend + OptionalSync> = Watched<T>;
-    type Receiver<T: OptionalSend + OptionalSync> = Watcher<T>;
+    type Sender<T: OptionalSend + OptionalSync> = WatchTx<T>;
+    type Receiver<T: OptionalSend + OptionalSync> = WatchRx<T>;
     type Ref<'a, T: OptionalSend + 'a> = tokio_sync::watch::Ref<'a, T>;
 
-    fn channel<T: OptionalSend + OptionalSync>(init: T) -> (Watched<T>, Watcher<T>) {
+    fn channel<T: OptionalSend + OptionalSync>(init: T) -> (WatchTx<T>, WatchRx<T>) {
         let (sender, receiver) = tokio_sync::watch::channel(init);
-        (Watched(sender), Watcher(receiver))
+        (WatchTx(sender), WatchRx(receiver))
     }
 }
 
-impl<T: OptionalSend + OptionalSync> WatchSender<Channels, T> for Watched<T> {
+impl<T: OptionalSend + OptionalSync> WatchSender<Channels, T> for WatchTx<T> {
     fn send(&self, value: T) -> Result<(), watch::SendError<T>> {
         self.0.send(value).map_err(|error| watch::SendError(error.0))
     }
@@ -472,12 +474,12 @@ impl<T: OptionalSend + OptionalSync> WatchSender<Channels, T> for Watched<T> {
         self.0.borrow()
     }
 
-    fn subscribe(&self) -> Watcher<T> {
-        Watcher(self.0.subscribe())
+    fn subscribe(&self) -> WatchRx<T> {
+        WatchRx(self.0.subscribe())
     }
 }
 
-impl<T: OptionalSend + OptionalSync> WatchReceiver<Channels, T> for Watcher<T> {
+impl<T: OptionalSend + OptionalSync> WatchReceiver<Channels, T> for WatchRx<T> {
     async fn changed(&mut self) -> Result<(), watch::RecvError> {
         self.0.changed().await.map_err(|_| watch::RecvError(()))
     }
@@ -518,7 +520,7 @@ mod tests {
     #[tokio::test]
     async fn servers_take_from_a_queue_in_turns() {
         let (queue, waiting) = tokio_sync::mpsc::unbounded_channel();
-        let shared = Shared::new(waiting);
+        let shared = SharedQueue::new(waiting);
         let put = |item| queue.send(item).unwrap();
         put(1);
         put(2);
@@ -555,7 +557,7 @@ mod tests {
             let inner = Runtime::spawn(async { Runtime::spawn(async { panic!("oh") }).await });
             inner.await.unwrap()
         };
-        let ended: Result<(), _> = raising(&fatal, starts).await;
+        let ended: Result<(), _> = report_panics(&fatal, starts).await;
         assert!(ended.unwrap_err().is_panic());
         assert!(fatal.reason().unwrap().contains("raft panicked (oh)"));
     }

@@ -17,17 +17,17 @@ use crate::type_config::{LogEntry, Payload};
 
 tokio::task_local! {
     /// The W3C trace parent of the request that the current task works for.
-    static PARENT: String;
+    static TRACE_PARENT: String;
 }
 
 /// Runs work of a request, so that the messages it causes carry the request's W3C trace parent.
 pub fn traced<F: Future>(trace_parent: String, work: F) -> impl Future<Output = F::Output> {
-    PARENT.scope(trace_parent, work)
+    TRACE_PARENT.scope(trace_parent, work)
 }
 
 /// The trace parent of the request that the current task works for; empty if there is none.
 pub(crate) fn current() -> String {
-    PARENT.try_with(String::clone).unwrap_or_default()
+    TRACE_PARENT.try_with(String::clone).unwrap_or_default()
 }
 
 /// The trace id in a trace parent; empty if there is none.
@@ -36,7 +36,7 @@ pub(crate) fn id(trace_parent: &str) -> &str {
 }
 
 /// The trace ids of the requests that a command came from.
-pub(crate) fn of_command(command: &Command) -> Vec<String> {
+pub(crate) fn command_trace_ids(command: &Command) -> Vec<String> {
     let events: Vec<Bytes> = match &command.body {
         // All events of a mutation are of one request.
         Body::Mutate(mutation) => mutation.events.first().cloned().into_iter().collect(),
@@ -64,33 +64,33 @@ fn event_in(row: Result<SequencedRow, UnreadableRows>) -> Option<Bytes> {
     }
 }
 
-fn of_entry(entry: &LogEntry) -> Vec<String> {
+fn entry_trace_ids(entry: &LogEntry) -> Vec<String> {
     let Payload::Normal(encoded) = &entry.payload else {
         return Vec::new();
     };
     let encoded: &Bytes = &encoded.0;
-    command::decode(encoded).map_or_else(|_| Vec::new(), |command| of_command(&command))
+    command::decode(encoded).map_or_else(|_| Vec::new(), |command| command_trace_ids(&command))
 }
 
 /// The trace parent for a message with these entries: that of the newest change among them. Its
 /// parent id is the log index.
-pub(crate) fn of_entries(entries: &[LogEntry]) -> String {
+pub(crate) fn entries_parent(entries: &[LogEntry]) -> String {
     let newest = entries
         .iter()
         .rev()
-        .find_map(|entry| Some((of_entry(entry).pop()?, entry.log_id.index)));
+        .find_map(|entry| Some((entry_trace_ids(entry).pop()?, entry.log_id.index)));
     newest.map_or_else(String::new, |(id, index)| {
         format!("00-{id}-{:016x}-00", index.max(1))
     })
 }
 
 /// Logs the changes that have arrived at `node`.
-pub(crate) fn arrived(node: NodeId, entries: &[LogEntry]) {
+pub(crate) fn log_arrival(node: NodeId, entries: &[LogEntry]) {
     if !tracing::enabled!(tracing::Level::DEBUG) {
         return;
     }
     for entry in entries {
-        for trace_id in of_entry(entry) {
+        for trace_id in entry_trace_ids(entry) {
             tracing::debug!(node, index = entry.log_id.index, trace_id, "an entry has arrived");
         }
     }

@@ -1,13 +1,13 @@
 //! The state of a cluster is exported and restored as the first member of a new cluster, also as of
-//! a later moment.
+//! a later point in time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use holdfast_consensus::{
-    AppliedLog, ConsensusConfig, EncodedCommand, FatalSink, Group, LogPosition, LogWriter, Moment,
-    NewCluster, PeerAddresses, Replay, ReplayError, Replayed, Restoration, RestoreError, RowsSummary,
+    AppliedLog, ConsensusConfig, EncodedCommand, FatalSink, Group, LogPosition, LogWriter, NewCluster,
+    PeerAddresses, PointInTime, Replay, ReplayError, Replayed, Restoration, RestoreError, RowsSummary,
     StartError, StateChecks,
 };
 use holdfast_machine::{Body, Command, Mutation, Sequenced, State, add_row, envelope};
@@ -22,14 +22,14 @@ use crate::support::{CLUSTER, Cluster, account, put, soon};
 const SHARD: ShardId = ShardId(0);
 
 /// A copy of a cluster's state.
-struct Copied {
+struct StateCopy {
     chunks: Vec<Bytes>,
     position: LogPosition,
     state: State,
     rows: RowsSummary,
 }
 
-async fn copy(cluster: &Cluster, node: u64) -> Copied {
+async fn copy_state(cluster: &Cluster, node: u64) -> StateCopy {
     let group = cluster.group(node);
     group.read_barrier(soon()).await.unwrap();
     let mut export = group.export_state(group.view()).unwrap().unwrap();
@@ -39,7 +39,7 @@ async fn copy(cluster: &Cluster, node: u64) -> Copied {
         checks.add(chunk.clone()).unwrap();
         chunks.push(chunk);
     }
-    Copied {
+    StateCopy {
         chunks,
         position: export.position(),
         state: export.state().clone(),
@@ -60,7 +60,7 @@ fn new_cluster() -> NewCluster {
     }
 }
 
-async fn restore(disk: &FaultyDisk, copied: &Copied) -> Result<State, RestoreError> {
+async fn restore(disk: &FaultyDisk, copied: &StateCopy) -> Result<State, RestoreError> {
     let engine: Arc<dyn Engine> = Arc::new(disk.open()?);
     let mut restoration = Restoration::begin(engine, SHARD, "backup", 0).await?;
     for chunk in &copied.chunks {
@@ -68,7 +68,7 @@ async fn restore(disk: &FaultyDisk, copied: &Copied) -> Result<State, RestoreErr
     }
     let restored = restoration.finish(&copied.rows).await?;
     let state = restored.state().clone();
-    restored.found(&new_cluster(), copied.position).await?;
+    restored.bootstrap(&new_cluster(), copied.position).await?;
     Ok(state)
 }
 
@@ -81,12 +81,12 @@ async fn start(disk: &FaultyDisk, cluster: ClusterId, node: u64) -> Result<Group
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_state_is_the_same_and_belongs_to_a_new_cluster() {
-    let cluster = Cluster::found(|_| {}).await;
+    let cluster = Cluster::bootstrap(|_| {}).await;
     for n in 0..20 {
         cluster.write(&format!("k{n}"), &"x".repeat(60_000)).await;
     }
     let (leader, _) = cluster.leader().await;
-    let copied = copy(&cluster, leader % 3 + 1).await;
+    let copied = copy_state(&cluster, leader % 3 + 1).await;
     cluster.write("later", "is not part of the copy").await;
 
     let disk = FaultyDisk::new(9);
@@ -125,11 +125,11 @@ async fn a_restored_state_is_the_same_and_belongs_to_a_new_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_interrupted_restore_is_no_node_and_can_be_repeated() {
-    let cluster = Cluster::found(|_| {}).await;
+    let cluster = Cluster::bootstrap(|_| {}).await;
     for n in 0..10 {
         cluster.write(&format!("k{n}"), "value").await;
     }
-    let copied = copy(&cluster, cluster.leader().await.0).await;
+    let copied = copy_state(&cluster, cluster.leader().await.0).await;
     let new = new_cluster();
     for seed in 0..30 {
         let disk = FaultyDisk::new(seed);
@@ -160,12 +160,12 @@ async fn an_interrupted_restore_is_no_node_and_can_be_repeated() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_with_other_rows_is_not_accepted() {
-    let cluster = Cluster::found(|_| {}).await;
+    let cluster = Cluster::bootstrap(|_| {}).await;
     cluster.write("k", "value").await;
     let (node, _) = cluster.leader().await;
-    let before = copy(&cluster, node).await;
+    let before = copy_state(&cluster, node).await;
     cluster.write("k", "other").await;
-    let mut after = copy(&cluster, node).await;
+    let mut after = copy_state(&cluster, node).await;
     after.rows = before.rows;
     let error = restore(&FaultyDisk::new(1), &after).await.unwrap_err();
     assert!(matches!(error, RestoreError::Differs { .. }), "{error}");
@@ -177,9 +177,9 @@ async fn a_state_with_other_rows_is_not_accepted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_directory_of_a_node_is_left_alone() {
-    let cluster = Cluster::found(|_| {}).await;
+    let cluster = Cluster::bootstrap(|_| {}).await;
     cluster.write("k", "value").await;
-    let copied = copy(&cluster, 1).await;
+    let copied = copy_state(&cluster, 1).await;
     // Node 2 may apply the write later than the other two.
     assert!(cluster.read(2, "k").await.is_some());
     let disk = cluster.nodes[&2].copy().await;
@@ -215,14 +215,14 @@ async fn propose_at(cluster: &Cluster, wall_ms: u64, body: Body) -> (u64, State)
     (index, group.state())
 }
 
-/// Restores the copy, and applies the entries of a member's log until the moment. `ends` divides
+/// Restores the copy, and applies the entries of a member's log up to `until`. `ends` divides
 /// the log into parts, as in an archive: the last index of each, and the digest after it if there
 /// is one.
 async fn replay(
-    copied: &Copied,
+    copied: &StateCopy,
     log: &AppliedLog,
     ends: &[(u64, Option<[u8; 16]>)],
-    until: Moment,
+    until: PointInTime,
 ) -> Result<Replayed, ReplayError> {
     let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(9).open().unwrap());
     let mut restoration = Restoration::begin(engine, SHARD, "backup", 0).await.unwrap();
@@ -249,9 +249,9 @@ async fn replay(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn archived_entries_lead_to_the_state_of_any_moment() {
-    let cluster = Cluster::found(|_| {}).await;
+    let cluster = Cluster::bootstrap(|_| {}).await;
     write_at(&cluster, 1_000, "a").await;
-    let copied = copy(&cluster, cluster.leader().await.0).await;
+    let copied = copy_state(&cluster, cluster.leader().await.0).await;
     let (b, after_b) = write_at(&cluster, 2_000, "b").await;
     let (c, after_c) = write_at(&cluster, 3_000, "c").await;
     let (d, after_d) = write_at(&cluster, 4_000, "d").await;
@@ -261,17 +261,17 @@ async fn archived_entries_lead_to_the_state_of_any_moment() {
     let digests = [(b, Some(after_b.digest)), (d, Some(after_d.digest))];
     for (until, index, state) in [
         (
-            Moment::Index(copied.position.index),
+            PointInTime::Index(copied.position.index),
             copied.position.index,
             &copied.state,
         ),
-        (Moment::Time(Millis(1_999)), b - 1, &copied.state),
-        (Moment::Time(Millis(2_000)), b, &after_b),
-        (Moment::Index(b), b, &after_b),
-        (Moment::Index(c), c, &after_c),
-        (Moment::Time(Millis(3_999)), c, &after_c),
-        (Moment::Index(d), d, &after_d),
-        (Moment::Newest, d, &after_d),
+        (PointInTime::Time(Millis(1_999)), b - 1, &copied.state),
+        (PointInTime::Time(Millis(2_000)), b, &after_b),
+        (PointInTime::Index(b), b, &after_b),
+        (PointInTime::Index(c), c, &after_c),
+        (PointInTime::Time(Millis(3_999)), c, &after_c),
+        (PointInTime::Index(d), d, &after_d),
+        (PointInTime::Newest, d, &after_d),
     ] {
         let replayed = replay(&copied, &log, &digests, until).await.unwrap();
         assert_eq!(replayed.position.index, index, "{until:?}");
@@ -279,15 +279,17 @@ async fn archived_entries_lead_to_the_state_of_any_moment() {
         assert!(replayed.is_complete && replayed.is_proven, "{until:?}");
     }
 
-    // No archived entry is later than this moment, so the archive may end before it.
-    let replayed = replay(&copied, &log, &digests, Moment::Time(Millis(4_000))).await;
+    // No archived entry is later than this point in time, so the archive may end before it.
+    let replayed = replay(&copied, &log, &digests, PointInTime::Time(Millis(4_000))).await;
     assert!(!replayed.unwrap().is_complete);
     let without = [(b, Some(after_b.digest)), (d, None)];
-    let replayed = replay(&copied, &log, &without, Moment::Index(c)).await.unwrap();
+    let replayed = replay(&copied, &log, &without, PointInTime::Index(c))
+        .await
+        .unwrap();
     assert!(replayed.is_complete && !replayed.is_proven);
 
     let wrong = [(b, None), (d, Some(after_c.digest))];
-    let refused = replay(&copied, &log, &wrong, Moment::Index(c)).await;
+    let refused = replay(&copied, &log, &wrong, PointInTime::Index(c)).await;
     assert!(matches!(refused, Err(ReplayError::Differs { index }) if index == d));
 }
 
@@ -307,9 +309,9 @@ fn sequenced(base: [u8; 16], time: Millis) -> Body {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_time_of_an_entry_without_effect_does_not_count() {
-    let cluster = Cluster::found(|_| {}).await;
+    let cluster = Cluster::bootstrap(|_| {}).await;
     write_at(&cluster, 1_000, "a").await;
-    let copied = copy(&cluster, cluster.leader().await.0).await;
+    let copied = copy_state(&cluster, cluster.leader().await.0).await;
     let on_another_state = sequenced([7; 16], Millis(9_000));
     let (without_effect, unchanged) = propose_at(&cluster, 1_000, on_another_state).await;
     assert_eq!(unchanged, copied.state);
@@ -324,7 +326,7 @@ async fn the_time_of_an_entry_without_effect_does_not_count() {
         (3_000, c, &after_c),
         (3_999, c, &after_c),
     ] {
-        let until = Moment::Time(Millis(time));
+        let until = PointInTime::Time(Millis(time));
         let replayed = replay(&copied, &log, &[(d, Some(after_d.digest))], until).await;
         let replayed = replayed.unwrap();
         assert_eq!(replayed.position.index, index, "{until:?}");
@@ -335,13 +337,13 @@ async fn the_time_of_an_entry_without_effect_does_not_count() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replay_notices_missing_entries_and_another_history() {
-    let cluster = Cluster::found(|_| {}).await;
+    let cluster = Cluster::bootstrap(|_| {}).await;
     write_at(&cluster, 1_000, "a").await;
-    let mut copied = copy(&cluster, cluster.leader().await.0).await;
+    let mut copied = copy_state(&cluster, cluster.leader().await.0).await;
     let (b, _) = write_at(&cluster, 2_000, "b").await;
     let log = cluster.group(cluster.leader().await.0).applied_log();
     copied.position.term += 1;
-    let refused = replay(&copied, &log, &[(b, None)], Moment::Newest).await;
+    let refused = replay(&copied, &log, &[(b, None)], PointInTime::Newest).await;
     assert!(matches!(refused, Err(ReplayError::OtherHistory { .. })));
     copied.position.term -= 1;
     copied.position.index -= 2;
@@ -352,7 +354,7 @@ async fn a_replay_notices_missing_entries_and_another_history() {
         restoration.add(chunk.clone()).await.unwrap();
     }
     let restored = restoration.finish(&copied.rows).await.unwrap();
-    let mut replay = Replay::begin(restored, copied.position, Moment::Newest).unwrap();
+    let mut replay = Replay::begin(restored, copied.position, PointInTime::Newest).unwrap();
     let refused = replay
         .add(part.previous_term(), part.stored().collect(), None)
         .await;

@@ -1,4 +1,4 @@
-//! A group purges its log on request, so that a pass can remove what the entries contain.
+//! A group purges its log on request, so that erasure compaction can remove the rows in it.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::support::{Cluster, soon};
 
 /// Asks for the purge until the answer is the expected one.
-async fn ask_until(group: &Group, index: u64, expected: Result<(), LogKept>) {
+async fn purge_until(group: &Group, index: u64, expected: Result<(), LogKept>) {
     let until = soon();
     group.wait_applied(index, until).await.unwrap();
     loop {
@@ -24,7 +24,7 @@ async fn ask_until(group: &Group, index: u64, expected: Result<(), LogKept>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replaced_row_leaves_the_disks_of_an_idle_cluster() {
-    let mut cluster = Cluster::found(|_| {}).await;
+    let mut cluster = Cluster::bootstrap(|_| {}).await;
     for node in cluster.nodes.values() {
         node.disk.keep_remnants_with(b"lovelace");
     }
@@ -33,7 +33,7 @@ async fn a_replaced_row_leaves_the_disks_of_an_idle_cluster() {
     for (id, node) in &cluster.nodes {
         // Readers share this view until the next entry is applied, and there is none.
         assert_eq!(cluster.read(*id, "ada").await.as_deref(), Some("erased"));
-        ask_until(node.group(), index, Ok(())).await;
+        purge_until(node.group(), index, Ok(())).await;
         assert!(node.disk.find(b"lovelace").is_some());
         let (mut pass, until) = (Pass::begin(node.engine()).unwrap(), soon());
         while let Some(progress) = pass.step().await.unwrap() {
@@ -60,7 +60,7 @@ async fn a_replaced_row_leaves_the_disks_of_an_idle_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_is_still_kept_for_an_absent_member_and_for_the_archive() {
-    let mut cluster = Cluster::found(|config| config.is_log_archived = true).await;
+    let mut cluster = Cluster::bootstrap(|config| config.is_log_archived = true).await;
     cluster.write("ada", "lovelace").await;
     cluster.assert_equal().await;
     let (leader, _) = cluster.leader().await;
@@ -69,11 +69,11 @@ async fn the_log_is_still_kept_for_an_absent_member_and_for_the_archive() {
     let index = cluster.write("ada", "erased").await;
 
     let group = cluster.group(leader).clone();
-    ask_until(&group, index, Err(LogKept::ForArchive)).await;
+    purge_until(&group, index, Err(LogKept::ForArchive)).await;
     group.applied_log().set_archived(index);
-    ask_until(&group, index, Err(LogKept::ForMember(absent))).await;
+    purge_until(&group, index, Err(LogKept::ForMember(absent))).await;
     assert_eq!(group.status().purged, None);
     cluster.start(absent).await;
-    ask_until(&group, index, Ok(())).await;
+    purge_until(&group, index, Ok(())).await;
     cluster.assert_equal().await;
 }

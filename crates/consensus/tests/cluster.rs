@@ -24,7 +24,7 @@ fn short_log(config: &mut ConsensusConfig) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survives_crashes_of_a_follower_and_of_the_leader() {
-    let mut cluster = Cluster::found(defaults).await;
+    let mut cluster = Cluster::bootstrap(defaults).await;
     let (leader, term) = cluster.leader().await;
     let follower = leader % 3 + 1;
 
@@ -93,7 +93,7 @@ async fn survives_crashes_of_a_follower_and_of_the_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn proposals_are_pinned_to_their_term() {
-    let cluster = Cluster::found(defaults).await;
+    let cluster = Cluster::bootstrap(defaults).await;
     let (leader, term) = cluster.leader().await;
     let stale = cluster
         .group(leader)
@@ -113,7 +113,7 @@ async fn proposals_are_pinned_to_their_term() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_minority_neither_reads_nor_writes() {
-    let mut cluster = Cluster::found(defaults).await;
+    let mut cluster = Cluster::bootstrap(defaults).await;
     let (leader, term) = cluster.leader().await;
     cluster.write("k", "v").await;
     for id in (1..=3).filter(|id| *id != leader) {
@@ -136,7 +136,7 @@ async fn a_minority_neither_reads_nor_writes() {
 /// The followers are a quorum, so they apply entries that the leader's disk has not taken yet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_on_a_slow_leader_includes_what_a_follower_has_shown() {
-    let cluster = Cluster::found(defaults).await;
+    let cluster = Cluster::bootstrap(defaults).await;
     let (leader, _) = cluster.leader().await;
     cluster.nodes[&leader]
         .disk
@@ -161,7 +161,7 @@ async fn a_read_on_a_slow_leader_includes_what_a_follower_has_shown() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_are_added_and_removed() {
-    let mut cluster = Cluster::found(short_log).await;
+    let mut cluster = Cluster::bootstrap(short_log).await;
     for n in 0..100 {
         cluster.write(&format!("k{n}"), "v").await;
     }
@@ -233,7 +233,7 @@ async fn members_are_added_and_removed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_hands_over_on_request_and_when_its_disk_is_stuck() {
-    let cluster = Cluster::found(defaults).await;
+    let cluster = Cluster::bootstrap(defaults).await;
     let (leader, _) = cluster.leader().await;
     let to = leader % 3 + 1;
     cluster.write("k", "v").await;
@@ -296,7 +296,7 @@ async fn a_leader_hands_over_on_request_and_when_its_disk_is_stuck() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_sync_stops_the_node() {
-    let cluster = Cluster::found(defaults).await;
+    let cluster = Cluster::bootstrap(defaults).await;
     let (leader, term) = cluster.leader().await;
     cluster.nodes[&leader]
         .disk
@@ -411,7 +411,7 @@ async fn a_node_without_data_ignores_candidates_that_do_not_know_its_directory()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wiped_node_is_refused_under_its_old_id() {
-    let mut cluster = Cluster::found(defaults).await;
+    let mut cluster = Cluster::bootstrap(defaults).await;
     let (leader, _) = cluster.leader().await;
     let follower = leader % 3 + 1;
     cluster.write("k", "v").await;
@@ -432,7 +432,7 @@ async fn a_wiped_node_is_refused_under_its_old_id() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wiped_node_does_not_vote_for_a_candidate_it_never_contacted() {
-    let mut cluster = Cluster::found(defaults).await;
+    let mut cluster = Cluster::bootstrap(defaults).await;
     let (leader, _) = cluster.leader().await;
     let (follower, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     cluster.write("k", "v").await;
@@ -458,7 +458,7 @@ async fn a_wiped_node_does_not_vote_for_a_candidate_it_never_contacted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_removed_itself_makes_no_more_changes() {
-    let mut cluster = Cluster::found(defaults).await;
+    let mut cluster = Cluster::bootstrap(defaults).await;
     let (leader, _) = cluster.leader().await;
     let other = leader % 3 + 1;
     let group = cluster.group(leader).clone();
@@ -474,7 +474,7 @@ async fn a_leader_that_removed_itself_makes_no_more_changes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_read_fails_when_its_node_stops() {
-    let mut cluster = Cluster::found(defaults).await;
+    let mut cluster = Cluster::bootstrap(defaults).await;
     let (leader, _) = cluster.leader().await;
     let left = leader % 3 + 1;
     cluster.crash(leader).await;
@@ -515,7 +515,7 @@ async fn restore_older_copy(cluster: &mut Cluster, node: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_restored_from_an_older_copy_stops_only_its_own_node() {
-    let mut cluster = Cluster::found(defaults).await;
+    let mut cluster = Cluster::bootstrap(defaults).await;
     let (leader, term) = cluster.leader().await;
     let follower = leader % 3 + 1;
     restore_older_copy(&mut cluster, follower).await;
@@ -539,7 +539,7 @@ async fn a_directory_restored_from_an_older_copy_stops_only_its_own_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_restored_from_an_older_copy_cannot_help_elect_a_leader() {
-    let mut cluster = Cluster::found(defaults).await;
+    let mut cluster = Cluster::bootstrap(defaults).await;
     let (leader, _) = cluster.leader().await;
     let (follower, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     restore_older_copy(&mut cluster, follower).await;
@@ -569,7 +569,7 @@ async fn a_node_restored_from_an_older_copy_cannot_help_elect_a_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_hands_over_when_its_engine_stops_writes() {
-    let cluster = Cluster::found(defaults).await;
+    let cluster = Cluster::bootstrap(defaults).await;
     let (leader, term) = cluster.leader().await;
     cluster.write("k", "v").await;
     let stall = |stall| {
@@ -603,7 +603,7 @@ async fn a_leader_hands_over_when_its_engine_stops_writes() {
 /// is not enough.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_that_would_cost_the_quorum_is_refused() {
-    let mut cluster = Cluster::found(defaults).await;
+    let mut cluster = Cluster::bootstrap(defaults).await;
     let (leader, term) = cluster.leader().await;
     let (follower, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     let index = cluster.write("k", "v").await;
@@ -660,7 +660,7 @@ async fn a_change_that_would_cost_the_quorum_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unfinished_membership_change_can_be_reverted_without_its_majority() {
-    let mut cluster = Cluster::found(defaults).await;
+    let mut cluster = Cluster::bootstrap(defaults).await;
     let (leader, term) = cluster.leader().await;
     let (follower, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     cluster.write("k", "v").await;
@@ -708,7 +708,7 @@ async fn an_unfinished_membership_change_can_be_reverted_without_its_majority() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_not_handed_to_a_node_that_does_not_answer() {
-    let mut cluster = Cluster::found(defaults).await;
+    let mut cluster = Cluster::bootstrap(defaults).await;
     let (leader, term) = cluster.leader().await;
     let (follower, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     cluster.write("k", "v").await;
@@ -725,7 +725,7 @@ async fn leadership_is_not_handed_to_a_node_that_does_not_answer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_node_reports_a_leader_when_the_quorum_is_lost() {
-    let mut cluster = Cluster::found(defaults).await;
+    let mut cluster = Cluster::bootstrap(defaults).await;
     let (leader, _) = cluster.leader().await;
     let (follower, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     cluster.write("k", "v").await;

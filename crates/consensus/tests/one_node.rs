@@ -25,14 +25,14 @@ use uuid::Uuid;
 /// An engine that counts syncs. On request, reading from it panics, which simulates a bug in one of
 /// Raft's tasks.
 #[derive(Debug)]
-struct Watched {
+struct CountingEngine {
     engine: FaultyEngine,
     syncs: AtomicU64,
     panic: AtomicBool,
 }
 
 #[async_trait]
-impl Engine for Watched {
+impl Engine for CountingEngine {
     fn write(&self, batch: Batch) -> Result<Seq, EngineError> {
         self.engine.write(batch)
     }
@@ -83,7 +83,7 @@ impl Engine for Watched {
 /// A node with several Raft groups, one for each shard. The node is the only member of each group.
 struct Node {
     disk: FaultyDisk,
-    engine: Arc<Watched>,
+    engine: Arc<CountingEngine>,
     fatal: FatalSink,
     groups: Vec<Group>,
 }
@@ -91,7 +91,7 @@ struct Node {
 impl Node {
     async fn start(shards: std::ops::Range<u32>) -> Self {
         let disk = FaultyDisk::new(1);
-        let engine = Arc::new(Watched {
+        let engine = Arc::new(CountingEngine {
             engine: disk.open().unwrap(),
             syncs: AtomicU64::new(0),
             panic: AtomicBool::new(false),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use holdfast_consensus::{
     ConsensusConfig, EncodedCommand, FatalSink, Group, LogWriter, NewCluster, PeerAddresses, Survivor,
-    found_from_survivor,
+    bootstrap_from_survivor,
 };
 use holdfast_machine::{Body, Command, Expect, Sequenced, State, add_row, envelope};
 use holdfast_storage::command;
@@ -23,7 +23,7 @@ const SHARD: ShardId = ShardId(0);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_node_becomes_a_new_cluster_with_its_whole_log() {
-    let mut cluster = Cluster::found(|_| {}).await;
+    let mut cluster = Cluster::bootstrap(|_| {}).await;
     for n in 0..50 {
         cluster.write(&format!("k{n}"), "value").await;
     }
@@ -68,7 +68,7 @@ async fn the_last_node_becomes_a_new_cluster_with_its_whole_log() {
         node_id: 9,
         addresses: PeerAddresses::default(),
     };
-    found_from_survivor(&*engine, SHARD, &new).await.unwrap();
+    bootstrap_from_survivor(&*engine, SHARD, &new).await.unwrap();
     drop(engine);
 
     for _restart in 0..2 {

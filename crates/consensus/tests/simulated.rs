@@ -141,7 +141,7 @@ fn crash(member: &Member) {
 }
 
 /// Waits until a restarted member runs.
-async fn running(member: &Member) -> Group {
+async fn wait_running(member: &Member) -> Group {
     loop {
         if let Some(group) = member.group.lock().unwrap().clone() {
             return group;
@@ -150,7 +150,7 @@ async fn running(member: &Member) -> Group {
     }
 }
 
-async fn story() -> (Vec<u64>, State) {
+async fn run_failures() -> (Vec<u64>, State) {
     let members = group_of(3);
     let mut indexes = write(&members, None, 0..30).await;
 
@@ -165,7 +165,7 @@ async fn story() -> (Vec<u64>, State) {
     let point = group.read_barrier(deadline).await.unwrap();
     let mut states = Vec::new();
     for member in members.values() {
-        let group = running(member).await;
+        let group = wait_running(member).await;
         group.wait_applied(point.index, deadline).await.unwrap();
         group.read_barrier(deadline).await.unwrap();
         let (state, view) = (group.state(), group.view());
@@ -183,7 +183,7 @@ async fn story() -> (Vec<u64>, State) {
 }
 
 /// How long a follower lags after an absence, for absences of many lengths.
-async fn absences() -> Vec<Duration> {
+async fn measure_absence_lags() -> Vec<Duration> {
     let members = group_of(3);
     write(&members, None, 0..10).await;
     let (leading, ..) = leader(&members, None).await;
@@ -197,7 +197,7 @@ async fn absences() -> Vec<Duration> {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         Handle::current().restart(follower.node.id());
-        let group = running(follower).await;
+        let group = wait_running(follower).await;
         let back = Instant::now();
         let index = write(&members, None, 11..12).await[0];
         let deadline = back + Duration::from_secs(30);
@@ -214,7 +214,7 @@ async fn absences() -> Vec<Duration> {
 
 /// Hands over leadership several times while clients read, and returns the longest time that a read
 /// took.
-async fn hand_overs() -> Duration {
+async fn measure_handovers() -> Duration {
     let members = group_of(3);
     write(&members, None, 0..10).await;
     let longest = Arc::new(Mutex::new(Duration::ZERO));
@@ -243,9 +243,9 @@ async fn hand_overs() -> Duration {
     *longest.lock().unwrap()
 }
 
-/// Lets each of five voters run only for moments, as a limit on its CPU time does. Returns by how
-/// much the term rises in a minute.
-async fn starved() -> u64 {
+/// Lets each of five voters run only in short bursts, as a limit on its CPU time does. Returns by
+/// how much the term rises in a minute.
+async fn count_starved_terms() -> u64 {
     let members = group_of(5);
     write(&members, None, 0..10).await;
     let (_, _, first_term) = leader(&members, None).await;
@@ -284,14 +284,14 @@ fn simulation() -> (u64, Runtime) {
 #[test]
 fn a_simulated_cluster_survives_its_leader() {
     let (seed, runtime) = simulation();
-    let (indexes, state) = runtime.block_on(story());
+    let (indexes, state) = runtime.block_on(run_failures());
     println!("seed {seed}: {indexes:?} {:?}", state.digest);
 }
 
 #[test]
 fn readers_do_not_wait_for_a_leader_that_hands_over() {
     let (seed, runtime) = simulation();
-    let longest = runtime.block_on(hand_overs());
+    let longest = runtime.block_on(measure_handovers());
     println!("seed {seed}: {longest:?}");
     assert!(longest < Duration::from_millis(300), "{longest:?}");
 }
@@ -299,7 +299,7 @@ fn readers_do_not_wait_for_a_leader_that_hands_over() {
 #[test]
 fn a_returning_member_does_not_wait_for_the_end_of_a_pause() {
     let (seed, runtime) = simulation();
-    let lags = runtime.block_on(absences());
+    let lags = runtime.block_on(measure_absence_lags());
     println!("seed {seed}: {lags:?}");
     // Two heartbeats, plus the time for the messages.
     let most = Duration::from_millis(250);
@@ -309,6 +309,6 @@ fn a_returning_member_does_not_wait_for_the_end_of_a_pause() {
 #[test]
 fn voters_that_are_short_of_cpu_time_keep_their_leader() {
     let (seed, runtime) = simulation();
-    let elections = runtime.block_on(starved());
+    let elections = runtime.block_on(count_starved_terms());
     assert_eq!(elections, 0, "seed {seed}");
 }

@@ -21,7 +21,7 @@ fn short_log(config: &mut ConsensusConfig) {
 /// A cluster with one follower that is down and needs entries that the others have purged. Returns
 /// the cluster, the leader and that follower.
 async fn behind_the_purged_log() -> (Cluster, NodeId, NodeId) {
-    let mut cluster = Cluster::found(short_log).await;
+    let mut cluster = Cluster::bootstrap(short_log).await;
     let (leader, _) = cluster.leader().await;
     let follower = leader % 3 + 1;
     cluster.write("old", "value").await;
@@ -142,41 +142,43 @@ async fn a_member_that_installs_slowly_catches_up_under_load() {
 }
 
 /// The id of the node that joins.
-const NEW: NodeId = 4;
+const NEW_NODE: NodeId = 4;
 /// The rows in the snapshot for that node. Together they fill all buffers on the way.
 const ROWS: usize = 200;
 const ROW_BYTES: usize = 60_000;
 /// A connection is held up after this many bytes. Only a snapshot has so many.
-const FREE_BYTES: usize = 1 << 20;
+const UNBLOCKED_BYTES: usize = 1 << 20;
 /// Longer than it takes to close another connection that answers no pings.
 const PAUSE: Duration = Duration::from_secs(5);
 
 /// A cluster whose leader is in the middle of sending a snapshot to a new node, and the link to
 /// that node, which holds the snapshot up.
 async fn sending_a_snapshot(adjust: fn(&mut ConsensusConfig)) -> (Cluster, Proxy) {
-    let mut cluster = Cluster::found(adjust).await;
+    let mut cluster = Cluster::bootstrap(adjust).await;
     for n in 0..ROWS {
         cluster.write(&format!("k{n}"), &"x".repeat(ROW_BYTES)).await;
     }
     wait_for_purges(&cluster, 1..=3).await;
-    cluster.nodes.insert(NEW, Node::new(NEW));
-    cluster.start(NEW).await;
-    let mut addresses = cluster.nodes[&NEW].joining_addresses();
+    cluster.nodes.insert(NEW_NODE, Node::new(NEW_NODE));
+    cluster.start(NEW_NODE).await;
+    let mut addresses = cluster.nodes[&NEW_NODE].joining_addresses();
     let link = Proxy::to(addresses.peer.clone()).await;
-    link.allow(FREE_BYTES);
+    link.allow(UNBLOCKED_BYTES);
     addresses.peer = link.address.to_string();
     let (leader, _) = cluster.leader().await;
-    let added = cluster.group(leader).add_learner(NEW, addresses, None, soon());
+    let added = cluster
+        .group(leader)
+        .add_learner(NEW_NODE, addresses, None, soon());
     added.await.unwrap();
-    link.wait_for(FREE_BYTES, soon()).await;
+    link.wait_for(UNBLOCKED_BYTES, soon()).await;
     (cluster, link)
 }
 
 /// Waits until the new node has all rows. Returns whether they were sent only once.
 async fn catches_up_at_first_try(cluster: &Cluster, link: &Proxy) -> bool {
-    let row = cluster.read(NEW, &format!("k{}", ROWS - 1)).await;
+    let row = cluster.read(NEW_NODE, &format!("k{}", ROWS - 1)).await;
     assert_eq!(row.map(|value| value.len()), Some(ROW_BYTES));
-    link.bytes() < ROWS * ROW_BYTES + FREE_BYTES
+    link.bytes() < ROWS * ROW_BYTES + UNBLOCKED_BYTES
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -195,7 +197,7 @@ async fn a_snapshot_continues_after_the_disk_of_the_receiver_has_stalled() {
         config.snapshot_install_ms_max = 60_000;
     })
     .await;
-    let disk = &cluster.nodes[&NEW].disk;
+    let disk = &cluster.nodes[&NEW_NODE].disk;
     disk.configure(|faults| faults.sync_stalled = true);
     link.release();
     tokio::time::sleep(PAUSE).await;
@@ -211,7 +213,7 @@ async fn a_snapshot_is_given_up_if_the_disk_of_the_receiver_stalls_for_too_long(
         config.snapshot_install_ms_max = 1_500;
     })
     .await;
-    let disk = &cluster.nodes[&NEW].disk;
+    let disk = &cluster.nodes[&NEW_NODE].disk;
     disk.configure(|faults| faults.sync_stalled = true);
     link.release();
     let (leader, _) = cluster.leader().await;
@@ -243,17 +245,20 @@ async fn a_snapshot_continues_after_a_power_cut_of_the_receiver_at_90_percent() 
     let all = ROWS * ROW_BYTES;
     link.allow(all / 10 * 9);
     let until = soon();
-    while cluster.nodes[&NEW].disk.used_bytes() < all as u64 / 10 * 8 {
+    while cluster.nodes[&NEW_NODE].disk.used_bytes() < all as u64 / 10 * 8 {
         assert!(Instant::now() < until, "too few tables are staged");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    cluster.crash(NEW).await;
+    cluster.crash(NEW_NODE).await;
     link.cut().await;
     for n in 0..200 {
         cluster.write(&format!("later {n}"), "value").await;
     }
-    cluster.start(NEW).await;
-    assert_eq!(cluster.read(NEW, "later 199").await.as_deref(), Some("value"));
+    cluster.start(NEW_NODE).await;
+    assert_eq!(
+        cluster.read(NEW_NODE, "later 199").await.as_deref(),
+        Some("value")
+    );
     assert!(link.bytes() < all / 10 * 12, "{} bytes were sent", link.bytes());
     cluster.assert_equal().await;
 }
@@ -261,21 +266,31 @@ async fn a_snapshot_continues_after_a_power_cut_of_the_receiver_at_90_percent() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_is_too_small_is_refused_before_any_row_is_sent() {
     let (mut cluster, leader, _) = behind_the_purged_log().await;
-    let node = Node::new(NEW);
+    let node = Node::new(NEW_NODE);
     node.disk
         .configure(|faults| faults.capacity_bytes = Some(3 << 19));
-    cluster.nodes.insert(NEW, node);
-    cluster.start(NEW).await;
-    let (group, addresses) = (cluster.group(leader), cluster.nodes[&NEW].joining_addresses());
-    group.add_learner(NEW, addresses, None, soon()).await.unwrap();
-    let refused = group.promote(NEW, None, soon()).await.unwrap_err().to_string();
+    cluster.nodes.insert(NEW_NODE, node);
+    cluster.start(NEW_NODE).await;
+    let (group, addresses) = (
+        cluster.group(leader),
+        cluster.nodes[&NEW_NODE].joining_addresses(),
+    );
+    group
+        .add_learner(NEW_NODE, addresses, None, soon())
+        .await
+        .unwrap();
+    let refused = group
+        .promote(NEW_NODE, None, soon())
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(
         refused.contains("needs 2 MiB") && refused.contains("only 1 MiB"),
         "{refused}"
     );
-    let disk = &cluster.nodes[&NEW].disk;
+    let disk = &cluster.nodes[&NEW_NODE].disk;
     assert!(disk.used_bytes() < ROW_BYTES as u64);
 
     disk.configure(|faults| faults.capacity_bytes = None);
-    assert!(cluster.read(NEW, "k199").await.is_some());
+    assert!(cluster.read(NEW_NODE, "k199").await.is_some());
 }

@@ -48,9 +48,9 @@ impl Log {
     }
 }
 
-const WRITE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
-const READ: &str = "5cf92f3577b34da6a3ce929d0e0e4737";
-const TRANSFER: &str = "6df92f3577b34da6a3ce929d0e0e4738";
+const WRITE_TRACE_ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
+const READ_TRACE_ID: &str = "5cf92f3577b34da6a3ce929d0e0e4737";
+const TRANSFER_TRACE_ID: &str = "6df92f3577b34da6a3ce929d0e0e4738";
 
 fn parent(trace_id: &str) -> String {
     format!("00-{trace_id}-00f067aa0ba902b7-01")
@@ -81,7 +81,7 @@ async fn a_trace_is_found_on_every_member() {
 }
 
 async fn follow_requests(log: &Log) {
-    let cluster = Cluster::found(|_: &mut ConsensusConfig| {}).await;
+    let cluster = Cluster::bootstrap(|_: &mut ConsensusConfig| {}).await;
     let (leader, term) = cluster.leader().await;
     let follower = leader % 3 + 1;
 
@@ -92,7 +92,7 @@ async fn follow_requests(log: &Log) {
         fields: Vec::new(),
         identifier_kinds: Vec::new(),
         actor: Actor {
-            trace_id: WRITE.into(),
+            trace_id: WRITE_TRACE_ID.into(),
             ..Actor::default()
         },
         request_id: None,
@@ -113,25 +113,33 @@ async fn follow_requests(log: &Log) {
     let change = EncodedCommand(command::encode(&change));
     cluster.group(leader).propose(change, term, soon()).await.unwrap();
     for id in 1..=3 {
-        log.wait_for(&[WRITE, &format!("raft{{node={id} "), "an entry is applied"])
-            .await;
+        log.wait_for(&[
+            WRITE_TRACE_ID,
+            &format!("raft{{node={id} "),
+            "an entry is applied",
+        ])
+        .await;
         if id != leader {
-            log.wait_for(&[WRITE, &format!("node={id} "), "an entry has arrived"])
+            log.wait_for(&[WRITE_TRACE_ID, &format!("node={id} "), "an entry has arrived"])
                 .await;
         }
     }
 
     let read = cluster.group(follower).read_barrier(soon());
-    traced(parent(READ), read).await.unwrap();
-    log.wait_for(&[READ, "read_index", &format!("node={leader} from={follower} ")])
-        .await;
+    traced(parent(READ_TRACE_ID), read).await.unwrap();
+    log.wait_for(&[
+        READ_TRACE_ID,
+        "read_index",
+        &format!("node={leader} from={follower} "),
+    ])
+    .await;
 
     let transfer = cluster
         .group(leader)
         .transfer_leadership(Some(follower), &[], soon());
-    traced(parent(TRANSFER), transfer).await.unwrap();
+    traced(parent(TRANSFER_TRACE_ID), transfer).await.unwrap();
     log.wait_for(&[
-        TRANSFER,
+        TRANSFER_TRACE_ID,
         "transfer_leader",
         &format!("node={follower} from={leader} "),
     ])

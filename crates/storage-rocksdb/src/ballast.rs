@@ -80,7 +80,7 @@ impl Ballast {
             .and_then(
                 |file| match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, self.bytes) {
                     Ok(()) => Ok(()),
-                    Err(rustix::io::Errno::OPNOTSUPP) => fill(&file, self.bytes),
+                    Err(rustix::io::Errno::OPNOTSUPP) => write_zeros(&file, self.bytes),
                     Err(error) => Err(error.into()),
                 },
             );
@@ -93,12 +93,12 @@ impl Ballast {
 }
 
 /// Allocates by writing zeros, for file systems that do not support `fallocate`.
-fn fill(mut file: &File, bytes: u64) -> io::Result<()> {
-    const CHUNK: u64 = 1 << 20;
-    let zeros = vec![0; CHUNK as usize];
+fn write_zeros(mut file: &File, bytes: u64) -> io::Result<()> {
+    const CHUNK_BYTES: u64 = 1 << 20;
+    let zeros = vec![0; CHUNK_BYTES as usize];
     let mut left = bytes;
     while left > 0 {
-        let now = left.min(CHUNK);
+        let now = left.min(CHUNK_BYTES);
         file.write_all(&zeros[..now as usize])?;
         left -= now;
     }

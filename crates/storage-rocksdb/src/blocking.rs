@@ -20,22 +20,22 @@ use tokio::time::Instant;
 const READS_MAX: usize = 256;
 /// Each thread is given about this much reading to do, because waking a thread costs more than a
 /// read from the page cache.
-const THREAD_WORTH: Duration = Duration::from_micros(500);
+const WORK_PER_THREAD: Duration = Duration::from_micros(500);
 /// The approximate CPU time of one read, including its part of the request. A read that takes ten
 /// times as long is mostly waiting, so a core can then serve ten threads. More would only use
 /// memory.
 const READ_CPU_TIME: Duration = Duration::from_micros(40);
 /// If no read completes for this long, the disk is taken to be stalled and the cores to be idle.
-const STALL: Duration = Duration::from_millis(20);
+const STALL_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// Whether this thread may block on disk I/O, because it runs no async tasks. Threads for bulk work
 /// may.
-pub(crate) fn may_wait() -> bool {
+pub(crate) fn may_block() -> bool {
     Handle::try_current().is_err()
 }
 
 /// Runs a function that may block, after handing this thread's other tasks to another thread.
-pub(crate) fn beside_other_tasks<T>(work: impl FnOnce() -> T) -> T {
+pub(crate) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());
     match flavor {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
@@ -58,13 +58,13 @@ pub(crate) struct Readers {
 }
 
 /// Reads some rows, and returns a closure that delivers them to the caller.
-type Part = Box<dyn FnOnce() -> Delivery + Send>;
+type ReadJob = Box<dyn FnOnce() -> Delivery + Send>;
 type Delivery = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
 struct Queue {
     /// The queued parts, each with its number of reads.
-    parts: VecDeque<(Part, usize)>,
+    parts: VecDeque<(ReadJob, usize)>,
     /// The number of reads that are queued or in progress.
     unfinished: usize,
     threads: usize,
@@ -83,7 +83,7 @@ fn deliver(queue: &mut MutexGuard<'_, Queue>) {
 }
 
 /// Reads until the queue is empty.
-fn read_parts(queue: &Mutex<Queue>) {
+fn run_read_jobs(queue: &Mutex<Queue>) {
     let mut queue = queue.lock();
     let mut since = Instant::now();
     while let Some((part, reads)) = queue.parts.pop_front() {
@@ -92,7 +92,7 @@ fn read_parts(queue: &Mutex<Queue>) {
         queue.finished.extend(delivery);
         queue.unfinished -= reads;
         let now = *queue.progress.insert(Instant::now());
-        if queue.parts.is_empty() || now - since >= THREAD_WORTH {
+        if queue.parts.is_empty() || now - since >= WORK_PER_THREAD {
             deliver(&mut queue);
             since = Instant::now();
         }
@@ -102,9 +102,9 @@ fn read_parts(queue: &Mutex<Queue>) {
 
 /// Wakes the reader threads when dropped, so that no part is left in the queue if its caller is
 /// cancelled.
-struct Wake<'r>(&'r Readers);
+struct WakeOnDrop<'r>(&'r Readers);
 
-impl Drop for Wake<'_> {
+impl Drop for WakeOnDrop<'_> {
     fn drop(&mut self) {
         self.0.wake();
     }
@@ -114,7 +114,7 @@ impl Readers {
     pub(crate) fn new() -> Self {
         Readers {
             places: Arc::new(Semaphore::new(READS_MAX)),
-            read_nanos: Arc::new(AtomicU64::new(nanos(THREAD_WORTH))),
+            read_nanos: Arc::new(AtomicU64::new(nanos(WORK_PER_THREAD))),
             cores: available_parallelism().map_or(2, usize::from),
             queue: Arc::default(),
         }
@@ -133,7 +133,10 @@ impl Readers {
             queue.progress = Some(now);
         }
         let mut wanted = queue.unfinished.div_ceil(self.reads_per_thread());
-        if queue.progress.is_some_and(|progress| now - progress < STALL) {
+        if queue
+            .progress
+            .is_some_and(|progress| now - progress < STALL_TIMEOUT)
+        {
             wanted = wanted.min(self.threads_max());
         }
         let more = wanted.saturating_sub(queue.threads).min(queue.parts.len());
@@ -141,7 +144,7 @@ impl Readers {
         drop(queue);
         for _ in 0..more {
             let queue = self.queue.clone();
-            runtime.spawn_blocking(move || read_parts(&queue));
+            runtime.spawn_blocking(move || run_read_jobs(&queue));
         }
     }
 
@@ -156,7 +159,7 @@ impl Readers {
         I: Clone + Send + 'static,
         T: Send + 'static,
     {
-        let (wake, mut threads) = (Wake(self), Vec::new());
+        let (wake, mut threads) = (WakeOnDrop(self), Vec::new());
         for part in items.chunks(self.reads_per_thread()) {
             let place = match self.places.clone().try_acquire_owned() {
                 Ok(place) => place,
@@ -169,7 +172,7 @@ impl Readers {
             let (sender, results) = oneshot::channel();
             threads.push(results);
             let reads = part.len();
-            let part: Part = Box::new(move || {
+            let part: ReadJob = Box::new(move || {
                 let began = Instant::now();
                 let results: Vec<T> = part.iter().map(read).collect();
                 let each = nanos(began.elapsed()) / reads as u64;
@@ -203,7 +206,7 @@ impl Readers {
     }
 
     fn reads_per_thread(&self) -> usize {
-        let reads = nanos(THREAD_WORTH) / self.read_nanos.load(Ordering::Relaxed).max(1);
+        let reads = nanos(WORK_PER_THREAD) / self.read_nanos.load(Ordering::Relaxed).max(1);
         usize::try_from(reads).unwrap_or(usize::MAX).max(1)
     }
 }
@@ -233,7 +236,7 @@ mod tests {
         let runtime = runtime.worker_threads(1).build().unwrap();
         let (sender, receiver) = mpsc::channel();
         let wait = move || receiver.recv_timeout(Duration::from_secs(20));
-        let waiting = runtime.spawn(async move { beside_other_tasks(wait) });
+        let waiting = runtime.spawn(async move { run_blocking(wait) });
         runtime.spawn(async move { sender.send("the other task has run") });
         let received = runtime.block_on(waiting).unwrap();
         assert_eq!(received, Ok("the other task has run"));
@@ -268,7 +271,7 @@ mod tests {
         let stall = disk.clone().write_owned().await;
         let stalled = readers.read_all(&[(); 50], move |()| drop(disk.blocking_read()));
         let quick = async {
-            tokio::time::sleep(2 * STALL).await;
+            tokio::time::sleep(2 * STALL_TIMEOUT).await;
             let quick = tokio::time::timeout(Duration::from_secs(20), readers.read_all(&[()], |()| ()));
             let read = quick.await;
             drop(stall);

@@ -56,7 +56,7 @@ pub(crate) fn flush_unless_empty(core: &Core) -> Result<(), EngineError> {
 
 /// Blocks writers and empties the write-ahead log. It flushes once before blocking them, to keep
 /// their wait short.
-fn empty_log(core: &Core) -> Result<RwLockWriteGuard<'_, ()>, EngineError> {
+fn drain_wal(core: &Core) -> Result<RwLockWriteGuard<'_, ()>, EngineError> {
     core.failure_state.check()?;
     flush_unless_empty(core)?;
     let alone = core.writers.write();
@@ -78,15 +78,15 @@ fn empty_log(core: &Core) -> Result<RwLockWriteGuard<'_, ()>, EngineError> {
 /// would still reach the mark's sequence number, and the loss would go unnoticed.
 ///
 /// **One table at a time**, under a fixed name, so that the next start can find the table if this
-/// ingest fails ([`put_back`]). RocksDB removes that name after the ingest.
+/// ingest fails ([`restore_table`]). RocksDB removes that name after the ingest.
 pub(crate) fn ingest(
     core: &Core,
     tables: impl Iterator<Item = (Family, PathBuf)>,
 ) -> Result<(), EngineError> {
-    let _alone = empty_log(core)?;
+    let _alone = drain_wal(core)?;
     let mut options = IngestExternalFileOptions::default();
     options.set_move_files(true);
-    let entering = core.layout.entering_table();
+    let entering = core.layout.ingesting_table();
     for (family, table) in tables {
         // While any snapshot exists, RocksDB would assign the table a sequence number, and later
         // rewrite the table to remove it. That is needed only if a view can read this family.
@@ -110,7 +110,7 @@ pub(crate) fn ingest(
 
 /// Empties a family. Existing views keep seeing its old rows. See [`crate::families`].
 pub(crate) fn clear(core: &Core, family: Family) -> Result<(), EngineError> {
-    let _alone = empty_log(core)?;
+    let _alone = drain_wal(core)?;
     let files = core
         .db
         .get_column_family_metadata_cf(&core.handle(family))
@@ -132,8 +132,8 @@ pub(crate) fn clear(core: &Core, family: Family) -> Result<(), EngineError> {
 /// RocksDB removes it there only after a successful ingest. That table is also a staged one. If
 /// it has a third hard link, it is in the store too, so it is not the missing one. If it is another
 /// table, RocksDB refuses it, because the manifest records each table's identity.
-pub(crate) fn put_back(layout: &Layout, missing: &Path) -> Result<bool, EngineError> {
-    let entering = layout.entering_table();
+pub(crate) fn restore_table(layout: &Layout, missing: &Path) -> Result<bool, EngineError> {
+    let entering = layout.ingesting_table();
     match fs::metadata(&entering) {
         Ok(table) if table.nlink() <= 2 => {}
         Ok(_) => return Ok(false),
@@ -145,9 +145,9 @@ pub(crate) fn put_back(layout: &Layout, missing: &Path) -> Result<bool, EngineEr
     Ok(true)
 }
 
-/// Undoes [`put_back`].
-pub(crate) fn take_away(layout: &Layout, table: &Path) -> Result<(), EngineError> {
-    move_table(table, &layout.entering_table())
+/// Undoes [`restore_table`].
+pub(crate) fn undo_restore_table(layout: &Layout, table: &Path) -> Result<(), EngineError> {
+    move_table(table, &layout.ingesting_table())
 }
 
 fn move_table(from: &Path, to: &Path) -> Result<(), EngineError> {
@@ -180,5 +180,5 @@ pub(crate) fn checkpoint(core: &Core, target: &Path) -> Result<(), EngineError> 
             let _ = fs::remove_dir(target);
             rocks_error(operation, &error)
         })?;
-    layout::lay_out(target, sequence)
+    layout::init_directory(target, sequence)
 }

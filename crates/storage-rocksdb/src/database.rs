@@ -9,7 +9,7 @@ use crate::ballast::Ballast;
 use crate::blocking::Readers;
 use crate::failure_state::FailureState;
 use crate::families::{Handle, Store};
-use crate::kept::Kept;
+use crate::kept::KeptDirectories;
 use crate::layout::Layout;
 use crate::sync_mark::SyncMark;
 use crate::tuning::Tuning;
@@ -27,7 +27,7 @@ pub(crate) struct Core {
     /// The size of the log files at the last [`list_files`](crate::usage::list_files).
     pub(crate) wal_bytes: AtomicU64,
     pub(crate) ballast: Ballast,
-    pub(crate) kept: Kept,
+    pub(crate) kept: KeptDirectories,
     /// Declared last, so that the directory is unlocked only after RocksDB has closed it.
     pub(crate) layout: Layout,
 }

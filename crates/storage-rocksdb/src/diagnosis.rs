@@ -14,7 +14,7 @@ use holdfast_storage::engine::EngineError;
 use holdfast_types::{Family, counted};
 use rocksdb::{ErrorKind, LiveFile, properties};
 
-use crate::errors::{REPLACE_THE_NODE, damaged, found_by_reader, io_error, with_remedy, without_repetition};
+use crate::errors::{DAMAGE_REMEDY, damaged, io_error, read_damage, with_remedy, without_repetition};
 use crate::families::Db;
 
 /// Whether `db` contains a store, as far as that is visible before RocksDB opens it.
@@ -47,20 +47,20 @@ pub(crate) fn store_exists(db: &Path, synced_through: u64) -> Result<bool, Engin
 }
 
 /// Turns RocksDB's error on opening an existing store into ours.
-pub(crate) fn not_opened(db: &Path, error: &rocksdb::Error) -> EngineError {
+pub(crate) fn open_error(db: &Path, error: &rocksdb::Error) -> EngineError {
     let said = error.as_ref();
-    let gone = is_gone(said);
+    let gone = says_file_missing(said);
     if error.kind() != ErrorKind::Corruption && !gone {
         return EngineError::Io {
             operation: "opening the store",
             message: with_remedy(format!(
                 "{}: {}",
-                subject(db, said).display(),
+                damaged_path(db, said).display(),
                 without_repetition(said)
             )),
         };
     }
-    let file = subject(db, said);
+    let file = damaged_path(db, said);
     if gone {
         damaged(&file, "is missing")
     } else {
@@ -72,26 +72,26 @@ pub(crate) fn not_opened(db: &Path, error: &rocksdb::Error) -> EngineError {
 }
 
 /// Why a store was not opened.
-pub(crate) struct Refusal {
+pub(crate) struct OpenFailure {
     pub(crate) why: EngineError,
     /// The missing table, if that is the reason.
     pub(crate) missing_table: Option<PathBuf>,
 }
 
-impl Refusal {
+impl OpenFailure {
     /// For a store that RocksDB did not open.
-    pub(crate) fn of_rocks(db: &Path, error: &rocksdb::Error) -> Self {
-        let file = subject(db, error.as_ref());
-        Refusal {
-            why: not_opened(db, error),
-            missing_table: (is_table(&file) && is_gone(error.as_ref())).then_some(file),
+    pub(crate) fn from_rocks(db: &Path, error: &rocksdb::Error) -> Self {
+        let file = damaged_path(db, error.as_ref());
+        OpenFailure {
+            why: open_error(db, error),
+            missing_table: (is_table(&file) && says_file_missing(error.as_ref())).then_some(file),
         }
     }
 }
 
-impl From<EngineError> for Refusal {
+impl From<EngineError> for OpenFailure {
     fn from(why: EngineError) -> Self {
-        Refusal {
+        OpenFailure {
             why,
             missing_table: None,
         }
@@ -100,8 +100,8 @@ impl From<EngineError> for Refusal {
 
 /// Checks that every table and every blob file exists and has the right length. RocksDB checks only
 /// some of the tables when it opens a store, and finds out about the others when they are read.
-pub(crate) fn look_for_files(path: &Path, db: &Db) -> Result<(), Refusal> {
-    let files = || live_files(db).map_err(|error| Refusal::of_rocks(path, &error));
+pub(crate) fn check_live_files(path: &Path, db: &Db) -> Result<(), OpenFailure> {
+    let files = || live_files(db).map_err(|error| OpenFailure::from_rocks(path, &error));
     for (name, length) in files()? {
         let file = path.join(&name);
         let found = match fs::metadata(&file) {
@@ -111,8 +111,8 @@ pub(crate) fn look_for_files(path: &Path, db: &Db) -> Result<(), Refusal> {
                 if !files()?.contains_key(&name) {
                     continue;
                 }
-                return Err(Refusal {
-                    why: found_by_reader(&format!("{} is missing", file.display())),
+                return Err(OpenFailure {
+                    why: read_damage(&format!("{} is missing", file.display())),
                     missing_table: is_table(&file).then_some(file),
                 });
             }
@@ -122,7 +122,7 @@ pub(crate) fn look_for_files(path: &Path, db: &Db) -> Result<(), Refusal> {
             let file = file.display();
             let found = counted(found, "byte", "bytes");
             let why = format!("{file} has {found}, not the {length} that were written");
-            return Err(found_by_reader(&why).into());
+            return Err(read_damage(&why).into());
         }
     }
     Ok(())
@@ -164,23 +164,23 @@ fn is_table(file: &Path) -> bool {
     file.extension().is_some_and(|is| is == "sst")
 }
 
-fn is_gone(said: &str) -> bool {
+fn says_file_missing(said: &str) -> bool {
     said.contains("No such file") || said.contains("missing in")
 }
 
 /// The error for a log that is shorter than what had been synced.
-pub(crate) fn log_is_short(db: &Path, synced_through: u64, readable_through: u64) -> EngineError {
+pub(crate) fn short_log_error(db: &Path, synced_through: u64, readable_through: u64) -> EngineError {
     EngineError::Damaged {
         message: format!(
             "the log in {} was durable up to sequence {synced_through}, but could be read only up to {readable_through}, so it \
-             was truncated or damaged. None of it was used. {REPLACE_THE_NODE}",
+             was truncated or damaged. None of it was used. {DAMAGE_REMEDY}",
             db.display(),
         ),
     }
 }
 
 /// The file that RocksDB's message is about, or the whole store if it names none.
-fn subject(db: &Path, said: &str) -> PathBuf {
+fn damaged_path(db: &Path, said: &str) -> PathBuf {
     said.split(|c: char| c.is_whitespace() || ":;,#".contains(c))
         .filter_map(|word| word.rsplit('/').next())
         .find(|name| is_store_file(name))
@@ -236,7 +236,7 @@ mod tests {
             ),
             ("Corruption: no idea", "/data/db"),
         ] {
-            assert_eq!(subject(db, said), Path::new(file), "{said}");
+            assert_eq!(damaged_path(db, said), Path::new(file), "{said}");
         }
     }
 }

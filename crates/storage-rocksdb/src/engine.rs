@@ -22,14 +22,14 @@ use crate::ballast::Ballast;
 use crate::blocking::Readers;
 use crate::database::Core;
 use crate::diagnosis;
-use crate::errors::found_by_reader;
+use crate::errors::read_damage;
 use crate::failure_state::FailureState;
 use crate::families::{Db, Store};
 use crate::file_system::disk_at;
 use crate::housekeeping::{self, Housekeeping};
-use crate::kept::Kept;
+use crate::kept::KeptDirectories;
 use crate::layout::Layout;
-use crate::rewriting::Steps;
+use crate::rewriting::RunningSteps;
 use crate::sync_mark::SyncMark;
 use crate::syncer::Syncer;
 use crate::tuning::{Tuning, unknown_families};
@@ -69,7 +69,7 @@ impl OpenOptions {
 pub struct RocksEngine {
     syncer: Syncer,
     _housekeeping: Housekeeping,
-    pub(crate) steps: Steps,
+    pub(crate) steps: RunningSteps,
     pub(crate) staging_limits: StagingLimits,
     pub(crate) core: Arc<Core>,
 }
@@ -82,7 +82,7 @@ impl RocksEngine {
     pub fn open(options: OpenOptions) -> Result<Self, EngineError> {
         check_processor()?;
         let layout = Layout::open(&options.directory)?;
-        let kept = Kept::find(layout.root())?;
+        let kept = KeptDirectories::find(layout.root())?;
         let ballast = Ballast::new(layout.ballast(), options.ballast_bytes);
         adjust_ballast_at_start(&ballast, layout.root())?;
         let mark = SyncMark::open(&layout.mark())?;
@@ -92,7 +92,11 @@ impl RocksEngine {
 
         let recovered = db.latest_sequence_number();
         if recovered < mark.sequence() {
-            return Err(diagnosis::log_is_short(&layout.db(), mark.sequence(), recovered));
+            return Err(diagnosis::short_log_error(
+                &layout.db(),
+                mark.sequence(),
+                recovered,
+            ));
         }
         let core = Arc::new(Core {
             db: Store::of(db),
@@ -114,7 +118,7 @@ impl RocksEngine {
         Ok(Self {
             syncer: Syncer::start(&core)?,
             _housekeeping: Housekeeping::start(&core)?,
-            steps: Steps::of(&core),
+            steps: RunningSteps::of(&core),
             staging_limits: staged_tables::limits(options.memory_budget_bytes),
             core,
         })
@@ -192,7 +196,7 @@ fn check_processor() -> Result<(), EngineError> {
 fn adjust_ballast_at_start(ballast: &Ballast, root: &Path) -> Result<(), EngineError> {
     let free_bytes = disk_at(root)?.free_bytes;
     match ballast.adjust(free_bytes) {
-        Ok(change) => housekeeping::report(change, free_bytes),
+        Ok(change) => housekeeping::log_ballast_change(change, free_bytes),
         Err(error) => tracing::warn!(%error, "cannot create or delete the ballast"),
     }
     Ok(())
@@ -202,7 +206,7 @@ fn open_rocks(layout: &Layout, tuning: &Tuning, synced_through: u64) -> Result<D
     let path = layout.db();
     let exists = diagnosis::store_exists(&path, synced_through)?;
     if exists {
-        let unknown = unknown_families(&path).map_err(|error| diagnosis::not_opened(&path, &error))?;
+        let unknown = unknown_families(&path).map_err(|error| diagnosis::open_error(&path, &error))?;
         if !unknown.is_empty() {
             return Err(EngineError::Io {
                 operation: "opening the store",
@@ -220,20 +224,20 @@ fn open_rocks(layout: &Layout, tuning: &Tuning, synced_through: u64) -> Result<D
         let db = tuning
             .database(!exists)
             .and_then(|options| Db::open_cf_descriptors(&options, &path, tuning.families()))
-            .map_err(|error| diagnosis::Refusal::of_rocks(&path, &error))?;
-        diagnosis::look_for_files(&path, &db)?;
+            .map_err(|error| diagnosis::OpenFailure::from_rocks(&path, &error))?;
+        diagnosis::check_live_files(&path, &db)?;
         Ok(db)
     };
-    let refusal: diagnosis::Refusal = match open() {
+    let refusal: diagnosis::OpenFailure = match open() {
         Ok(db) => return Ok(db),
         Err(refusal) => refusal,
     };
     if let Some(table) = &refusal.missing_table
-        && bulk_operations::put_back(layout, table)?
+        && bulk_operations::restore_table(layout, table)?
     {
         match open() {
             Ok(db) => return Ok(db),
-            Err(_) => bulk_operations::take_away(layout, table)?,
+            Err(_) => bulk_operations::undo_restore_table(layout, table)?,
         }
     }
     Err(refusal.why)
@@ -289,7 +293,7 @@ impl Engine for RocksEngine {
     }
 
     fn condemn(&self, message: String) -> EngineError {
-        self.core.failure_state.stop(found_by_reader(&message))
+        self.core.failure_state.stop(read_damage(&message))
     }
 
     fn usage(&self) -> Result<Usage, EngineError> {

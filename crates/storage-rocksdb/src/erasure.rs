@@ -1,9 +1,9 @@
 //! Ensures that deleted and overwritten rows eventually leave the tables, even on a node that runs
 //! no [erasure compaction](crate::rewriting).
 //!
-//! RocksDB compacts rows older than [`MERGE_AFTER`] into the last level, which removes their older
-//! versions. But it does not compact a family that has only a few tables in level 0, however old
-//! they are. This module triggers that compaction.
+//! RocksDB compacts rows older than [`COMPACT_AFTER`] into the last level, which removes their
+//! older versions. But it does not compact a family that has only a few tables in level 0, however
+//! old they are. This module triggers that compaction.
 
 use std::fs;
 use std::path::Path;
@@ -15,11 +15,11 @@ use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile};
 use crate::families::Db;
 
 /// Rows older than this are compacted into the last level, which removes their older versions.
-pub(crate) const MERGE_AFTER: Duration = Duration::from_secs(7 * 86_400);
+pub(crate) const COMPACT_AFTER: Duration = Duration::from_secs(7 * 86_400);
 
 /// Merges the tables of each family that has tables only in level 0, if one of them is too old.
 /// `path` is the directory of `db`. Blocks until they are merged.
-pub(crate) fn merge_first_tables(db: &Db, path: &Path, now: SystemTime) -> Result<(), rocksdb::Error> {
+pub(crate) fn compact_level_0(db: &Db, path: &Path, now: SystemTime) -> Result<(), rocksdb::Error> {
     let files = db.live_files()?;
     for family in Family::ALL {
         let of_family = files
@@ -29,7 +29,7 @@ pub(crate) fn merge_first_tables(db: &Db, path: &Path, now: SystemTime) -> Resul
         let are_first = tables.iter().all(|table| table.level == 0);
         let is_old = |table: &LiveFile| {
             let file = path.join(table.name.trim_start_matches('/'));
-            is_older(&file, MERGE_AFTER, now)
+            is_older(&file, COMPACT_AFTER, now)
         };
         let is_due = are_first && tables.iter().any(|table| is_old(table));
         if is_due && let Some(handle) = db.cf_handle(family.name()) {
@@ -59,7 +59,7 @@ mod tests {
     use crate::tuning::Tuning;
 
     /// Whether a table contains this text.
-    fn is_found(path: &Path, text: &str) -> bool {
+    fn tables_contain(path: &Path, text: &str) -> bool {
         let files = fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
         let mut files = files.filter(|file| file.extension().is_some_and(|is| is == "sst"));
         files.any(|file| {
@@ -83,20 +83,20 @@ mod tests {
         db.flush_cf(accounts).unwrap();
 
         let now = SystemTime::now();
-        merge_first_tables(&db, path, now).unwrap();
-        assert!(is_found(path, "lovelace"), "nothing is too old yet");
-        merge_first_tables(&db, path, now + 2 * MERGE_AFTER).unwrap();
+        compact_level_0(&db, path, now).unwrap();
+        assert!(tables_contain(path, "lovelace"), "nothing is too old yet");
+        compact_level_0(&db, path, now + 2 * COMPACT_AFTER).unwrap();
         // RocksDB deletes the files with its next flush or compaction, and a moment later.
         for _ in 0..100 {
-            if !is_found(path, "lovelace") {
+            if !tables_contain(path, "lovelace") {
                 break;
             }
             db.put_cf(accounts, "eve", "").unwrap();
             db.flush_cf(accounts).unwrap();
             thread::sleep(Duration::from_millis(100));
         }
-        assert!(!is_found(path, "lovelace"));
-        assert!(is_found(path, "marley"));
+        assert!(!tables_contain(path, "lovelace"));
+        assert!(tables_contain(path, "marley"));
         assert!(db.get_cf(accounts, "bob").unwrap().is_some());
     }
 }

@@ -9,18 +9,18 @@ use rocksdb::ErrorKind;
 use crate::open_files;
 
 /// What to do about damage; part of every message about it.
-pub(crate) const REPLACE_THE_NODE: &str = "Do not start this node again under its id, because it may have lost \
+pub(crate) const DAMAGE_REMEDY: &str = "Do not start this node again under its id, because it may have lost \
      votes and entries that it acknowledged. Keep its data directory for analysis, start a new node with a new id and \
      an empty data directory, and replace this node with it: `holdfast cluster replace`";
 
 /// What to do about a full disk; part of every message about one.
-const MAKE_ROOM: &str = "The disk is full, or its quota is used up, but the stored data is intact: free some space, \
+const DISK_FULL_REMEDY: &str = "The disk is full, or its quota is used up, but the stored data is intact: free some space, \
      then restart this node";
 
 /// Appends the remedy to an operating system error if the disk is full or too many files are open.
 pub(crate) fn with_remedy(message: String) -> String {
     if says_disk_full(&message) {
-        format!("{message}. {MAKE_ROOM}")
+        format!("{message}. {DISK_FULL_REMEDY}")
     } else if let Some(remedy) = open_files::remedy(&message) {
         format!("{message}. {remedy}")
     } else {
@@ -30,28 +30,23 @@ pub(crate) fn with_remedy(message: String) -> String {
 
 /// Damage that was found while reading, such as a missing table, or a log entry whose own checksum
 /// is wrong.
-pub(crate) fn found_by_reader(message: &str) -> EngineError {
+pub(crate) fn read_damage(message: &str) -> EngineError {
     EngineError::Damaged {
-        message: format!("{message}. {REPLACE_THE_NODE}"),
+        message: format!("{message}. {DAMAGE_REMEDY}"),
     }
 }
 
 /// Damage that was found before anything was written.
 pub(crate) fn damaged(path: &Path, what: &str) -> EngineError {
     EngineError::Damaged {
-        message: format!(
-            "{} {what}. Nothing was changed. {REPLACE_THE_NODE}",
-            path.display()
-        ),
+        message: format!("{} {what}. Nothing was changed. {DAMAGE_REMEDY}", path.display()),
     }
 }
 
 /// Converts an error of RocksDB.
 pub(crate) fn rocks_error(operation: &'static str, error: &rocksdb::Error) -> EngineError {
     match error.kind() {
-        ErrorKind::Corruption => {
-            found_by_reader(&format!("{operation}: {}", without_repetition(error.as_ref())))
-        }
+        ErrorKind::Corruption => read_damage(&format!("{operation}: {}", without_repetition(error.as_ref()))),
         _ => EngineError::Io {
             operation,
             message: with_remedy(without_repetition(error.as_ref())),

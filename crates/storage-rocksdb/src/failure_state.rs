@@ -21,7 +21,7 @@ use std::sync::OnceLock;
 
 use holdfast_storage::engine::EngineError;
 
-use crate::errors::{REPLACE_THE_NODE, io_error, rocks_error};
+use crate::errors::{DAMAGE_REMEDY, io_error, rocks_error};
 use crate::file_system::sync_directory;
 
 /// Whether the engine still works. The first failure that stopped it is kept.
@@ -59,7 +59,7 @@ impl FailureState {
     /// came first.
     pub(crate) fn stop(&self, error: EngineError) -> EngineError {
         if let EngineError::Damaged { message } = &error {
-            self.write_down(message);
+            self.record_damage(message);
         }
         if self.stopped.set(error.to_string()).is_ok() {
             tracing::error!(%error, "the storage engine stops");
@@ -68,7 +68,7 @@ impl FailureState {
     }
 
     /// Threads that find damage at the same time wait until the first report is written.
-    fn write_down(&self, damage: &str) {
+    fn record_damage(&self, damage: &str) {
         self.noted.get_or_init(|| self.write_note(damage));
     }
 
@@ -76,7 +76,7 @@ impl FailureState {
         let path = &self.damage_note;
         let write = || -> io::Result<()> {
             let mut file = File::create(path)?;
-            writeln!(file, "{damage}. {}", unless_elsewhere(path))?;
+            writeln!(file, "{damage}. {}", override_advice(path))?;
             file.sync_all()?;
             path.parent().map_or(Ok(()), sync_directory)
         };
@@ -104,8 +104,8 @@ pub(crate) fn refuse_known_damage(damage_note: &Path) -> Result<(), EngineError>
         // The process that created the file could not write the text, because of a power failure or
         // a full disk.
         "" => format!(
-            "{path} exists, so an earlier process found damage. {REPLACE_THE_NODE}. {}",
-            unless_elsewhere(damage_note)
+            "{path} exists, so an earlier process found damage. {DAMAGE_REMEDY}. {}",
+            override_advice(damage_note)
         ),
         damage => format!("{path}, written by an earlier process, says: {damage}"),
     };
@@ -113,7 +113,7 @@ pub(crate) fn refuse_known_damage(damage_note: &Path) -> Result<(), EngineError>
 }
 
 /// Instructions for an operator who knows that the disk is not the cause.
-fn unless_elsewhere(damage_note: &Path) -> String {
+fn override_advice(damage_note: &Path) -> String {
     format!(
         "If the disk was not the cause, but for example faulty memory that has been replaced, delete {}: the node then \
          starts again, and stops again if the data is still damaged. Never start an older copy in this way, because \

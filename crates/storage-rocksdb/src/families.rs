@@ -38,14 +38,14 @@ impl<'a> Families<'a> {
     }
 }
 
-type Current<'a> = RwLock<Families<'a>>;
+type CurrentFamilies<'a> = RwLock<Families<'a>>;
 
 self_cell! {
     /// An open database.
     pub(crate) struct Store {
         owner: Db,
         #[not_covariant]
-        dependent: Current,
+        dependent: CurrentFamilies,
     }
 }
 

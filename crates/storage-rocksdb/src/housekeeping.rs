@@ -12,11 +12,11 @@ use crate::database::Core;
 use crate::{erasure, open_files, syncer, usage};
 
 /// How often the size of the cache is adjusted.
-const TICK: Duration = Duration::from_millis(250);
+const TICK_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of ticks in a round. The file system and RocksDB are queried once per round.
-const ROUND: u32 = 20;
+const TICKS_PER_ROUND: u32 = 20;
 /// Number of rounds in an hour. Old files are checked, and warnings are repeated, once an hour.
-const HOUR: u64 = 720;
+const ROUNDS_PER_HOUR: u64 = 720;
 
 /// The housekeeping thread. Dropping this value stops it.
 pub(crate) struct Housekeeping {
@@ -36,15 +36,15 @@ impl Housekeeping {
             let mut round: u64 = 0;
             let tick = |_| {
                 core.tuning.cache_size.lock().adjust(&core.tuning.cache);
-                stopped.recv_timeout(TICK) == Err(mpsc::RecvTimeoutError::Timeout)
+                stopped.recv_timeout(TICK_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout)
             };
-            while (0..ROUND).all(tick) {
+            while (0..TICKS_PER_ROUND).all(tick) {
                 let files = usage::list_files(&core);
-                keep(&core);
+                run_round(&core);
                 report_background_errors(&core, &mut errors);
-                if round.is_multiple_of(HOUR) {
+                if round.is_multiple_of(ROUNDS_PER_HOUR) {
                     report_files(files);
-                    merge_old_tables(&core);
+                    compact_old_tables(&core);
                 }
                 round += 1;
             }
@@ -68,7 +68,7 @@ impl Drop for Housekeeping {
 
 /// Failures are logged and do not stop the engine, because the stored rows do not depend on metrics
 /// or the ballast.
-fn keep(core: &Core) {
+fn run_round(core: &Core) {
     match usage::record(core) {
         Ok(usage) => {
             core.kept.release_costly(&usage, SystemTime::now());
@@ -101,21 +101,21 @@ fn report_files(listed: Result<u64, EngineError>) {
     }
 }
 
-fn merge_old_tables(core: &Core) {
-    if let Err(error) = erasure::merge_first_tables(&core.db, &core.layout.db(), SystemTime::now()) {
+fn compact_old_tables(core: &Core) {
+    if let Err(error) = erasure::compact_level_0(&core.db, &core.layout.db(), SystemTime::now()) {
         tracing::warn!(%error, "cannot have old tables merged, so they may keep erased data for longer");
     }
 }
 
 fn adjust_ballast(core: &Core, disk_free_bytes: u64) {
     match core.ballast.adjust(disk_free_bytes) {
-        Ok(change) => report(change, disk_free_bytes),
+        Ok(change) => log_ballast_change(change, disk_free_bytes),
         Err(error) => tracing::warn!(%error, "cannot create or delete the ballast"),
     }
 }
 
 /// Logs a change of the ballast.
-pub(crate) fn report(change: BallastChange, disk_free_bytes: u64) {
+pub(crate) fn log_ballast_change(change: BallastChange, disk_free_bytes: u64) {
     match change {
         BallastChange::Unchanged => {}
         BallastChange::Created => tracing::info!(disk_free_bytes, "created the ballast"),

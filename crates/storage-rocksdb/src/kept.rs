@@ -37,25 +37,25 @@ use crate::scan::{READAHEAD_BYTES, successor};
 /// The directory of all kept views, in the data directory.
 pub(crate) const KEPT_VIEWS: &str = "kept";
 /// The file that says that a view is complete.
-const MARK: &str = "KEPT";
+const MARKER_FILE: &str = "KEPT";
 /// A view is read in the order of its keys, so it needs about one table per level at a time.
 const OPEN_FILES_MAX: i32 = 48;
 
 /// The directories of the kept views.
-pub(crate) struct Kept {
+pub(crate) struct KeptDirectories {
     root: PathBuf,
     /// For each opened view, a flag shared with its readers that says whether it was released. The
     /// lock is held while view directories are created or deleted.
-    opened: Mutex<Opened>,
+    opened: Mutex<OpenViews>,
 }
 
-type Opened = BTreeMap<String, Arc<AtomicBool>>;
+type OpenViews = BTreeMap<String, Arc<AtomicBool>>;
 
-impl Kept {
+impl KeptDirectories {
     /// Finds the kept views in a data directory. It releases those that cost too much space now,
     /// because opening the store needs free space.
     pub(crate) fn find(data_directory: &Path) -> Result<Self, EngineError> {
-        let kept = Kept {
+        let kept = KeptDirectories {
             root: data_directory.join(KEPT_VIEWS),
             opened: Mutex::default(),
         };
@@ -79,7 +79,7 @@ impl Kept {
         opened.retain(|_, readers| Arc::strong_count(readers) > 1);
         for directory in entries(&self.root) {
             let name = directory.file_name().to_string_lossy().into_owned();
-            let mark = directory.path().join(MARK);
+            let mark = directory.path().join(MARKER_FILE);
             if opened.contains_key(&name) {
                 // At worst, the view is released too early.
                 let _ = touch(&mark, now);
@@ -118,17 +118,17 @@ impl Kept {
         sizes.map(|file| file.len() / file.nlink().max(1)).sum()
     }
 
-    fn create(&self, opened: &mut Opened, db: &Db, name: &str) -> io::Result<()> {
+    fn create(&self, opened: &mut OpenViews, db: &Db, name: &str) -> io::Result<()> {
         self.delete(opened, name)?;
         fs::create_dir_all(&self.root)?;
         let directory = self.root.join(name);
         let created = Checkpoint::new(db).and_then(|checkpoint| checkpoint.create_checkpoint(&directory));
         created.map_err(io::Error::other)?;
-        File::create(directory.join(MARK))?;
+        File::create(directory.join(MARKER_FILE))?;
         directory.ancestors().take(3).try_for_each(sync_directory)
     }
 
-    fn delete(&self, opened: &mut Opened, name: &str) -> io::Result<()> {
+    fn delete(&self, opened: &mut OpenViews, name: &str) -> io::Result<()> {
         if let Some(is_released) = opened.remove(name) {
             is_released.store(true, Ordering::SeqCst);
         }
@@ -137,7 +137,9 @@ impl Kept {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             other => other,
         };
-        unless_missing(fs::remove_file(directory.join(MARK)).and_then(|()| sync_directory(&directory)))?;
+        unless_missing(
+            fs::remove_file(directory.join(MARKER_FILE)).and_then(|()| sync_directory(&directory)),
+        )?;
         unless_missing(fs::remove_dir_all(directory))
     }
 }
@@ -150,9 +152,9 @@ fn touch(mark: &Path, now: SystemTime) -> io::Result<()> {
     File::options().write(true).open(mark)?.set_modified(now)
 }
 
-fn open(core: &Arc<Core>, opened: &mut Opened, name: &str) -> io::Result<Option<Box<dyn View>>> {
+fn open(core: &Arc<Core>, opened: &mut OpenViews, name: &str) -> io::Result<Option<Box<dyn View>>> {
     let directory = core.kept.root.join(name);
-    match touch(&directory.join(MARK), SystemTime::now()) {
+    match touch(&directory.join(MARKER_FILE), SystemTime::now()) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other?,
     }
@@ -175,7 +177,7 @@ fn open(core: &Arc<Core>, opened: &mut Opened, name: &str) -> io::Result<Option<
 async fn with_view<T: Send + 'static>(
     core: &Arc<Core>,
     name: &str,
-    work: fn(&Arc<Core>, &mut Opened, &str) -> io::Result<T>,
+    work: fn(&Arc<Core>, &mut OpenViews, &str) -> io::Result<T>,
 ) -> Result<T, EngineError> {
     check_name(name)?;
     core.failure_state.check()?;
@@ -229,7 +231,7 @@ impl KeptView {
         handle.ok_or_else(released)
     }
 
-    fn failed(&self, error: &rocksdb::Error) -> EngineError {
+    fn read_error(&self, error: &rocksdb::Error) -> EngineError {
         // An operator who needs space may also have deleted the directory.
         if self.is_released.load(Ordering::SeqCst) || error.as_ref().contains("No such file") {
             return released();
@@ -241,7 +243,7 @@ impl KeptView {
 impl View for KeptView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let value = self.db.get_cf(&self.handle(family)?, key);
-        Ok(value.map_err(|error| self.failed(&error))?.map(Bytes::from))
+        Ok(value.map_err(|error| self.read_error(&error))?.map(Bytes::from))
     }
 
     fn scan<'v>(
@@ -282,7 +284,7 @@ impl View for KeptView {
         let rows = self.db.iterator_cf_opt(&handle, options, start);
         Box::new(rows.map(|row| match row {
             Ok((key, value)) => Ok((key.into(), value.into())),
-            Err(error) => Err(self.failed(&error)),
+            Err(error) => Err(self.read_error(&error)),
         }))
     }
 }

@@ -13,7 +13,7 @@ use holdfast_storage::engine::{EngineError, says_disk_full};
 use crate::errors::{damaged, io_error};
 use crate::failure_state::refuse_known_damage;
 use crate::file_system::sync_directory;
-use crate::set_aside::{DAMAGED_DATA, NEW_ID};
+use crate::set_aside::{DAMAGED_DATA, NEW_ID_FILE};
 use crate::sync_mark::SyncMark;
 
 /// The layout that this release writes and reads.
@@ -45,21 +45,21 @@ impl Layout {
         match read_format(root)? {
             Some(FORMAT) => {}
             Some(newer) if newer > FORMAT => {
-                return Err(refusal(format!(
+                return Err(unusable_error(format!(
                     "{} was written by a newer release (format {newer}, this release knows {FORMAT}); run that \
                      release or a later one: going back is not supported",
                     root.display()
                 )));
             }
             Some(older) => {
-                return Err(refusal(format!(
+                return Err(unusable_error(format!(
                     "{} has format {older}, which this release can no longer read (it knows {FORMAT})",
                     root.display()
                 )));
             }
             None => {
                 refuse_unknown_files(root)?;
-                lay_out(root, 0)?;
+                init_directory(root, 0)?;
             }
         }
         refuse_known_damage(&layout.damage_note())?;
@@ -94,7 +94,7 @@ impl Layout {
     }
 
     /// The table that RocksDB is ingesting now.
-    pub(crate) fn entering_table(&self) -> PathBuf {
+    pub(crate) fn ingesting_table(&self) -> PathBuf {
         self.ingest().join("entering.sst")
     }
 
@@ -115,7 +115,7 @@ impl Layout {
 
     /// Deletes tables that a crash has left in the ingest directory. Call this only after the store
     /// has been opened. Until then, one of these tables may have to be
-    /// [put back](crate::bulk_operations::put_back) into it.
+    /// [restored](crate::bulk_operations::restore_table) into it.
     pub(crate) fn empty_ingest_directory(&self) -> Result<(), EngineError> {
         let path = self.ingest();
         let operation = "emptying the ingest directory";
@@ -140,7 +140,7 @@ fn mark_file(root: &Path) -> PathBuf {
 
 /// Turns a directory into a data directory whose log is durable up to a sequence number. Its `db`
 /// may exist already (for a checkpoint) or be created later (for a new node, with sequence 0).
-pub(crate) fn lay_out(root: &Path, synced_through: u64) -> Result<(), EngineError> {
+pub(crate) fn init_directory(root: &Path, synced_through: u64) -> Result<(), EngineError> {
     let operation = "laying out the data directory";
     SyncMark::create(&mark_file(root), synced_through)?;
     let path = root.join("FORMAT");
@@ -190,7 +190,7 @@ pub(crate) fn lock(root: &Path) -> Result<Lock, EngineError> {
                 pid if pid == std::process::id().to_string() => format!("this process itself ({pid})"),
                 pid => format!("process {pid}"),
             };
-            return Err(refusal(format!(
+            return Err(unusable_error(format!(
                 "{} is in use by {holder}; stop that process, or use another data directory for this node",
                 root.display()
             )));
@@ -246,9 +246,16 @@ fn refuse_unknown_files(root: &Path) -> Result<(), EngineError> {
     let fail = |error: io::Error| io_error("reading the data directory", root, &error);
     for entry in fs::read_dir(root).map_err(fail)? {
         let name = entry.map_err(fail)?.file_name();
-        let known = ["LOCK", "synced", "FORMAT.new", "lost+found", NEW_ID, DAMAGED_DATA];
+        let known = [
+            "LOCK",
+            "synced",
+            "FORMAT.new",
+            "lost+found",
+            NEW_ID_FILE,
+            DAMAGED_DATA,
+        ];
         if !known.iter().any(|known| name == *known) {
-            return Err(refusal(format!(
+            return Err(unusable_error(format!(
                 "{} is neither a data directory (it has no FORMAT file) nor empty (it contains {}); give this node an \
                  empty directory or its own data directory",
                 root.display(),
@@ -260,7 +267,7 @@ fn refuse_unknown_files(root: &Path) -> Result<(), EngineError> {
 }
 
 /// An error that is not damage: the directory is fine, but this process must not use it.
-fn refusal(message: String) -> EngineError {
+fn unusable_error(message: String) -> EngineError {
     EngineError::Io {
         operation: "opening the data directory",
         message,

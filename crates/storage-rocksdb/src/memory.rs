@@ -31,14 +31,15 @@ impl CacheSize {
 
     /// Moves the cache size one step toward what fits the budget.
     pub(crate) fn adjust(&mut self, cache: &Cache) {
-        let bytes = resident_bytes().map_or(self.bytes, |resident| self.next(resident, cache.get_usage()));
+        let bytes =
+            resident_bytes().map_or(self.bytes, |resident| self.next_size(resident, cache.get_usage()));
         if bytes != self.bytes {
             self.bytes = bytes;
             cache.clone().set_capacity(bytes);
         }
     }
 
-    fn next(&self, resident_bytes: usize, used_bytes: usize) -> usize {
+    fn next_size(&self, resident_bytes: usize, used_bytes: usize) -> usize {
         let Some(most) = self.process_bytes_max else {
             return self.full_bytes;
         };
@@ -72,7 +73,7 @@ mod tests {
     /// The size at which a busy cache settles, if the rest of the process has `other_mib`.
     fn settled_mib(size: &mut CacheSize, other_mib: usize) -> usize {
         for _ in 0..200 {
-            size.bytes = size.next((other_mib << 20) + size.bytes, size.bytes);
+            size.bytes = size.next_size((other_mib << 20) + size.bytes, size.bytes);
         }
         (size.bytes + (1 << 19)) >> 20
     }

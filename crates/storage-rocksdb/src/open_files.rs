@@ -9,7 +9,7 @@ use holdfast_storage::engine::says_too_many_files;
 use rustix::process::{Resource, getrlimit};
 
 /// How to raise the limit; part of every message about it.
-const RAISE_IT: &str =
+const LIMIT_REMEDY: &str =
     "Raise the limit with `ulimit -n`, or with LimitNOFILE in systemd, and restart this node";
 
 /// The process's limit on open files.
@@ -18,7 +18,7 @@ fn limit() -> u64 {
 }
 
 /// The number of tables and blob files that the store keeps open.
-pub(crate) fn for_tables() -> i32 {
+pub(crate) fn open_tables_max() -> i32 {
     i32::try_from(limit() / 2).unwrap_or(i32::MAX)
 }
 
@@ -31,7 +31,7 @@ fn shortage_under(limit: u64, files: u64) -> Option<String> {
     (files > limit / 2).then(|| {
         format!(
             "reads are slow, because the store cannot keep its {files} files open: the limit on open files is {limit}, and \
-             should be at least {}. {RAISE_IT}",
+             should be at least {}. {LIMIT_REMEDY}",
             4 * files
         )
     })
@@ -43,7 +43,7 @@ pub(crate) fn remedy(message: &str) -> Option<String> {
     let is_reached = says_too_many_files(message) && !message.contains("files in system");
     is_reached.then(|| {
         format!(
-            "The process has reached its limit of {} open files, but the stored data is intact. {RAISE_IT}",
+            "The process has reached its limit of {} open files, but the stored data is intact. {LIMIT_REMEDY}",
             limit()
         )
     })

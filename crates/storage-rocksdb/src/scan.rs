@@ -11,7 +11,7 @@ use bytes::Bytes;
 use holdfast_storage::engine::{Direction, EngineError, Row};
 use rocksdb::{DBRawIteratorWithThreadMode, ErrorKind, ReadOptions, ReadTier, SnapshotWithThreadMode};
 
-use crate::blocking::{beside_other_tasks, may_wait};
+use crate::blocking::{may_block, run_blocking};
 use crate::database::Core;
 use crate::families::{Db, Handle};
 
@@ -102,7 +102,7 @@ impl<'v> Scan<'v> {
         if !self.fills_cache {
             options.set_readahead_size(READAHEAD_BYTES);
         }
-        if self.stride == 0 && !may_wait() {
+        if self.stride == 0 && !may_block() {
             options.set_read_tier(ReadTier::BlockCache);
         }
         if let Some(lower) = &self.lower {
@@ -144,7 +144,7 @@ impl<'v> Scan<'v> {
     }
 
     /// Restarts the iterator after the last row, this time with disk reads allowed.
-    fn turn_to_files(&mut self) {
+    fn allow_disk_reads(&mut self) {
         match (self.last.take(), self.direction) {
             (Some(last), Direction::Forward) => self.lower = Some(successor(&last)),
             (Some(last), Direction::Backward) => self.upper = Some(last.to_vec()),
@@ -174,7 +174,7 @@ impl Iterator for Scan<'_> {
     fn next(&mut self) -> Option<Self::Item> {
         if self.stride == 0 && !self.is_over {
             match self.step() {
-                Err(error) if error.kind() == ErrorKind::Incomplete => self.turn_to_files(),
+                Err(error) if error.kind() == ErrorKind::Incomplete => self.allow_disk_reads(),
                 step => {
                     if let Ok(Some((key, _))) = &step {
                         self.last = Some(key.clone());
@@ -184,7 +184,7 @@ impl Iterator for Scan<'_> {
             }
         }
         if self.ahead.is_empty() && !self.is_over {
-            beside_other_tasks(|| self.read_ahead());
+            run_blocking(|| self.read_ahead());
         }
         self.ahead.pop_front()
     }

@@ -87,7 +87,7 @@ fn search_keys(block: &[u8], search: &mut dyn FnMut(&[u8])) {
     for start in (0..block.len()).filter(|at| block[*at] == 0) {
         let mut rest = &block[start..];
         key.clear();
-        while let Some((shared, own)) = entry(&mut rest) {
+        while let Some((shared, own)) = read_entry(&mut rest) {
             if shared > key.len() || (shared == 0) != key.is_empty() || own.is_empty() {
                 break;
             }
@@ -101,7 +101,7 @@ fn search_keys(block: &[u8], search: &mut dyn FnMut(&[u8])) {
 }
 
 /// Consumes an entry, and returns the length of its shared prefix and the rest of its key.
-fn entry<'b>(rest: &mut &'b [u8]) -> Option<(usize, &'b [u8])> {
+fn read_entry<'b>(rest: &mut &'b [u8]) -> Option<(usize, &'b [u8])> {
     let (shared, own_len, value_len) = (varint(rest)?, varint(rest)?, varint(rest)?);
     let own = rest.split_off(..own_len).filter(|_| own_len <= KEY_LEN_MAX)?;
     rest.split_off(..value_len)?;
@@ -127,7 +127,7 @@ fn decompress(mut rest: &[u8]) -> Option<Vec<u8>> {
     let mut block = Vec::new();
     loop {
         let token = *rest.split_off_first()?;
-        let literal_len = length(token >> 4, &mut rest)?;
+        let literal_len = read_lz4_length(token >> 4, &mut rest)?;
         block.extend_from_slice(rest.split_off(..literal_len)?);
         if block.len() >= size {
             return (block.len() == size && rest.first() == Some(&LZ4)).then_some(block);
@@ -137,14 +137,14 @@ fn decompress(mut rest: &[u8]) -> Option<Vec<u8>> {
             .len()
             .checked_sub(distance.into())
             .filter(|_| distance > 0)?;
-        for at in from..from + 4 + length(token & 0x0f, &mut rest)? {
+        for at in from..from + 4 + read_lz4_length(token & 0x0f, &mut rest)? {
             block.push(block[at]);
         }
     }
 }
 
 /// A length of LZ4: four bits, to which further bytes are added if all four are set.
-fn length(bits: u8, rest: &mut &[u8]) -> Option<usize> {
+fn read_lz4_length(bits: u8, rest: &mut &[u8]) -> Option<usize> {
     let (mut length, mut continues) = (usize::from(bits), bits == 0x0f);
     while continues {
         let byte = *rest.split_off_first()?;

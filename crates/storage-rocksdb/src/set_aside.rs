@@ -14,20 +14,20 @@ use std::path::{Path, PathBuf};
 
 use holdfast_storage::engine::EngineError;
 
-use crate::errors::{REPLACE_THE_NODE, io_error};
+use crate::errors::{DAMAGE_REMEDY, io_error};
 use crate::file_system::{disk_at, sync_directory};
 use crate::layout::{self, DAMAGE_NOTE};
 
 /// The file with the new id.
-pub(crate) const NEW_ID: &str = "REBUILT";
+pub(crate) const NEW_ID_FILE: &str = "REBUILT";
 /// The directory with the damaged data.
 pub(crate) const DAMAGED_DATA: &str = "damaged";
 /// The file with the new id until the damaged data has moved.
-const PLANNED: &str = "REBUILT.new";
+const PENDING_ID_FILE: &str = "REBUILT.new";
 /// The entries that are not moved aside.
-const STAYS: [&str; 4] = ["LOCK", "lost+found", PLANNED, DAMAGED_DATA];
+const UNMOVED_ENTRIES: [&str; 4] = ["LOCK", "lost+found", PENDING_ID_FILE, DAMAGED_DATA];
 /// The large parts of the damaged data.
-const STORE: [&str; 4] = ["db", "ingest", "staged", crate::kept::KEPT_VIEWS];
+const STORE_DIRECTORIES: [&str; 4] = ["db", "ingest", "staged", crate::kept::KEPT_VIEWS];
 
 /// The damaged data that was set aside in a data directory, if there is any.
 #[derive(Debug, Clone)]
@@ -53,7 +53,9 @@ impl SetAside {
 
     /// Whether the damaged data still has its rows.
     pub(crate) fn has_rows(&self) -> bool {
-        STORE.iter().any(|store| self.directory().join(store).exists())
+        STORE_DIRECTORIES
+            .iter()
+            .any(|store| self.directory().join(store).exists())
     }
 
     /// Whether a process has found damage in the data that is in use.
@@ -75,7 +77,7 @@ impl SetAside {
             if !note.exists() {
                 fs::write(note, format!("{why}\n"))?;
             }
-            let mut planned = File::create(self.root.join(PLANNED))?;
+            let mut planned = File::create(self.root.join(PENDING_ID_FILE))?;
             writeln!(planned, "{new_id}")?;
             planned.sync_all()?;
             sync_directory(&self.root)?;
@@ -87,7 +89,7 @@ impl SetAside {
     /// Moves the damaged data, and then makes the planned id the new one. The directory must be
     /// locked.
     fn finish(&self) -> io::Result<()> {
-        if line_in(&self.root.join(PLANNED))?.is_none() {
+        if read_line(&self.root.join(PENDING_ID_FILE))?.is_none() {
             // Another process has already finished the move.
             return Ok(());
         }
@@ -96,25 +98,25 @@ impl SetAside {
         let entries: Vec<_> = fs::read_dir(&self.root)?.collect::<io::Result<_>>()?;
         for entry in entries {
             let name = entry.file_name();
-            if !STAYS.iter().any(|stays| name == *stays) {
+            if !UNMOVED_ENTRIES.iter().any(|stays| name == *stays) {
                 fs::rename(entry.path(), directory.join(&name))?;
             }
         }
         sync_directory(&directory)?;
-        fs::rename(self.root.join(PLANNED), self.root.join(NEW_ID))?;
+        fs::rename(self.root.join(PENDING_ID_FILE), self.root.join(NEW_ID_FILE))?;
         sync_directory(&self.root)
     }
 
     /// The ID most recently passed to [`begin`](Self::begin). `None`: no data was ever set aside
     /// here. If a crash interrupted `begin`, this completes it.
     pub fn new_id(&self) -> Result<Option<String>, EngineError> {
-        let read = |name: &str| line_in(&self.root.join(name)).map_err(|error| self.error(&error));
+        let read = |name: &str| read_line(&self.root.join(name)).map_err(|error| self.error(&error));
         // An incomplete file is from a crash before anything was moved.
-        if read(PLANNED)?.is_some() {
+        if read(PENDING_ID_FILE)?.is_some() {
             let _lock = layout::lock(&self.root)?;
             self.finish().map_err(|error| self.error(&error))?;
         }
-        read(NEW_ID)
+        read(NEW_ID_FILE)
     }
 
     /// The size of the damaged data, bytes.
@@ -125,7 +127,7 @@ impl SetAside {
     /// Deletes the rows of the damaged data if less than `free_bytes_min` is free on the disk, and
     /// returns whether it did. The directory remains, with the record of the damage.
     pub fn make_room(&self, free_bytes_min: u64) -> Result<bool, EngineError> {
-        let stores = STORE.map(|store| self.directory().join(store));
+        let stores = STORE_DIRECTORIES.map(|store| self.directory().join(store));
         if !self.has_rows() || disk_at(&self.root)?.free_bytes >= free_bytes_min {
             return Ok(false);
         }
@@ -143,7 +145,7 @@ impl SetAside {
 /// The part of a message about damage that says what was found, without the advice to replace the
 /// node.
 pub fn without_advice(message: &str) -> &str {
-    let found = message.split(REPLACE_THE_NODE).next().unwrap_or(message);
+    let found = message.split(DAMAGE_REMEDY).next().unwrap_or(message);
     found.trim_end().trim_end_matches('.')
 }
 
@@ -155,7 +157,7 @@ fn delete_file(path: &Path) -> io::Result<()> {
 }
 
 /// The only line of a file. `None` if the file does not exist or is not complete.
-fn line_in(path: &Path) -> io::Result<Option<String>> {
+fn read_line(path: &Path) -> io::Result<Option<String>> {
     match fs::read_to_string(path) {
         Ok(text) => Ok(text.strip_suffix('\n').map(str::to_owned)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -226,10 +228,10 @@ mod tests {
     fn an_interrupted_move_is_completed_at_the_next_start() {
         let (root, data) = damaged();
         // The process ended while it stored the new id: nothing has moved.
-        fs::write(root.path().join(PLANNED), "nod").unwrap();
+        fs::write(root.path().join(PENDING_ID_FILE), "nod").unwrap();
         assert_eq!((data.new_id().unwrap(), data.exists()), (None, false));
-        // It ended after the first files had moved.
-        fs::write(root.path().join(PLANNED), "node 4\n").unwrap();
+        // The process ended after the first files had moved.
+        fs::write(root.path().join(PENDING_ID_FILE), "node 4\n").unwrap();
         fs::create_dir(data.directory()).unwrap();
         fs::rename(root.path().join("FORMAT"), data.directory().join("FORMAT")).unwrap();
         assert_eq!(data.new_id().unwrap().as_deref(), Some("node 4"));
@@ -250,7 +252,7 @@ mod tests {
 
     #[test]
     fn a_message_about_damage_can_be_told_without_advice() {
-        let told = crate::errors::found_by_reader("a row is wrong").to_string();
+        let told = crate::errors::read_damage("a row is wrong").to_string();
         assert_eq!(
             without_advice(&told),
             "the data directory is damaged: a row is wrong"

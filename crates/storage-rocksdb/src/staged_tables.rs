@@ -22,8 +22,8 @@ use crate::errors::io_error;
 use crate::file_system::sync_directory;
 use crate::{RocksEngine, bulk_operations};
 
-const TABLE: &str = "sst";
-const NOTE: &str = "note";
+const TABLE_EXTENSION: &str = "sst";
+const NOTE_EXTENSION: &str = "note";
 
 /// Larger tables would save few files, and an interrupted load loses those that are being built.
 const TABLE_BYTES_MAX: u64 = 256 << 20;
@@ -58,10 +58,10 @@ impl Staging for RocksEngine {
         note: Bytes,
     ) -> Result<(), EngineError> {
         self.blocking("staging a table", move |core| {
-            build_table(core, &file(core, number, TABLE), family, rows)?;
+            build_table(core, &file(core, number, TABLE_EXTENSION), family, rows)?;
             in_directory(core, "staging a table", |directory| {
                 let content = [&[family as u8], &note[..]].concat();
-                let mut file = File::create(file(core, number, NOTE))?;
+                let mut file = File::create(file(core, number, NOTE_EXTENSION))?;
                 file.write_all(&[&crc32fast::hash(&content).to_be_bytes(), &content[..]].concat())?;
                 file.sync_all()?;
                 sync_directory(directory)
@@ -75,7 +75,7 @@ impl Staging for RocksEngine {
         self.blocking(operation, move |core| {
             in_directory(core, operation, |directory| {
                 let mut tables = Vec::new();
-                for (number, note) in files(directory, NOTE)? {
+                for (number, note) in files(directory, NOTE_EXTENSION)? {
                     tables.extend(read_note(number, &note)?);
                 }
                 Ok(tables)
@@ -88,7 +88,7 @@ impl Staging for RocksEngine {
         let operation = "deleting staged tables";
         self.blocking(operation, move |core| {
             in_directory(core, operation, |directory| {
-                for extension in [NOTE, TABLE] {
+                for extension in [NOTE_EXTENSION, TABLE_EXTENSION] {
                     let mut files = files(directory, extension)?;
                     files.retain(|(number, _)| *number >= from);
                     files.iter().try_for_each(|(_, path)| fs::remove_file(path))?;
@@ -114,7 +114,7 @@ impl Staging for RocksEngine {
         self.blocking("ingest", move |core| {
             let files = tables
                 .iter()
-                .map(|(family, number)| (*family, file(core, *number, TABLE)));
+                .map(|(family, number)| (*family, file(core, *number, TABLE_EXTENSION)));
             bulk_operations::ingest(core, files)
         })
         .await
@@ -157,7 +157,7 @@ fn read_note(number: u64, path: &Path) -> io::Result<Option<StagedTable>> {
         .split_first_chunk()
         .filter(|(checksum, content)| crc32fast::hash(content).to_be_bytes() == **checksum)
         .and_then(|(_, content)| Family::from_u8(*content.first()?));
-    let disk_bytes = match fs::metadata(path.with_extension(TABLE)) {
+    let disk_bytes = match fs::metadata(path.with_extension(TABLE_EXTENSION)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         table => table?.len(),
     };
@@ -203,7 +203,7 @@ mod tests {
         let stored = b"\xdd\x5b\x74\xd5\x04note";
         fs::write(&path, stored).unwrap();
         assert_eq!(read_note(7, &path).unwrap(), None, "the table is missing");
-        fs::write(path.with_extension(TABLE), "rows").unwrap();
+        fs::write(path.with_extension(TABLE_EXTENSION), "rows").unwrap();
         let table = StagedTable {
             number: 7,
             family: Family::Claim,
@@ -256,7 +256,7 @@ mod tests {
             .map(|table| table.level)
             .collect();
         assert_eq!(levels, [6, 6]);
-        assert_eq!(fs::metadata(file(core, 0, TABLE)).unwrap().nlink(), 2);
+        assert_eq!(fs::metadata(file(core, 0, TABLE_EXTENSION)).unwrap().nlink(), 2);
     }
 
     #[test]

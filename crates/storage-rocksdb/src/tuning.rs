@@ -133,7 +133,7 @@ pub(crate) struct Tuning {
 
 /// How a family is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum FamilyKind {
     /// Long-lived rows, mostly read by whole key.
     Record,
     /// Like `Record`, but with many inserts and deletes, and with short range scans too.
@@ -146,14 +146,14 @@ enum Kind {
     Small,
 }
 
-impl Kind {
+impl FamilyKind {
     fn of(family: Family) -> Self {
         match family {
-            Family::Account | Family::Credential | Family::Activity | Family::Claim => Kind::Record,
-            Family::Request | Family::Due | Family::Search => Kind::Index,
-            Family::Change | Family::Audit => Kind::Series,
-            Family::RaftLog => Kind::Log,
-            Family::Meta | Family::RaftMeta => Kind::Small,
+            Family::Account | Family::Credential | Family::Activity | Family::Claim => FamilyKind::Record,
+            Family::Request | Family::Due | Family::Search => FamilyKind::Index,
+            Family::Change | Family::Audit => FamilyKind::Series,
+            Family::RaftLog => FamilyKind::Log,
+            Family::Meta | Family::RaftMeta => FamilyKind::Small,
         }
     }
 }
@@ -216,7 +216,7 @@ impl Tuning {
         // Writes big tables to disk gradually, so that syncs of the log do not queue behind them.
         options.set_bytes_per_sync(MIB as u64);
         options.set_avoid_unnecessary_blocking_io(true);
-        options.set_max_open_files(open_files::for_tables());
+        options.set_max_open_files(open_files::open_tables_max());
 
         // At a more verbose level, RocksDB logs the keys of manual compactions, which may be
         // personal data.
@@ -230,7 +230,7 @@ impl Tuning {
     pub(crate) fn families(&self) -> Vec<ColumnFamilyDescriptor> {
         let mut families = vec![ColumnFamilyDescriptor::new(
             rocksdb::DEFAULT_COLUMN_FAMILY_NAME,
-            self.kind(Kind::Small),
+            self.kind(FamilyKind::Small),
         )];
         families.extend(
             Family::ALL
@@ -242,7 +242,7 @@ impl Tuning {
 
     /// The options of one family. Tables to ingest are built with the same options.
     pub(crate) fn family(&self, family: Family) -> Options {
-        let mut options = self.kind(Kind::of(family));
+        let mut options = self.kind(FamilyKind::of(family));
         match family {
             Family::RaftLog => {
                 options.set_enable_blob_files(true);
@@ -261,7 +261,7 @@ impl Tuning {
         options
     }
 
-    fn kind(&self, kind: Kind) -> Options {
+    fn kind(&self, kind: FamilyKind) -> Options {
         // The blocks of a table that compaction has replaced leave the cache at once. Otherwise its
         // filter and index would keep their priority, and displace those of tables in use. The
         // crate has no method for this option.
@@ -280,22 +280,22 @@ impl Tuning {
         options.set_arena_block_size((self.buffer_bytes / 128).min(MIB));
         options.set_level_zero_slowdown_writes_trigger(LEVEL_0_TABLES_SLOW);
         options.set_level_zero_stop_writes_trigger(LEVEL_0_TABLES_SLOW + LEVEL_0_TABLES);
-        options.set_ttl(erasure::MERGE_AFTER.as_secs());
-        if matches!(kind, Kind::Record | Kind::Index | Kind::Series) {
+        options.set_ttl(erasure::COMPACT_AFTER.as_secs());
+        if matches!(kind, FamilyKind::Record | FamilyKind::Index | FamilyKind::Series) {
             options.set_level_zero_file_num_compaction_trigger(LEVEL_0_TABLES);
         }
-        if matches!(kind, Kind::Record | Kind::Index) {
+        if matches!(kind, FamilyKind::Record | FamilyKind::Index) {
             // Memtables get filters too, because most point reads check that a row does not exist
             // yet.
             options.set_memtable_whole_key_filtering(true);
             options.set_memtable_prefix_bloom_ratio(0.02);
         }
-        if matches!(kind, Kind::Index | Kind::Series) {
+        if matches!(kind, FamilyKind::Index | FamilyKind::Series) {
             options = options
                 .get_options_from_string(COMPACT_ON_DELETION)
                 .expect("RocksDB knows this option");
         }
-        if kind == Kind::Log {
+        if kind == FamilyKind::Log {
             // Entries are deleted before compression or compaction could pay off.
             options.set_compression_type(DBCompressionType::None);
             options.set_level_zero_file_num_compaction_trigger(8);
@@ -304,14 +304,14 @@ impl Tuning {
         options
     }
 
-    fn tables(&self, kind: Kind) -> BlockBasedOptions {
+    fn tables(&self, kind: FamilyKind) -> BlockBasedOptions {
         let mut table = BlockBasedOptions::default();
         table.set_block_cache(&self.cache);
         table.set_cache_index_and_filter_blocks(true);
         table.set_cache_index_and_filter_blocks_with_high_priority(true);
         table.set_pin_l0_filter_and_index_blocks_in_cache(true);
         match kind {
-            Kind::Record | Kind::Index => {
+            FamilyKind::Record | FamilyKind::Index => {
                 // Small blocks, because a point read decompresses a whole block for one row.
                 table.set_block_size(4 * 1024);
                 table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
@@ -322,20 +322,22 @@ impl Tuning {
                 table.set_partition_filters(true);
                 table.set_optimize_filters_for_memory(true);
             }
-            Kind::Series => {
+            FamilyKind::Series => {
                 table.set_block_size(16 * 1024);
                 table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
             }
-            Kind::Log => table.set_block_size(32 * 1024),
-            Kind::Small => {}
+            FamilyKind::Log => table.set_block_size(32 * 1024),
+            FamilyKind::Small => {}
         }
         table
     }
 
-    fn write_buffer_bytes(&self, kind: Kind) -> usize {
+    fn write_buffer_bytes(&self, kind: FamilyKind) -> usize {
         match kind {
-            Kind::Record | Kind::Index | Kind::Series | Kind::Log => (self.buffer_bytes / 2).min(64 * MIB),
-            Kind::Small => (self.buffer_bytes / 16).min(4 * MIB),
+            FamilyKind::Record | FamilyKind::Index | FamilyKind::Series | FamilyKind::Log => {
+                (self.buffer_bytes / 2).min(64 * MIB)
+            }
+            FamilyKind::Small => (self.buffer_bytes / 16).min(4 * MIB),
         }
     }
 }

@@ -16,13 +16,13 @@ use holdfast_types::Family;
 use rocksdb::{ErrorKind, ReadOptions, ReadTier, SnapshotWithThreadMode};
 use self_cell::self_cell;
 
-use crate::blocking::{beside_other_tasks, may_wait};
+use crate::blocking::{may_block, run_blocking};
 use crate::database::Core;
 use crate::families::{Db, Families};
 use crate::scan::Scan;
 
 /// A snapshot and its read options, which are built once for all reads.
-struct Frozen<'a> {
+struct ReadSnapshot<'a> {
     snapshot: SnapshotWithThreadMode<'a, Db>,
     families: Families<'a>,
     options: ReadOptions,
@@ -30,7 +30,7 @@ struct Frozen<'a> {
     memory_only: ReadOptions,
 }
 
-impl<'a> Frozen<'a> {
+impl<'a> ReadSnapshot<'a> {
     fn new(core: &'a Core) -> Self {
         let snapshot = core.db.snapshot();
         let options = || {
@@ -40,7 +40,7 @@ impl<'a> Frozen<'a> {
         };
         let mut memory_only = options();
         memory_only.set_read_tier(ReadTier::BlockCache);
-        Frozen {
+        ReadSnapshot {
             options: options(),
             memory_only,
             families: core.db.families(),
@@ -50,24 +50,24 @@ impl<'a> Frozen<'a> {
 }
 
 self_cell! {
-    struct Pinned {
+    struct OwnedSnapshot {
         owner: Arc<Core>,
         #[covariant]
-        dependent: Frozen,
+        dependent: ReadSnapshot,
     }
 }
 
 /// A consistent snapshot of the store.
 #[derive(Clone)]
 pub(crate) struct RocksView {
-    pinned: Arc<Pinned>,
+    pinned: Arc<OwnedSnapshot>,
 }
 
 impl RocksView {
     /// Takes a snapshot of the current state.
     pub(crate) fn new(core: Arc<Core>) -> Self {
         Self {
-            pinned: Arc::new(Pinned::new(core, |core| Frozen::new(core))),
+            pinned: Arc::new(OwnedSnapshot::new(core, |core| ReadSnapshot::new(core))),
         }
     }
 
@@ -75,7 +75,7 @@ impl RocksView {
         self.pinned.borrow_owner()
     }
 
-    fn frozen(&self) -> &Frozen<'_> {
+    fn frozen(&self) -> &ReadSnapshot<'_> {
         self.pinned.borrow_dependent()
     }
 
@@ -99,7 +99,7 @@ impl RocksView {
         to: Bound<&[u8]>,
         direction: Direction,
     ) -> Scan<'_> {
-        let Frozen {
+        let ReadSnapshot {
             snapshot, families, ..
         } = self.frozen();
         Scan::new(self.core(), snapshot, families.get(family), from, to, direction)
@@ -116,7 +116,7 @@ impl RocksView {
     }
 
     /// Reads a row, blocking the thread if that needs disk I/O.
-    fn read_waiting(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+    fn read_blocking(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.core().failure_state.check()?;
         let found = self.read(family, key, &self.frozen().options);
         found.map_err(|error| self.core().failure_state.stop_rocks("reading a row", &error))
@@ -130,12 +130,12 @@ const MANY_ROWS: usize = 64;
 #[async_trait]
 impl View for RocksView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        if may_wait() {
-            return self.read_waiting(family, key);
+        if may_block() {
+            return self.read_blocking(family, key);
         }
         match self.get_at_once(family, key)? {
             AtOnce::Known(value) => Ok(value),
-            AtOnce::NeedsFile => beside_other_tasks(|| self.read_waiting(family, key)),
+            AtOnce::NeedsFile => run_blocking(|| self.read_blocking(family, key)),
         }
     }
 
@@ -155,7 +155,7 @@ impl View for RocksView {
         let core = self.core();
         core.failure_state.check()?;
         let view = self.clone();
-        let read = move |(family, key): &(Family, Bytes)| view.read_waiting(*family, key);
+        let read = move |(family, key): &(Family, Bytes)| view.read_blocking(*family, key);
         let values = core.readers.read_all(rows, read).await;
         let values = values.ok_or_else(|| EngineError::Stopped {
             message: "a thread that reads rows has ended".into(),
@@ -172,7 +172,7 @@ impl View for RocksView {
         }
         let (handle, options) = (self.frozen().families.get(family), &self.frozen().options);
         let keys = keys.iter().copied();
-        let found = beside_other_tasks(|| core.db.batched_multi_get_cf_opt(handle, keys, false, options));
+        let found = run_blocking(|| core.db.batched_multi_get_cf_opt(handle, keys, false, options));
         found
             .into_iter()
             .map(|value| {

@@ -52,7 +52,7 @@ pub(crate) struct Batches {
 
 /// Which part of a batch a fragment contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum FragmentType {
     Whole,
     First,
     Middle,
@@ -80,15 +80,15 @@ impl Batches {
         let mut begun = false;
         while let Some((part, content)) = self.fragment()? {
             match part {
-                Part::Zeros if !begun => continue,
-                Part::Whole | Part::First if !begun => begun = true,
-                Part::Middle | Part::Last if begun => {}
+                FragmentType::Zeros if !begun => continue,
+                FragmentType::Whole | FragmentType::First if !begun => begun = true,
+                FragmentType::Middle | FragmentType::Last if begun => {}
                 // Fragments in the wrong order are damage, for RocksDB too.
                 _ => return Ok(None),
             }
             let missing = BATCH_HEADER_LEN - header.len();
             header.extend_from_slice(&content[..content.len().min(missing)]);
-            if matches!(part, Part::Whole | Part::Last) {
+            if matches!(part, FragmentType::Whole | FragmentType::Last) {
                 let end = self.block_start + self.at as u64;
                 return Ok(decode(&header).map(|(first, count)| Batch { first, count, end }));
             }
@@ -97,7 +97,7 @@ impl Batches {
     }
 
     /// The next fragment, if it is valid and belongs to this log.
-    fn fragment(&mut self) -> io::Result<Option<(Part, &[u8])>> {
+    fn fragment(&mut self) -> io::Result<Option<(FragmentType, &[u8])>> {
         loop {
             let left = &self.block[self.at..];
             // Too short for a header: the last bytes of a block or of the file.
@@ -111,12 +111,12 @@ impl Batches {
             let part = match left[6] {
                 0 if len == 0 => {
                     self.at = self.block.len();
-                    return Ok(Some((Part::Zeros, &[])));
+                    return Ok(Some((FragmentType::Zeros, &[])));
                 }
-                5 => Part::Whole,
-                6 => Part::First,
-                7 => Part::Middle,
-                8 => Part::Last,
+                5 => FragmentType::Whole,
+                6 => FragmentType::First,
+                7 => FragmentType::Middle,
+                8 => FragmentType::Last,
                 // A type that our logs do not contain.
                 _ => return Ok(None),
             };

@@ -53,7 +53,7 @@ struct Log {
 #[derive(Debug)]
 struct Gap {
     missing: u64,
-    /// The number found in its place.
+    /// The sequence number that was found instead of the missing one.
     found: u64,
     /// Index of the log that contains `found`, and the length of that log before the gap.
     log: usize,
@@ -64,14 +64,14 @@ struct Gap {
 /// directory without logs.
 pub(crate) fn close(db: &Path, no_logs: &Path, synced_through: u64) -> Result<(), EngineError> {
     let (in_tables, first_log) =
-        in_manifest(db, no_logs).map_err(|error| diagnosis::not_opened(db, &error))?;
+        read_manifest(db, no_logs).map_err(|error| diagnosis::open_error(db, &error))?;
     let logs = logs_from(db, first_log)?;
-    let Some(gap) = find(&logs, in_tables + 1)? else {
+    let Some(gap) = find_gap(&logs, in_tables + 1)? else {
         return Ok(());
     };
     let kept_through = gap.missing - 1;
     if kept_through < synced_through {
-        return Err(diagnosis::log_is_short(db, synced_through, kept_through));
+        return Err(diagnosis::short_log_error(db, synced_through, kept_through));
     }
     tracing::warn!(
         log = %logs[gap.log].path.display(),
@@ -80,7 +80,7 @@ pub(crate) fn close(db: &Path, no_logs: &Path, synced_through: u64) -> Result<()
         dropped_from = gap.found,
         "the log has a gap, probably from a power failure; dropped everything after it. None of that was acknowledged, because it was never synced"
     );
-    drop_behind(db, &logs, &gap)
+    truncate_at_gap(db, &logs, &gap)
 }
 
 /// The highest sequence number in tables, and the first log that is still needed. RocksDB reads its
@@ -88,7 +88,7 @@ pub(crate) fn close(db: &Path, no_logs: &Path, synced_through: u64) -> Result<()
 /// the `default` family, which is empty, and with a log directory that contains no logs. Opening
 /// the store read-only without logs does not work: RocksDB crashes if the manifest names synced
 /// logs.
-fn in_manifest(db: &Path, no_logs: &Path) -> Result<(u64, u64), rocksdb::Error> {
+fn read_manifest(db: &Path, no_logs: &Path) -> Result<(u64, u64), rocksdb::Error> {
     let mut options = Options::default();
     options.set_wal_dir(no_logs);
     // RocksDB repeats its messages when the store is opened, and then writes them to its own log
@@ -118,7 +118,7 @@ fn logs_from(db: &Path, first: u64) -> Result<Vec<Log>, EngineError> {
 
 /// The first gap. After damage in a log, the search continues with the next log. So does RocksDB,
 /// but only if that log begins with exactly the next number.
-fn find(logs: &[Log], mut next: u64) -> Result<Option<Gap>, EngineError> {
+fn find_gap(logs: &[Log], mut next: u64) -> Result<Option<Gap>, EngineError> {
     for (log, Log { number, path }) in logs.iter().enumerate() {
         let fail = |error: io::Error| io_error("reading", path, &error);
         let mut batches = Batches::open(path, *number).map_err(fail)?;
@@ -141,7 +141,7 @@ fn find(logs: &[Log], mut next: u64) -> Result<Option<Gap>, EngineError> {
 
 /// Deletes the newest log first and cuts the log with the gap last. After a crash in between, the
 /// gap is still there, and the next start continues.
-fn drop_behind(db: &Path, logs: &[Log], gap: &Gap) -> Result<(), EngineError> {
+fn truncate_at_gap(db: &Path, logs: &[Log], gap: &Gap) -> Result<(), EngineError> {
     let operation = "dropping what is behind a gap in the log";
     for log in logs[gap.log + 1..].iter().rev() {
         fs::remove_file(&log.path).map_err(|error| io_error(operation, &log.path, &error))?;

@@ -6,7 +6,7 @@ use holdfast_metrics::handle;
 use holdfast_storage::engine::{Batch, EngineError, Op, Seq, Stall};
 use rocksdb::{ErrorKind, WriteBatch, WriteOptions};
 
-use crate::blocking::beside_other_tasks;
+use crate::blocking::run_blocking;
 use crate::database::Core;
 use crate::metric_definitions::ENGINE_WRITE_SECONDS;
 use crate::usage;
@@ -39,15 +39,15 @@ pub(crate) fn write_through(core: &Core, batch: &Batch) -> Result<(), EngineErro
     }
     let mut at_once = WriteOptions::default();
     at_once.set_no_slowdown(true);
-    beside_other_tasks(|| match core.db.write_opt(rocks, &at_once) {
-        Err(error) if error.kind() == ErrorKind::Incomplete => write_later(core, batch),
+    run_blocking(|| match core.db.write_opt(rocks, &at_once) {
+        Err(error) if error.kind() == ErrorKind::Incomplete => write_after_stall(core, batch),
         result => result.map_err(|error| core.failure_state.stop_rocks("write", &error)),
     })
 }
 
 /// Writes a batch as soon as RocksDB allows it. It fails instead of waiting forever if compaction
 /// has stopped because the disk is full.
-fn write_later(core: &Core, batch: &Batch) -> Result<(), EngineError> {
+fn write_after_stall(core: &Core, batch: &Batch) -> Result<(), EngineError> {
     while usage::stall(core) == Stall::Stopped {
         if usage::background_errors(core) > 0 {
             return Err(core.failure_state.stop(EngineError::Io {
@@ -83,13 +83,18 @@ fn rocks_batch(core: &Core, batch: &Batch) -> WriteBatch {
 /// allocates twice as much and copies everything.
 fn bytes_max(batch: &Batch) -> usize {
     /// A sequence number and the number of operations.
-    const HEADER: usize = 12;
+    const HEADER_BYTES: usize = 12;
     /// A tag, and three numbers of up to five bytes: the family and two lengths.
-    const FRAME: usize = 16;
+    const OP_OVERHEAD_BYTES: usize = 16;
     let bytes_of = |op: &Op| match op {
         Op::Put(_, key, value) => key.len() + value.len(),
         Op::Delete(_, key) => key.len(),
         Op::DeleteRange(_, from, to) => from.len() + to.len(),
     };
-    HEADER + batch.ops.iter().map(|op| FRAME + bytes_of(op)).sum::<usize>()
+    HEADER_BYTES
+        + batch
+            .ops
+            .iter()
+            .map(|op| OP_OVERHEAD_BYTES + bytes_of(op))
+            .sum::<usize>()
 }

@@ -15,11 +15,11 @@ use crate::support::{
 };
 
 /// How many rows are synced, and how many are written in all.
-const SYNCED: u64 = 200;
-const WRITTEN: u64 = 300;
+const SYNCED_ROWS: u64 = 200;
+const WRITTEN_ROWS: u64 = 300;
 
 /// A directory after the death of its process, and the length of its log at the last sync.
-struct Crashed {
+struct CrashedStore {
     root: tempfile::TempDir,
     synced_len: u64,
     written_len: u64,
@@ -31,7 +31,7 @@ fn runtime() -> tokio::runtime::Runtime {
 
 /// Writes rows, syncs, and writes more rows. With `flushes`, the log is a recycled one, with the
 /// bytes of an older log at its end.
-fn crash(flushes: bool) -> Crashed {
+fn crash(flushes: bool) -> CrashedStore {
     let live = tempfile::tempdir().unwrap();
     let root = tempfile::tempdir().unwrap();
     let engine = open(live.path()).unwrap();
@@ -44,14 +44,14 @@ fn crash(flushes: bool) -> Crashed {
                 engine.flush().await.unwrap();
             }
         }
-        write_rows(&engine, 0..SYNCED);
+        write_rows(&engine, 0..SYNCED_ROWS);
         engine.sync().await.unwrap();
         lens.0 = log_len(live.path());
-        write_rows(&engine, SYNCED..WRITTEN);
+        write_rows(&engine, SYNCED_ROWS..WRITTEN_ROWS);
         lens.1 = log_len(live.path());
     });
     copy(live.path(), root.path());
-    Crashed {
+    CrashedStore {
         root,
         synced_len: lens.0,
         written_len: lens.1,
@@ -68,7 +68,7 @@ fn damage(root: &Path, work: impl FnOnce(&File)) {
     );
 }
 
-fn flip(root: &Path, offset: u64) {
+fn flip_bit(root: &Path, offset: u64) {
     damage(root, |log| {
         let mut byte = [0];
         log.read_exact_at(&mut byte, offset).unwrap();
@@ -95,7 +95,7 @@ fn assert_refused(root: &Path) {
 fn a_crash_keeps_what_was_written() {
     for flushes in [false, true] {
         let crashed = crash(flushes);
-        assert_eq!(count_rows(&open(crashed.root.path()).unwrap()), WRITTEN);
+        assert_eq!(count_rows(&open(crashed.root.path()).unwrap()), WRITTEN_ROWS);
     }
 }
 
@@ -116,7 +116,7 @@ fn the_table_of_a_failed_ingest_does_not_replace_another() {
     assert!(entering.exists() && !first.exists());
 
     fs::rename(&kept, first).unwrap();
-    assert_eq!(count_rows(&open(crashed.root.path()).unwrap()), WRITTEN);
+    assert_eq!(count_rows(&open(crashed.root.path()).unwrap()), WRITTEN_ROWS);
     assert!(!entering.exists());
 }
 
@@ -136,12 +136,12 @@ fn a_log_cut_at_the_synced_mark_is_fine() {
         log.set_len(crashed.synced_len).unwrap()
     });
     let engine = open(crashed.root.path()).unwrap();
-    assert_eq!(count_rows(&engine), SYNCED);
+    assert_eq!(count_rows(&engine), SYNCED_ROWS);
     // The store can be used again.
-    write_rows(&engine, SYNCED..SYNCED + 10);
+    write_rows(&engine, SYNCED_ROWS..SYNCED_ROWS + 10);
     runtime().block_on(engine.sync()).unwrap();
     drop(engine);
-    assert_eq!(count_rows(&open(crashed.root.path()).unwrap()), SYNCED + 10);
+    assert_eq!(count_rows(&open(crashed.root.path()).unwrap()), SYNCED_ROWS + 10);
 }
 
 #[test]
@@ -310,7 +310,7 @@ fn a_damaged_table_stops_the_engine_when_it_is_read() {
 }
 
 /// The first entry of `db` whose name matches.
-fn in_db(root: &Path, is: impl Fn(&str) -> bool) -> std::path::PathBuf {
+fn find_db_file(root: &Path, is: impl Fn(&str) -> bool) -> std::path::PathBuf {
     fs::read_dir(root.join("db"))
         .unwrap()
         .map(|entry| entry.unwrap().path())
@@ -319,11 +319,11 @@ fn in_db(root: &Path, is: impl Fn(&str) -> bool) -> std::path::PathBuf {
 }
 
 fn table_of(root: &Path) -> std::path::PathBuf {
-    in_db(root, |name| name.ends_with(".sst"))
+    find_db_file(root, |name| name.ends_with(".sst"))
 }
 
 fn manifest_of(root: &Path) -> std::path::PathBuf {
-    in_db(root, |name| name.starts_with("MANIFEST-"))
+    find_db_file(root, |name| name.starts_with("MANIFEST-"))
 }
 
 fn flip_middle(path: &Path) {
@@ -441,12 +441,12 @@ proptest! {
     fn one_flipped_bit(at in 0.0..1.0f64) {
         let crashed = crash(false);
         let offset = (at * crashed.written_len as f64) as u64;
-        flip(crashed.root.path(), offset);
+        flip_bit(crashed.root.path(), offset);
         if offset < crashed.synced_len {
             assert_refused(crashed.root.path());
         } else {
             let rows = count_rows(&open(crashed.root.path()).unwrap());
-            prop_assert!((SYNCED..WRITTEN).contains(&rows), "{rows}");
+            prop_assert!((SYNCED_ROWS..WRITTEN_ROWS).contains(&rows), "{rows}");
         }
     }
 
@@ -456,7 +456,7 @@ proptest! {
     fn one_flipped_bit_in_a_table(at in 0.0..1.0f64, bit in 0..8u8) {
         let root = tempfile::tempdir().unwrap();
         let engine = open(root.path()).unwrap();
-        write_rows(&engine, 0..WRITTEN);
+        write_rows(&engine, 0..WRITTEN_ROWS);
         runtime().block_on(engine.flush()).unwrap();
         drop(engine);
         let tables = tables(root.path());
@@ -487,10 +487,10 @@ proptest! {
                             assert_refused(root.path());
                             return Ok(());
                         }
-                        Ok(rows) => prop_assert!(rows.len() as u64 == WRITTEN, "{}", rows.len()),
+                        Ok(rows) => prop_assert!(rows.len() as u64 == WRITTEN_ROWS, "{}", rows.len()),
                     }
                 }
-                prop_assert_eq!(count_rows(&engine), WRITTEN);
+                prop_assert_eq!(count_rows(&engine), WRITTEN_ROWS);
             }
         }
     }
@@ -505,7 +505,7 @@ proptest! {
             assert_refused(crashed.root.path());
         } else {
             let rows = count_rows(&open(crashed.root.path()).unwrap());
-            prop_assert!((SYNCED..=WRITTEN).contains(&rows), "{rows}");
+            prop_assert!((SYNCED_ROWS..=WRITTEN_ROWS).contains(&rows), "{rows}");
         }
     }
 }

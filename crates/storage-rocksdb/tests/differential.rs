@@ -20,13 +20,13 @@ use proptest::prelude::*;
 use crate::support::subject::Stores;
 
 /// A store on the simulated disk.
-struct Simulated {
+struct SimulatedStore {
     disk: FaultyDisk,
     engine: Arc<FaultyEngine>,
     checkpoints: AtomicU64,
 }
 
-impl Simulated {
+impl SimulatedStore {
     fn new() -> Self {
         let disk = FaultyDisk::new(0);
         Self {
@@ -38,7 +38,7 @@ impl Simulated {
 }
 
 #[async_trait]
-impl Subject for Simulated {
+impl Subject for SimulatedStore {
     fn engine(&self) -> Arc<dyn Engine> {
         self.engine.clone()
     }
@@ -90,7 +90,7 @@ proptest! {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(async {
             let mut rocks = Stores::default().fresh().await;
-            differential::play(&mut [&mut rocks, &mut Simulated::new()], &turns, "side by side").await;
+            differential::play(&mut [&mut rocks, &mut SimulatedStore::new()], &turns, "side by side").await;
         });
     }
 }

@@ -256,7 +256,7 @@ async fn scans_keep_to_their_bounds() {
     assert_eq!(scan(Excluded(6), Excluded(6), Direction::Backward), [0u64; 0]);
 }
 
-/// A checkpoint is like this one if it is taken while a flush is under way.
+/// A checkpoint that is taken during a flush looks like this store.
 #[tokio::test]
 async fn a_kept_view_opens_if_its_manifest_names_a_closed_log() {
     use holdfast_storage::kept::KeptViews;

@@ -11,8 +11,8 @@
 use std::collections::BTreeSet;
 use std::process::{Command, ExitStatus};
 
-use crate::support::child::{FaultyLibc, Reported, Stored};
-use crate::support::load::FATAL;
+use crate::support::child::{ChildReport, FaultyLibc, TestedStore};
+use crate::support::load::FATAL_EXIT_CODE;
 use crate::support::skip;
 
 /// Each fault in the form of `faulty_libc.c`, and the text that the engine's error must contain.
@@ -45,7 +45,7 @@ const FAULTS: [(&str, &str); 16] = [
 fn nothing_succeeds_after_a_failed_call() {
     let libc = FaultyLibc::build();
     for (fault, message) in FAULTS {
-        let mut stored = Stored::in_memory();
+        let mut stored = TestedStore::in_memory();
         let (status, reported) = stored.wait(stored.start(&libc, Some(fault)));
         println!("{fault}: {} synced, {:?}", reported.synced, reported.failed);
         assert_stopped(fault, status, &reported);
@@ -64,7 +64,7 @@ fn a_failed_ingest_loses_nothing() {
     let mut ingests = 0;
     for n in 20..=27 {
         let fault = format!("sync */data/db/MANIFEST-* {n} EIO");
-        let mut stored = Stored::in_memory();
+        let mut stored = TestedStore::in_memory();
         let (status, reported) = stored.wait(stored.start(&libc, Some(&fault)));
         assert_stopped(&fault, status, &reported);
         ingests += usize::from(
@@ -83,7 +83,7 @@ fn a_failed_ingest_loses_nothing() {
 #[test]
 fn a_failed_start_loses_nothing() {
     let libc = FaultyLibc::build();
-    let mut stored = Stored::in_memory();
+    let mut stored = TestedStore::in_memory();
     let (status, reported) = stored.wait(stored.start(&libc, Some("sync */data/db/*.log 30 EIO")));
     assert_stopped("the first run", status, &reported);
     for fault in [
@@ -97,7 +97,7 @@ fn a_failed_start_loses_nothing() {
     ] {
         let (status, reported) = stored.wait(stored.start(&libc, Some(fault)));
         println!("{fault}: {:?}", reported.failed);
-        assert_eq!(status.code(), Some(FATAL), "{fault}: {reported:?}");
+        assert_eq!(status.code(), Some(FATAL_EXIT_CODE), "{fault}: {reported:?}");
         check(&stored);
     }
 }
@@ -113,7 +113,7 @@ fn syncs_fail_under_libfiu() {
         return;
     }
     for point in ["posix/io/sync/fdatasync", "posix/io/sync/*", "posix/io/rw/pwrite"] {
-        let mut stored = Stored::in_memory();
+        let mut stored = TestedStore::in_memory();
         let pipes = tempfile::tempdir().unwrap();
         let control = pipes.path().join("fiu");
         let mut command = Command::new("fiu-run");
@@ -140,8 +140,8 @@ fn syncs_fail_under_libfiu() {
 
 /// Asserts that the engine refused everything after its first failure, and that the process then
 /// ended by itself.
-fn assert_stopped(fault: &str, status: ExitStatus, reported: &Reported) {
-    assert_eq!(status.code(), Some(FATAL), "{fault}: {reported:?}");
+fn assert_stopped(fault: &str, status: ExitStatus, reported: &ChildReport) {
+    assert_eq!(status.code(), Some(FATAL_EXIT_CODE), "{fault}: {reported:?}");
     assert_eq!(reported.lies, [""; 0], "{fault}");
     let all = ["sync", "write", "flush", "ingest", "checkpoint", "read"];
     assert_eq!(
@@ -152,7 +152,7 @@ fn assert_stopped(fault: &str, status: ExitStatus, reported: &Reported) {
 }
 
 /// Once the disk works again, everything that was reported is there.
-fn check(stored: &Stored) {
+fn check(stored: &TestedStore) {
     stored.check();
     for seed in 0..3 {
         stored.lose_power(seed);

@@ -67,7 +67,7 @@ fn inside() {
     for _ in 0..2 {
         writes_until_it_is_full(disk);
         resize(disk, 384);
-        recovers(disk);
+        assert_recovers(disk);
         resize(disk, 160);
     }
     for work in ["flush", "ingest", "checkpoint"] {
@@ -84,7 +84,7 @@ fn a_pass_waits_for_room(disk: &Path) {
         .enable_time()
         .build();
     runtime.unwrap().block_on(async {
-        take_all(disk);
+        fill_disk(disk);
         assert_eq!(run(&mut pass).await, Some(Obstacle::NoRoom));
         fs::remove_file(disk.join("greedy")).unwrap();
         let first = pass.step().await.unwrap();
@@ -140,7 +140,7 @@ fn writes_until_it_is_full(disk: &Path) {
         fs::write(directory.join("ballast"), vec![0; 32 * MIB as usize]).unwrap();
     }
     // Another program takes the space that a failed flush may have freed.
-    take_all(disk);
+    fill_disk(disk);
     let engine = open(&directory).unwrap();
     assert!(
         !directory.join("ballast").exists(),
@@ -158,7 +158,7 @@ fn writes_until_it_is_full(disk: &Path) {
 }
 
 /// With free space, the store can be used again, and the ballast is back.
-fn recovers(disk: &Path) {
+fn assert_recovers(disk: &Path) {
     let directory = disk.join("data");
     let engine = open(&directory).unwrap();
     let ballast = fs::metadata(directory.join("ballast")).unwrap();
@@ -197,7 +197,7 @@ fn work_without_room(disk: &Path, work: &str) {
             }
             engine.sync().await?;
             synced = written;
-            take_all(disk);
+            fill_disk(disk);
             // RocksDB frees a little reserved space, so this may succeed once or twice.
             match work {
                 "flush" => drop(engine.flush().await?),
@@ -235,7 +235,7 @@ fn assert_stopped(result: Result<(), EngineError>) {
 }
 
 /// Uses up the disk, as another program might.
-fn take_all(disk: &Path) {
+fn fill_disk(disk: &Path) {
     let mut greedy = File::create(disk.join("greedy")).unwrap();
     while greedy.write_all(&[1; 4096]).is_ok() {}
 }

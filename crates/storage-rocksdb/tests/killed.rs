@@ -12,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use holdfast_types::SplitMix64;
 
-use crate::support::child::{FaultyLibc, Stored, was_killed};
+use crate::support::child::{FaultyLibc, TestedStore, was_killed};
 
 /// A new seed for each run, or the one in `HOLDFAST_TEST_SEED`. It is shown when a test fails.
 fn seed() -> u64 {
@@ -29,7 +29,7 @@ fn at_random_moments() {
     let seed = seed();
     let mut random = SplitMix64::new(seed);
     for _ in 0..3 {
-        let mut stored = Stored::on_disk();
+        let mut stored = TestedStore::on_disk();
         stored.note(format!("HOLDFAST_TEST_SEED={seed}"));
         for round in 0..8 {
             let mut child = stored.start(&libc, None);
@@ -59,9 +59,9 @@ fn at_random_moments() {
     }
 }
 
-/// Places where a kill would do the most harm. Each has a description, a fault (see
+/// Points at which a kill would do the most harm. Each has a description, a fault (see
 /// `faulty_libc.c`), and the values of N in that fault, with one run for each.
-const PLACES: [(&str, &str, &[u64]); 19] = [
+const KILL_POINTS: [(&str, &str, &[u64]); 19] = [
     (
         "a batch is half written to the log",
         "write */data/db/*.log N tear",
@@ -144,9 +144,9 @@ const PLACES: [(&str, &str, &[u64]); 19] = [
 fn at_named_places() {
     let libc = FaultyLibc::build();
     let seed = seed();
-    for (place, fault, numbers) in PLACES {
+    for (place, fault, numbers) in KILL_POINTS {
         for number in numbers {
-            let mut stored = Stored::in_memory();
+            let mut stored = TestedStore::in_memory();
             stored.note(format!("HOLDFAST_TEST_SEED={seed}, {place}"));
             let fault = fault.replace(" N ", &format!(" {number} "));
             let (status, reported) = stored.wait(stored.start(&libc, Some(&fault)));
@@ -193,7 +193,7 @@ fn in_the_flush_around_an_ingest() {
         ("sync */data/db/*.sst", 28..47, false),
     ] {
         for number in numbers {
-            let mut stored = Stored::in_memory();
+            let mut stored = TestedStore::in_memory();
             let fault = format!("{calls} {number} late");
             let mut command = stored.command(&libc, Some(&fault));
             if !cut {
@@ -213,7 +213,7 @@ fn in_the_flush_around_an_ingest() {
     assert!(synced > 0, "no batch was synced");
 }
 
-/// A pass recycles logs and replaces the manifest more often than anything else does.
+/// Erasure compaction recycles logs and replaces the manifest more often than anything else does.
 #[test]
 fn in_a_pass() {
     let libc = FaultyLibc::build();
@@ -226,7 +226,7 @@ fn in_a_pass() {
         ("sync */data/db/*.blob N kill", 2..5),
     ] {
         for number in numbers {
-            let mut stored = Stored::in_memory();
+            let mut stored = TestedStore::in_memory();
             stored.note(format!("HOLDFAST_TEST_SEED={seed}"));
             let fault = fault.replace(" N ", &format!(" {number} "));
             let child = stored.spawn_test("child_that_makes_passes", stored.command(&libc, Some(&fault)));
@@ -253,7 +253,7 @@ fn at_one_call_after_another() {
     let mut hit: BTreeMap<String, usize> = BTreeMap::new();
     let mut next = 1;
     while started.elapsed() < Duration::from_secs(25) {
-        let mut stored = Stored::in_memory();
+        let mut stored = TestedStore::in_memory();
         stored.note(format!("HOLDFAST_TEST_SEED={seed}"));
         for call in [next, 1 + random.below(3000)] {
             let action = ["kill", "kill-after", "tear", "late"][random.below(4) as usize];

@@ -40,13 +40,13 @@ use crate::support::{copy, files, log_file, memory_directory, open, runtime};
 /// How many batches are flushed, synced and then written. Every 17th batch spans blocks, so the
 /// synced and the written ones include one each. A recycled log needs several flushes first, each
 /// of which leaves a longer log than the one under test.
-const FLUSHED: u64 = 17 * 3;
+const FLUSHED_BATCHES: u64 = 17 * 3;
 const FLUSHES: u64 = 4;
-const SYNCED: u64 = 20;
-const WRITTEN: u64 = 16;
+const SYNCED_BATCHES: u64 = 20;
+const WRITTEN_BATCHES: u64 = 16;
 
 /// A directory after the death of its process.
-struct Stored {
+struct CrashedStore {
     root: tempfile::TempDir,
     /// The contents of the tables, which are not in the log.
     flushed: Model,
@@ -63,7 +63,7 @@ fn write(engine: &RocksEngine, batches: std::ops::RangeInclusive<u64>) {
     }
 }
 
-fn stored(recycled: bool) -> Stored {
+fn crashed_store(recycled: bool) -> CrashedStore {
     let live = memory_directory();
     let root = memory_directory();
     let engine = open(live.path()).unwrap();
@@ -72,24 +72,27 @@ fn stored(recycled: bool) -> Stored {
     let mut synced_len = 0;
     runtime().block_on(async {
         let mut n = 0;
-        while recycled && n < FLUSHES * FLUSHED {
-            write(&engine, n + 1..=n + FLUSHED);
-            n += FLUSHED;
+        while recycled && n < FLUSHES * FLUSHED_BATCHES {
+            write(&engine, n + 1..=n + FLUSHED_BATCHES);
+            n += FLUSHED_BATCHES;
             engine.flush().await.unwrap();
             flushed.advance(n);
         }
-        write(&engine, n + 1..=n + SYNCED);
+        write(&engine, n + 1..=n + SYNCED_BATCHES);
         engine.sync().await.unwrap();
         synced_bytes = fs::read(log_file(live.path())).unwrap();
         synced_len = Log::read(&log_file(live.path())).end();
-        write(&engine, n + SYNCED + 1..=n + SYNCED + WRITTEN);
+        write(
+            &engine,
+            n + SYNCED_BATCHES + 1..=n + SYNCED_BATCHES + WRITTEN_BATCHES,
+        );
     });
     copy(live.path(), root.path());
     let log = Log::read(&log_file(root.path()));
     let bytes = fs::read(log_file(root.path())).unwrap();
     assert_eq!(
         log.records.len() as u64,
-        SYNCED + WRITTEN,
+        SYNCED_BATCHES + WRITTEN_BATCHES,
         "the log was read wrongly"
     );
     assert_eq!(
@@ -97,7 +100,7 @@ fn stored(recycled: bool) -> Stored {
         recycled,
         "wrong kind of log: recycled or not"
     );
-    Stored {
+    CrashedStore {
         root,
         flushed,
         log,
@@ -107,7 +110,7 @@ fn stored(recycled: bool) -> Stored {
     }
 }
 
-impl Stored {
+impl CrashedStore {
     /// The places to damage, and the kinds of damage there.
     fn images(&self, below: bool) -> Vec<(u64, Damage<'_>)> {
         let mut places = BTreeSet::new();
@@ -136,10 +139,10 @@ impl Stored {
 
     /// How many batches of this log are before its first wrong byte. Bytes between fragments are
     /// ignored.
-    fn sound(&self, damaged: &[u8]) -> u64 {
+    fn intact_batches(&self, damaged: &[u8]) -> u64 {
         let wrong = (0..self.bytes.len())
             .filter(|at| damaged.get(*at) != Some(&self.bytes[*at]))
-            .find(|at| self.log.means_something(*at as u64))
+            .find(|at| self.log.is_in_fragment(*at as u64))
             .map_or(u64::MAX, |at| at as u64);
         self.log
             .records
@@ -174,7 +177,7 @@ fn assert_refused(root: &Path, context: &str) {
 }
 
 fn above_the_synced_length(recycled: bool) {
-    let stored = stored(recycled);
+    let stored = crashed_store(recycled);
     let mut counts = BTreeSet::new();
     for (at, damage) in stored.images(false) {
         let mut log = stored.bytes.clone();
@@ -182,28 +185,28 @@ fn above_the_synced_length(recycled: bool) {
         let image = stored.image(&log);
         let engine = open(image.path()).unwrap_or_else(|error| panic!("{damage:?} at {at}: {error}"));
         let kept = load::batches(&engine, &stored.flushed) - stored.flushed.batches();
-        assert_eq!(kept, stored.sound(&log), "{damage:?} at {at}");
+        assert_eq!(kept, stored.intact_batches(&log), "{damage:?} at {at}");
         assert!(
-            kept >= SYNCED,
-            "{damage:?} at {at}: {kept} of {SYNCED} synced batches"
+            kept >= SYNCED_BATCHES,
+            "{damage:?} at {at}: {kept} of {SYNCED_BATCHES} synced batches"
         );
         counts.insert(kept);
     }
     assert_eq!(
         counts,
-        (SYNCED..=SYNCED + WRITTEN).collect(),
+        (SYNCED_BATCHES..=SYNCED_BATCHES + WRITTEN_BATCHES).collect(),
         "not every outcome occurred"
     );
 }
 
 fn below_the_synced_length(recycled: bool) {
-    let stored = stored(recycled);
+    let stored = crashed_store(recycled);
     let mut refused = 0_usize;
     for (at, damage) in stored.images(true) {
         let mut log = stored.bytes.clone();
         damage.apply(&mut log, at as usize);
         let image = stored.image(&log);
-        if stored.sound(&log) < SYNCED {
+        if stored.intact_batches(&log) < SYNCED_BATCHES {
             let context = format!("{damage:?} at {at}");
             assert_refused(image.path(), &context);
             if refused.is_multiple_of(10) {
@@ -213,7 +216,7 @@ fn below_the_synced_length(recycled: bool) {
         } else {
             let engine = open(image.path()).unwrap_or_else(|error| panic!("{damage:?} at {at}: {error}"));
             let kept = load::batches(&engine, &stored.flushed) - stored.flushed.batches();
-            assert_eq!(kept, stored.sound(&log), "{damage:?} at {at}");
+            assert_eq!(kept, stored.intact_batches(&log), "{damage:?} at {at}");
         }
     }
     assert!(refused > 200, "only {refused}");

@@ -23,17 +23,17 @@ use crate::support::load::{self, Model};
 use crate::support::wal::{Damage, Log};
 use crate::support::{copy, key, log_file, memory_directory, open, runtime};
 
-/// For recycled logs, there are `FLUSHES` flushes of `FLUSHED` batches first. Then `SYNCED` batches
-/// are synced, `WRITTEN` more are written but not synced, and each later log gets `LATER` batches.
-/// Every 17th batch spans blocks.
-const FLUSHED: u64 = 17 * 3;
+/// For recycled logs, there are `FLUSHES` flushes of `FLUSHED_BATCHES` batches first. Then
+/// `SYNCED_BATCHES` batches are synced, `WRITTEN_BATCHES` more are written but not synced, and each
+/// later log gets `LATER_BATCHES` batches. Every 17th batch spans blocks.
+const FLUSHED_BATCHES: u64 = 17 * 3;
 const FLUSHES: u64 = 4;
-const SYNCED: u64 = 9;
-const WRITTEN: u64 = 9;
-const LATER: u64 = 5;
+const SYNCED_BATCHES: u64 = 9;
+const WRITTEN_BATCHES: u64 = 9;
+const LATER_BATCHES: u64 = 5;
 
 /// A directory with one or more unfinished flushes.
-struct Stored {
+struct CrashedStore {
     root: tempfile::TempDir,
     /// The contents of the tables, which are in none of the logs still needed.
     flushed: Model,
@@ -48,7 +48,7 @@ struct Stored {
     later: Vec<PathBuf>,
 }
 
-fn stored(recycled: bool, synced: u64, later_logs: usize) -> Stored {
+fn crashed_store(recycled: bool, synced: u64, later_logs: usize) -> CrashedStore {
     let live = memory_directory();
     let root = memory_directory();
     let engine = open(live.path()).unwrap();
@@ -66,19 +66,19 @@ fn stored(recycled: bool, synced: u64, later_logs: usize) -> Stored {
     let mut written = 0;
     runtime().block_on(async {
         for _ in 0..if recycled { FLUSHES } else { 0 } {
-            flushed.advance(write(FLUSHED));
+            flushed.advance(write(FLUSHED_BATCHES));
             engine.flush().await.unwrap();
         }
         written = write(synced) - flushed.batches();
         if synced > 0 {
             engine.sync().await.unwrap();
         }
-        written = write(WRITTEN) - flushed.batches();
+        written = write(WRITTEN_BATCHES) - flushed.batches();
         copy(live.path(), root.path());
         oldest = log_file(root.path());
         for _ in 0..later_logs {
             engine.flush().await.unwrap();
-            write(LATER);
+            write(LATER_BATCHES);
             let log = log_file(live.path());
             let target = root.path().join("db").join(log.file_name().unwrap());
             fs::copy(log, &target).unwrap();
@@ -95,7 +95,7 @@ fn stored(recycled: bool, synced: u64, later_logs: usize) -> Stored {
     );
     assert!(later.iter().all(|log| *log > oldest), "no flush has begun");
     let ends = log.records.iter().map(|record| record.end());
-    Stored {
+    CrashedStore {
         flushed,
         synced,
         written,
@@ -111,7 +111,7 @@ fn relative(path: &Path, root: &Path) -> PathBuf {
     path.strip_prefix(root).unwrap().to_owned()
 }
 
-impl Stored {
+impl CrashedStore {
     /// A copy in which the oldest log has other contents or is missing.
     fn image(&self, oldest: Option<&[u8]>) -> tempfile::TempDir {
         let image = memory_directory();
@@ -162,8 +162,8 @@ fn assert_refused(root: &Path, context: &str) {
 }
 
 fn the_older_log_ends_too_early(recycled: bool, synced: u64) {
-    let stored = stored(recycled, synced, 1);
-    let all = stored.written + LATER;
+    let stored = crashed_store(recycled, synced, 1);
+    let all = stored.written + LATER_BATCHES;
     let mut refused = 0;
     for (batches, end) in stored.ends.iter().enumerate() {
         let batches = batches as u64;
@@ -195,12 +195,12 @@ fn the_older_log_ends_too_early(recycled: bool, synced: u64) {
 
 #[test]
 fn between_a_new_log_and_a_newer_one() {
-    the_older_log_ends_too_early(false, SYNCED);
+    the_older_log_ends_too_early(false, SYNCED_BATCHES);
 }
 
 #[test]
 fn between_a_recycled_log_and_a_newer_one() {
-    the_older_log_ends_too_early(true, SYNCED);
+    the_older_log_ends_too_early(true, SYNCED_BATCHES);
 }
 
 /// If nothing is synced, even the first sequence number after those in tables may be missing.
@@ -214,10 +214,10 @@ fn between_logs_without_synced_data() {
 /// of the logs behind the gap are left, the next start drops them.
 #[test]
 fn with_any_of_the_later_logs_left() {
-    let stored = stored(false, SYNCED, 3);
+    let stored = crashed_store(false, SYNCED_BATCHES, 3);
     let whole = stored.image(Some(&stored.bytes));
-    stored.assert_kept(whole.path(), stored.written + 3 * LATER, "no gap");
-    for kept in [SYNCED, SYNCED + 1, stored.written - 1] {
+    stored.assert_kept(whole.path(), stored.written + 3 * LATER_BATCHES, "no gap");
+    for kept in [SYNCED_BATCHES, SYNCED_BATCHES + 1, stored.written - 1] {
         for there in 0..1 << stored.later.len() {
             let image = stored.image(Some(&stored.bytes[..stored.ends[kept as usize] as usize]));
             for (n, log) in stored.later.iter().enumerate() {
@@ -230,7 +230,7 @@ fn with_any_of_the_later_logs_left() {
     }
 }
 
-const BLOCK: u64 = 32 * 1024;
+const BLOCK_BYTES: u64 = 32 * 1024;
 
 /// How many rows exist. They must be the first ones, without a gap.
 fn count(engine: &RocksEngine, rows: u64) -> u64 {
@@ -245,7 +245,7 @@ fn count(engine: &RocksEngine, rows: u64) -> u64 {
 /// RocksDB treats them as padding.
 #[test]
 fn within_one_log() {
-    const SYNCED: u64 = 3;
+    const SYNCED_BATCHES: u64 = 3;
     let live = memory_directory();
     let engine = open(live.path()).unwrap();
     let mut rows = 0;
@@ -257,15 +257,15 @@ fn within_one_log() {
         Log::read(&log_file(live.path())).end()
     };
     let mut end = 0;
-    for _ in 0..SYNCED {
+    for _ in 0..SYNCED_BATCHES {
         end = write(1000);
     }
     runtime().block_on(engine.sync()).unwrap();
-    let around = end / SYNCED - 1000;
-    while BLOCK - end > 2200 {
+    let around = end / SYNCED_BATCHES - 1000;
+    while BLOCK_BYTES - end > 2200 {
         end = write(1000);
     }
-    assert_eq!(write(BLOCK - end - around), BLOCK);
+    assert_eq!(write(BLOCK_BYTES - end - around), BLOCK_BYTES);
     for _ in 0..5 {
         write(1000);
     }
@@ -273,15 +273,15 @@ fn within_one_log() {
     let bytes = fs::read(log_file(live.path())).unwrap();
     for (n, record) in log.records.iter().enumerate() {
         let (kept, from) = (n as u64, record.fragments[0].start);
-        if from >= BLOCK {
+        if from >= BLOCK_BYTES {
             break;
         }
         let image = memory_directory();
         copy(live.path(), image.path());
         let mut damaged = bytes.clone();
-        damaged[from as usize..BLOCK as usize].fill(0);
+        damaged[from as usize..BLOCK_BYTES as usize].fill(0);
         fs::write(log_file(image.path()), damaged).unwrap();
-        if kept < SYNCED {
+        if kept < SYNCED_BATCHES {
             assert_refused(image.path(), &format!("zeros from {from}"));
         } else {
             assert_eq!(count(&open(image.path()).unwrap(), rows), kept);

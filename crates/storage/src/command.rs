@@ -95,32 +95,32 @@ pub fn decode(bytes: &Bytes) -> Result<Command, UndecodableCommand> {
             });
         }
     }
-    let message = proto::Command::decode(bytes.slice(1..)).map_err(|error| body(error.to_string()))?;
+    let message = proto::Command::decode(bytes.slice(1..)).map_err(|error| body_error(error.to_string()))?;
     if message.level > FEATURE_LEVEL {
         return Err(UndecodableCommand::Level { level: message.level });
     }
     let body = match message
         .body
-        .ok_or_else(|| body("this build does not know its kind"))?
+        .ok_or_else(|| body_error("this build does not know its kind"))?
     {
         Kind::Mutate(mutation) => Body::Mutate(mutation_from_proto(mutation)?),
         Kind::Tick(proto::Tick {}) => Body::Tick,
         Kind::ExpireRequests(expire) => Body::ExpireRequests {
             before: Millis(expire.before_ms),
-            first: bucket(expire.first_bucket)?,
-            last: bucket(expire.last_bucket)?,
+            first: decode_bucket(expire.first_bucket)?,
+            last: decode_bucket(expire.last_bucket)?,
         },
         Kind::TrimChanges(trim) => Body::TrimChanges { index: trim.index },
         Kind::RaiseFeatureLevel(raise) => Body::RaiseFeatureLevel { level: raise.level },
         Kind::SetClock(set) => Body::SetClock {
-            era: era(set.era)?,
+            era: decode_era(set.era)?,
             request_floor: Millis(set.request_floor_ms),
             record: mutation_from_proto(set.record.unwrap_or_default())?,
         },
         Kind::Sequenced(sequenced) => Body::Sequenced(Sequenced {
             base: sequenced.base[..]
                 .try_into()
-                .map_err(|_| body("the digest of its state does not have 16 bytes"))?,
+                .map_err(|_| body_error("the digest of its state does not have 16 bytes"))?,
             seed: sequenced.seed,
             stamp: Stamp(sequenced.stamp),
             rows: sequenced.rows,
@@ -141,16 +141,16 @@ pub fn decode(bytes: &Bytes) -> Result<Command, UndecodableCommand> {
     Ok(Command {
         epoch: ShardEpoch(message.epoch),
         wall: Millis(message.wall_ms),
-        era: era(message.era)?,
+        era: decode_era(message.era)?,
         body,
     })
 }
 
-fn era(number: u32) -> Result<Era, UndecodableCommand> {
-    Era::numbered(number).ok_or_else(|| body(format!("there is no era {number}")))
+fn decode_era(number: u32) -> Result<Era, UndecodableCommand> {
+    Era::numbered(number).ok_or_else(|| body_error(format!("there is no era {number}")))
 }
 
-fn body(what: impl Into<String>) -> UndecodableCommand {
+fn body_error(what: impl Into<String>) -> UndecodableCommand {
     UndecodableCommand::Body(what.into())
 }
 
@@ -162,7 +162,9 @@ fn evaluated_to_proto(change: &Evaluated) -> proto::EvaluatedChange {
 }
 
 fn evaluated_from_proto(change: proto::EvaluatedChange) -> Result<Evaluated, UndecodableCommand> {
-    let mutation = change.mutation.ok_or_else(|| body("a change has no rows"))?;
+    let mutation = change
+        .mutation
+        .ok_or_else(|| body_error("a change has no rows"))?;
     Ok(Evaluated {
         stamp: Stamp(change.stamp),
         mutation: mutation_from_proto(mutation)?,
@@ -210,9 +212,12 @@ fn guard_to_proto(guard: &Guard) -> proto::Guard {
 fn guard_from_proto(guard: proto::Guard) -> Result<Guard, UndecodableCommand> {
     use proto::guard::Expect as Kind;
     Ok(Guard {
-        family: family(guard.family)?,
+        family: decode_family(guard.family)?,
         key: guard.key,
-        expect: match guard.expect.ok_or_else(|| body("a guard has an unknown kind"))? {
+        expect: match guard
+            .expect
+            .ok_or_else(|| body_error("a guard has an unknown kind"))?
+        {
             Kind::Absent(proto::Absent {}) => Expect::Absent,
             Kind::Stamp(stamp) => Expect::Stamp(Stamp(stamp)),
         },
@@ -258,9 +263,12 @@ fn write_to_proto(write: &Write) -> proto::Write {
 
 fn write_from_proto(write: proto::Write) -> Result<Write, UndecodableCommand> {
     use proto::write::Action;
-    let family = family(write.family)?;
+    let family = decode_family(write.family)?;
     let key = write.key;
-    match write.action.ok_or_else(|| body("a write has an unknown kind"))? {
+    match write
+        .action
+        .ok_or_else(|| body_error("a write has an unknown kind"))?
+    {
         Action::Replace(proto::Replace { stamp, body }) => {
             let stamp = Stamp(stamp);
             Ok(Write::Replace {
@@ -284,14 +292,14 @@ fn write_from_proto(write: proto::Write) -> Result<Write, UndecodableCommand> {
     }
 }
 
-fn family(number: i32) -> Result<Family, UndecodableCommand> {
+fn decode_family(number: i32) -> Result<Family, UndecodableCommand> {
     u8::try_from(number)
         .ok()
         .and_then(Family::from_u8)
         .ok_or_else(|| UndecodableCommand::Body(format!("{number} is not a family")))
 }
 
-fn bucket(number: u32) -> Result<Bucket, UndecodableCommand> {
+fn decode_bucket(number: u32) -> Result<Bucket, UndecodableCommand> {
     u16::try_from(number)
         .ok()
         .filter(|number| *number < Bucket::COUNT)

@@ -212,7 +212,7 @@ pub struct Checked {
 /// Whether the engine is limiting writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stall {
-    /// Not at all.
+    /// Writes are not limited.
     None,
     /// Writes are being delayed.
     Slow,
@@ -327,7 +327,7 @@ pub enum AtOnce {
 pub struct Footprint {
     /// The newest write that the view included.
     pub generation: u64,
-    /// For each row, the position at which the store tracks its writes.
+    /// For each row, its family and the index of the cache's version counter for its key.
     pub marks: Vec<(Family, u32)>,
 }
 
@@ -345,7 +345,7 @@ pub trait View: Send + Sync {
 
     /// Like [`get_at_once`](Self::get_at_once), for a reader that will [fetch](Self::fetch) other
     /// rows anyway. The view may then skip a search that would probably fail.
-    fn get_if_at_hand(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
+    fn get_if_cached(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
         self.get_at_once(family, key)
     }
 

@@ -77,7 +77,7 @@ impl ProposedView {
     }
 
     /// Rolls back the last writes, which are given in their original order.
-    pub fn take_back(&self, writes: Vec<Replaced>) {
+    pub fn roll_back(&self, writes: Vec<Replaced>) {
         let mut current = self.current.write();
         for Replaced { family, key, row } in writes.into_iter().rev() {
             let rows = current.0.entry(family).or_default();
@@ -251,7 +251,7 @@ mod tests {
         };
         write("a", Some("kept"));
         let before = all(&view, Direction::Forward);
-        view.take_back(vec![
+        view.roll_back(vec![
             write("a", Some("1")),
             write("b", None),
             write("c", Some("1")),

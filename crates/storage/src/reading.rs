@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use crate::engine::{AtOnce, Direction, EngineError, Footprint, Row, View};
 
 /// Number of readings whose rows are fetched in one batch. Each row may be up to 1 MiB.
-pub const TOGETHER: usize = 32;
+pub const FETCH_BATCH: usize = 32;
 
 /// Most computations read no more rows than this.
 pub(crate) const USUAL_ROWS: usize = 8;
@@ -43,11 +43,11 @@ pub struct Reading<T> {
     /// Whether the computation has needed a disk read.
     is_cold: bool,
     /// In the order of families and keys.
-    rows: Vec<Read>,
+    rows: Vec<RowRead>,
     result: Option<T>,
 }
 
-struct Read {
+struct RowRead {
     family: Family,
     key: Bytes,
     value: Option<Bytes>,
@@ -56,9 +56,9 @@ struct Read {
     is_guess: bool,
 }
 
-impl Read {
+impl RowRead {
     /// Stores the row's value in `view`. Returns whether it is unchanged.
-    fn learn(&mut self, view: &dyn View, value: Option<Bytes>, needs_version: bool) -> bool {
+    fn update_value(&mut self, view: &dyn View, value: Option<Bytes>, needs_version: bool) -> bool {
         let is_same = self.value == value;
         self.value = value;
         self.version = needs_version
@@ -109,7 +109,7 @@ impl<T> Reading<T> {
         if self.rows.is_empty() {
             self.rows.reserve(USUAL_ROWS);
         }
-        let guessing = Arc::new(Guessing {
+        let guessing = Arc::new(GuessingView {
             view: view.clone(),
             likely: self.likely,
             is_read: self.is_read,
@@ -131,7 +131,7 @@ impl<T> Reading<T> {
             }
             match view.get_at_once(read.family, &read.key)? {
                 AtOnce::Known(value) => {
-                    if !read.learn(view, value, true) {
+                    if !read.update_value(view, value, true) {
                         reached!("reading.row-has-changed");
                         self.result = None;
                     }
@@ -145,7 +145,7 @@ impl<T> Reading<T> {
         Ok(())
     }
 
-    /// The footprint of the rows that it has read from `view`. It covers no scans.
+    /// The footprint of the rows that the computation has read from `view`. It covers no scans.
     pub fn footprint(&self, view: &dyn View) -> Option<Footprint> {
         view.footprint(&mut self.rows.iter().map(|read| (read.family, &read.key[..])))
     }
@@ -155,7 +155,7 @@ impl<T> Reading<T> {
         self.is_cold
     }
 
-    /// Whether it has read no row yet.
+    /// Whether the computation has read no row yet.
     pub fn is_new(&self) -> bool {
         self.rows.is_empty()
     }
@@ -201,7 +201,7 @@ pub async fn fetch<T>(view: &dyn View, readings: &mut [Reading<T>]) -> Result<()
     for reading in readings {
         let guesses = reading.rows.iter_mut().filter(|read| read.is_guess);
         for (read, value) in guesses.zip(&mut values) {
-            if !read.learn(view, value, !reading.is_read) {
+            if !read.update_value(view, value, !reading.is_read) {
                 reached!("reading.wrong-guess");
                 reading.result = None;
             }
@@ -229,15 +229,15 @@ pub async fn complete<T>(
 }
 
 /// The view on which a computation runs.
-struct Guessing {
+struct GuessingView {
     view: Arc<dyn View>,
     likely: Likely,
     is_read: bool,
     expects_files: bool,
-    rows: Mutex<Vec<Read>>,
+    rows: Mutex<Vec<RowRead>>,
 }
 
-impl View for Guessing {
+impl View for GuessingView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let mut rows = self.rows.lock();
         let at = match rows.binary_search_by(|read| (read.family, &read.key[..]).cmp(&(family, key))) {
@@ -247,7 +247,7 @@ impl View for Guessing {
         if self.likely == Likely::Present && rows.iter().any(|read| read.is_guess && read.family == family) {
             return Ok(None);
         }
-        let mut read = Read {
+        let mut read = RowRead {
             family,
             key: Bytes::copy_from_slice(key),
             value: None,
@@ -257,11 +257,11 @@ impl View for Guessing {
         // A failed lookup in the engine's memory costs almost as much as the disk read that
         // follows.
         let found = match self.expects_files || rows.iter().any(|read| read.is_guess) {
-            true => self.view.get_if_at_hand(family, key)?,
+            true => self.view.get_if_cached(family, key)?,
             false => self.view.get_at_once(family, key)?,
         };
         if let AtOnce::Known(value) = found {
-            read.learn(&*self.view, value, !self.is_read);
+            read.update_value(&*self.view, value, !self.is_read);
         }
         let value = read.value.clone();
         rows.insert(at, read);

@@ -1,4 +1,4 @@
-//! Erasure compaction (a *pass* in names). After one, no file of a data directory contains a row
+//! Erasure compaction ([`Pass`]). After one, no file of a data directory contains a row
 //! that was deleted or replaced before it began.
 //!
 //! An engine's files are immutable, so a deleted row stays on disk until every file that contains

@@ -15,7 +15,7 @@ use holdfast_types::{Family, Feature, Millis, ShardId};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 
-use crate::apply::catch_up::Waiting;
+use crate::apply::catch_up::WaitGuard;
 use crate::apply::doubts::Doubts;
 use crate::apply::hot_rows::{HotRows, HotView};
 use crate::apply::recent_digests::{RecentDigests, StateDigest};
@@ -52,7 +52,7 @@ pub(crate) struct Applied {
 
 /// A view and the index of the last entry that it includes.
 #[derive(Clone)]
-struct Picture {
+struct IndexedView {
     view: Arc<dyn View>,
     /// Read from the view on first use.
     index: Arc<OnceLock<u64>>,
@@ -63,7 +63,7 @@ struct Picture {
 struct SharedView {
     /// The current view, until something else is applied. Readers share it, because opening a view
     /// of the engine costs more than most reads.
-    last: Option<Picture>,
+    last: Option<IndexedView>,
     /// True while a snapshot is being installed. Until it is complete, readers get the state before
     /// it.
     frozen: bool,
@@ -77,7 +77,7 @@ impl Applied {
     pub(super) fn open(
         engine: Arc<dyn Engine>,
         shard: ShardId,
-        stored: &Stored,
+        stored: &StoredState,
         hot_rows_bytes: usize,
     ) -> io::Result<Self> {
         let last = stored.last.map(|last| last.index);
@@ -110,7 +110,7 @@ impl Applied {
 
     /// A consistent view of the applied state.
     pub(crate) fn view(&self) -> Arc<dyn View> {
-        self.picture().view
+        self.indexed_view().view
     }
 
     /// A consistent view of the applied state, and the index of the last entry that it includes.
@@ -120,7 +120,7 @@ impl Applied {
     /// ([`Applied::next_index`]) may be older, because a batch becomes visible a moment before its
     /// index is published.
     pub(crate) fn view_at(&self) -> Result<(Arc<dyn View>, u64), EngineError> {
-        let Picture { view, index } = self.picture();
+        let IndexedView { view, index } = self.indexed_view();
         if let Some(index) = index.get() {
             return Ok((view, *index));
         }
@@ -133,7 +133,7 @@ impl Applied {
         Ok((view, *index.get_or_init(|| read)))
     }
 
-    fn picture(&self) -> Picture {
+    fn indexed_view(&self) -> IndexedView {
         if let Some(picture) = &self.read_view().last {
             return picture.clone();
         }
@@ -174,22 +174,22 @@ impl Applied {
         self.engine.stall() == Stall::Stopped
     }
 
-    fn take_view(&self, generation: u64) -> Picture {
+    fn take_view(&self, generation: u64) -> IndexedView {
         let view = HotView {
             view: self.engine.view(),
             hot: self.hot.clone(),
             generation,
         };
-        Picture {
+        IndexedView {
             view: Arc::new(view),
             index: Arc::default(),
         }
     }
 
     /// Updates [`HotRows`] with the rows that `batch` changes. Call it before the batch is written.
-    pub(super) fn writing(&self, batch: &Batch) {
+    pub(super) fn before_write(&self, batch: &Batch) {
         let generation = self.read_view().generation + 1;
-        self.hot.writing(batch, generation);
+        self.hot.before_write(batch, generation);
         self.log_count.lock().add_rows(batch.ops.len() as u64);
     }
 
@@ -273,7 +273,7 @@ impl Applied {
     /// Waits until the entry at `index` is applied.
     pub(crate) async fn wait(&self, index: u64) {
         let mut next = self.next_index.subscribe();
-        let _waiting = Waiting::begin();
+        let _waiting = WaitGuard::begin();
         while *next.borrow_and_update() <= index {
             if next.changed().await.is_err() {
                 // This cannot happen, because the sender is in `self`.
@@ -285,25 +285,25 @@ impl Applied {
     /// Waits until the log clock has reached `time`.
     pub(crate) async fn wait_log_clock(&self, time: Millis) {
         let mut next = self.next_index.subscribe();
-        let _waiting = Waiting::begin();
+        let _waiting = WaitGuard::begin();
         while self.state().stamp.millis() < time && next.changed().await.is_ok() {}
     }
 
     /// The state of a node that has applied nothing.
     #[cfg(test)]
-    pub(crate) fn nothing() -> Arc<Applied> {
+    pub(crate) fn empty() -> Arc<Applied> {
         let engine: Arc<dyn Engine> = Arc::new(
             holdfast_storage_testing::faulty::FaultyDisk::new(1)
                 .open()
                 .unwrap(),
         );
-        let stored = Stored::load(&*engine.view(), ShardId(0)).unwrap();
+        let stored = StoredState::load(&*engine.view(), ShardId(0)).unwrap();
         Arc::new(Applied::open(engine, ShardId(0), &stored, 1 << 20).unwrap())
     }
 
     /// Pretends that everything up to `index` is applied.
     #[cfg(test)]
-    pub(crate) fn reach(&self, index: u64) {
+    pub(crate) fn advance_to(&self, index: u64) {
         self.publish(&self.state(), Some(crate::type_config::log_id(1, index)));
     }
 
@@ -321,8 +321,8 @@ impl Applied {
                 digests.add(last.index, state.digest);
             }
             let changes = last.index + state.extra_changes;
-            self.events.lock().reach(last.index, changes);
-            self.log_count.lock().reach(last.index, changes);
+            self.events.lock().advance(last.index, changes);
+            self.log_count.lock().advance(last.index, changes);
         }
         let mut shared = self.state.write();
         *shared = state.clone();
@@ -333,10 +333,10 @@ impl Applied {
         handle!(gauge RAFT_APPLIED_INDEX).set(last.map_or(0, |id| id.index) as f64);
     }
 
-    pub(super) fn thaw(&self) {
+    pub(super) fn unfreeze(&self) {
         let mut shared = self.lock_view();
         let generation = shared.generation + 1;
-        self.hot.forget(&Family::ALL, generation);
+        self.hot.evict_families(&Family::ALL, generation);
         *shared = SharedView {
             generation,
             ..SharedView::default()
@@ -345,14 +345,14 @@ impl Applied {
 }
 
 /// The stored metadata of the applied state.
-pub(crate) struct Stored {
+pub(crate) struct StoredState {
     pub(crate) state: State,
     /// The last applied entry.
     pub(crate) last: Option<LogId>,
     pub(crate) membership: StoredMembership,
 }
 
-impl Stored {
+impl StoredState {
     /// Reads the shard's [`State`], even if this release does not support its feature level.
     pub(crate) fn state(view: &dyn View, shard: ShardId) -> io::Result<State> {
         let stored = view.get(Family::Meta, &layout::state_key(shard));
@@ -381,7 +381,7 @@ impl Stored {
             .transpose()
             .map_err(io::Error::other)?
             .unwrap_or_default();
-        Ok(Stored {
+        Ok(StoredState {
             state,
             last,
             membership,

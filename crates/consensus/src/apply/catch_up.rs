@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 tokio::task_local! {
     /// The read that the current task works for.
-    static READ: CatchUp;
+    static CURRENT_READ: CatchUp;
 }
 
 /// Since when a read has been waiting for this node to apply the log.
@@ -17,9 +17,9 @@ tokio::task_local! {
 pub struct CatchUp(Arc<Mutex<Option<Instant>>>);
 
 impl CatchUp {
-    /// Runs a read and observes its waits.
+    /// Runs a read, and records when it waits for this node to apply the log.
     pub fn observe<F: Future>(&self, read: F) -> impl Future<Output = F::Output> + use<F> {
-        READ.scope(self.clone(), read)
+        CURRENT_READ.scope(self.clone(), read)
     }
 
     /// Returns once the observed read has waited for `patience`. Otherwise it never returns.
@@ -35,19 +35,19 @@ impl CatchUp {
 }
 
 /// Marks the current read as waiting until this is dropped.
-pub(crate) struct Waiting(Option<CatchUp>);
+pub(crate) struct WaitGuard(Option<CatchUp>);
 
-impl Waiting {
+impl WaitGuard {
     pub(crate) fn begin() -> Self {
-        let read = READ.try_with(CatchUp::clone).ok();
+        let read = CURRENT_READ.try_with(CatchUp::clone).ok();
         if let Some(read) = &read {
             *read.0.lock() = Some(Instant::now());
         }
-        Waiting(read)
+        WaitGuard(read)
     }
 }
 
-impl Drop for Waiting {
+impl Drop for WaitGuard {
     fn drop(&mut self) {
         if let Some(read) = &self.0 {
             *read.0.lock() = None;
@@ -61,21 +61,21 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_long_wait_without_a_break_is_noticed() {
-        const PATIENCE: Duration = Duration::from_millis(200);
-        const SHORT: Duration = Duration::from_millis(1);
+        const TIMEOUT: Duration = Duration::from_millis(200);
+        const SHORT_WAIT: Duration = Duration::from_millis(1);
         let catch_up = CatchUp::default();
         let read = catch_up.observe(async {
-            tokio::time::sleep(PATIENCE + SHORT).await;
-            for wait in [SHORT, SHORT, Duration::from_secs(60)] {
-                let _waiting = Waiting::begin();
+            tokio::time::sleep(TIMEOUT + SHORT_WAIT).await;
+            for wait in [SHORT_WAIT, SHORT_WAIT, Duration::from_secs(60)] {
+                let _waiting = WaitGuard::begin();
                 tokio::time::sleep(wait).await;
             }
         });
         let began = Instant::now();
         tokio::select! {
             () = read => panic!("the last wait was not noticed"),
-            () = catch_up.takes(PATIENCE) => {}
+            () = catch_up.takes(TIMEOUT) => {}
         }
-        assert!(began.elapsed() >= PATIENCE * 2, "{:?}", began.elapsed());
+        assert!(began.elapsed() >= TIMEOUT * 2, "{:?}", began.elapsed());
     }
 }

@@ -12,12 +12,12 @@
 
 use tokio::sync::{Notify, watch};
 
-use crate::apply::catch_up::Waiting;
+use crate::apply::catch_up::WaitGuard;
 
 /// How far the state is in doubt, and how far it is confirmed. Each is a log index plus one, or 0
 /// for none.
 #[derive(Debug, Default, Clone, Copy)]
-struct Marks {
+struct DoubtIndexes {
     doubted: u64,
     confirmed: u64,
 }
@@ -27,7 +27,7 @@ struct Marks {
 pub(crate) struct Doubts {
     /// The index after the last entry that was applied at startup, or 0 for none.
     start: u64,
-    marks: watch::Sender<Marks>,
+    marks: watch::Sender<DoubtIndexes>,
     /// Notified when there is a reason to compare this replica with the others.
     pub(crate) compare: Notify,
 }
@@ -72,9 +72,9 @@ impl Doubts {
 
     /// Waits until the current doubts are settled. Doubts raised later do not prolong the wait.
     pub(crate) async fn settled(&self) {
-        let Marks { doubted, confirmed } = *self.marks.borrow();
+        let DoubtIndexes { doubted, confirmed } = *self.marks.borrow();
         if confirmed < doubted {
-            let _waiting = Waiting::begin();
+            let _waiting = WaitGuard::begin();
             let mut marks = self.marks.subscribe();
             // The sender is in `self`, so waiting cannot fail.
             drop(marks.wait_for(|marks| marks.confirmed >= doubted).await);

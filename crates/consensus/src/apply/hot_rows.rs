@@ -27,7 +27,7 @@ use quick_cache::{Equivalent, OptionsBuilder, Weighter};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Number of lock stripes for the marks.
-const LOCKS: usize = 64;
+const LOCK_STRIPES: usize = 64;
 /// Expected size of a row, for sizing the cache's tables.
 const ROW_BYTES: u64 = 512;
 /// Memory used by a row besides its key and value: two headers and the table entry.
@@ -36,11 +36,11 @@ const OVERHEAD_BYTES: u64 = 192;
 const SESSION_BYTES_MAX: usize = 2 << 10;
 /// The fraction of the cache for rows that were read more than once. The rest is for new rows,
 /// which must stay cached until their session is next checked.
-const PROVEN_SHARE: f64 = 0.7;
+const HOT_FRACTION: f64 = 0.7;
 
 /// Whether rows of this family are cached: the four families that a login reads, and `Meta`, which
 /// every call reads.
-fn is_kept(family: Family) -> bool {
+fn is_cached(family: Family) -> bool {
     use Family::{Account, Activity, Claim, Credential, Meta};
     matches!(family, Account | Claim | Credential | Activity | Meta)
 }
@@ -73,16 +73,16 @@ fn hash(family: Family, key: &[u8]) -> u64 {
     xxh3_64_with_seed(key, family as u64)
 }
 
-/// The position of a key's mark.
-fn mark_of(family: Family, key: &[u8]) -> u32 {
+/// The index of a key's mark (its last written generation) in the table of marks.
+fn mark_index(family: Family, key: &[u8]) -> u32 {
     (hash(family, key) % HOT_ROW_MARKS as u64) as u32
 }
 
 /// A hasher that passes a precomputed hash through.
 #[derive(Default)]
-struct Hashed(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for Hashed {
+impl Hasher for IdentityHasher {
     fn write(&mut self, _: &[u8]) {
         unreachable!("keys write their hash as a number");
     }
@@ -97,16 +97,16 @@ impl Hasher for Hashed {
 }
 
 #[derive(Clone)]
-struct Hot {
+struct HotRow {
     generation: u64,
     value: Option<Bytes>,
     /// See [`View::attach`].
     attached: Option<Bytes>,
 }
 
-impl Hot {
+impl HotRow {
     fn new(generation: u64, value: Option<Bytes>) -> Self {
-        Hot {
+        HotRow {
             generation,
             value,
             attached: None,
@@ -115,10 +115,10 @@ impl Hot {
 }
 
 #[derive(Clone)]
-struct Weight;
+struct RowWeighter;
 
-impl Weighter<Key<Box<[u8]>>, Hot> for Weight {
-    fn weight(&self, key: &Key<Box<[u8]>>, hot: &Hot) -> u64 {
+impl Weighter<Key<Box<[u8]>>, HotRow> for RowWeighter {
+    fn weight(&self, key: &Key<Box<[u8]>>, hot: &HotRow) -> u64 {
         let values = hot.value.iter().chain(&hot.attached).map(Bytes::len);
         (key.1.len() + values.sum::<usize>()) as u64 + OVERHEAD_BYTES
     }
@@ -126,11 +126,11 @@ impl Weighter<Key<Box<[u8]>>, Hot> for Weight {
 
 /// The rows in memory, which all views share.
 pub(crate) struct HotRows {
-    rows: Cache<Key<Box<[u8]>>, Hot, Weight, BuildHasherDefault<Hashed>>,
+    rows: Cache<Key<Box<[u8]>>, HotRow, RowWeighter, BuildHasherDefault<IdentityHasher>>,
     marks: Box<[AtomicU64]>,
     /// Held while a mark is set, and from checking a mark until the row is inserted into the cache.
-    locks: [Mutex<()>; LOCKS],
-    /// For each family, a mark for all its keys.
+    locks: [Mutex<()>; LOCK_STRIPES],
+    /// For each family, a generation in which all its keys count as written.
     floors: [AtomicU64; Family::ALL.len()],
 }
 
@@ -143,21 +143,21 @@ impl HotRows {
         let options = OptionsBuilder::new()
             .estimated_items_capacity(expected)
             .weight_capacity(bytes)
-            .hot_allocation(PROVEN_SHARE)
+            .hot_allocation(HOT_FRACTION)
             .build();
         let options = options.expect("the size of the cache is set");
         HotRows {
-            rows: Cache::with_options(options, Weight, hasher, lifecycle),
+            rows: Cache::with_options(options, RowWeighter, hasher, lifecycle),
             marks: (0..HOT_ROW_MARKS).map(|_| AtomicU64::new(0)).collect(),
             locks: std::array::from_fn(|_| Mutex::new(())),
             floors: Default::default(),
         }
     }
 
-    /// The mark of a key, and its lock.
+    /// A key's mark (its last written generation), and the lock that guards it.
     fn mark(&self, family: Family, key: &[u8]) -> (&AtomicU64, &Mutex<()>) {
-        let at = mark_of(family, key) as usize;
-        (&self.marks[at], &self.locks[at % LOCKS])
+        let at = mark_index(family, key) as usize;
+        (&self.marks[at], &self.locks[at % LOCK_STRIPES])
     }
 
     fn floor(&self, family: Family) -> &AtomicU64 {
@@ -167,7 +167,7 @@ impl HotRows {
 
     /// An upper bound on the generation in which the row was last written.
     fn last_written(&self, family: Family, key: &[u8]) -> u64 {
-        self.last_marked(family, mark_of(family, key))
+        self.last_marked(family, mark_index(family, key))
     }
 
     /// An upper bound on the generation in which any row with this mark was last written.
@@ -178,12 +178,12 @@ impl HotRows {
 
     /// Notes the rows that `batch` changes. This must happen before the batch is written. The batch
     /// begins `generation`.
-    pub(crate) fn writing(&self, batch: &Batch, generation: u64) {
+    pub(crate) fn before_write(&self, batch: &Batch, generation: u64) {
         for op in &batch.ops {
             match op {
                 Op::Put(family, key, value) => self.replace(*family, key, Some(value), generation),
                 Op::Delete(family, key) => self.replace(*family, key, None, generation),
-                Op::DeleteRange(family, ..) => self.forget(&[*family], generation),
+                Op::DeleteRange(family, ..) => self.evict_families(&[*family], generation),
             }
         }
     }
@@ -194,7 +194,7 @@ impl HotRows {
         mark.store(generation, Ordering::Release);
         // The planted bug excludes `Meta`: every call reads it, so stale rows there would be too
         // easy to detect.
-        if !is_kept(family) || (planted!("hot-row-outlives-its-write") && family != Family::Meta) {
+        if !is_cached(family) || (planted!("hot-row-outlives-its-write") && family != Family::Meta) {
             return;
         }
         let Some(value) = value else {
@@ -203,18 +203,18 @@ impl HotRows {
         // Caching other rows on write would only evict rows that are being read.
         if is_read_soon(family, key, value) || self.rows.contains_key(&Key(family, key)) {
             // Copy the value, because a slice would keep the whole log entry in memory.
-            let hot = Hot::new(generation, Some(Bytes::copy_from_slice(value)));
+            let hot = HotRow::new(generation, Some(Bytes::copy_from_slice(value)));
             self.rows.insert(Key(family, key.into()), hot);
         }
     }
 
     /// Evicts all rows of these families. Views older than `generation` cannot cache them again.
-    pub(crate) fn forget(&self, families: &[Family], generation: u64) {
+    pub(crate) fn evict_families(&self, families: &[Family], generation: u64) {
         let _locks = self.locks.each_ref().map(Mutex::lock);
         for family in families {
             self.floor(*family).store(generation, Ordering::Release);
         }
-        if families.iter().copied().any(is_kept) {
+        if families.iter().copied().any(is_cached) {
             self.rows.clear();
         }
     }
@@ -230,8 +230,8 @@ pub(crate) struct HotView {
 
 impl HotView {
     /// The row, if it is in memory and valid for this view.
-    fn kept(&self, family: Family, key: &[u8]) -> Option<Hot> {
-        let hot = is_kept(family).then(|| self.hot.rows.get(&Key(family, key)))??;
+    fn cached_row(&self, family: Family, key: &[u8]) -> Option<HotRow> {
+        let hot = is_cached(family).then(|| self.hot.rows.get(&Key(family, key)))??;
         // Simulated stores are so small that no row would ever be evicted.
         if hot.generation > self.generation || unlucky!("hot.row-was-pushed-out") {
             return None;
@@ -242,14 +242,14 @@ impl HotView {
 
     /// Caches a row that this view has read, unless the row has changed since. Absent rows are
     /// cached only for `Meta`, which has few keys.
-    fn keep(&self, family: Family, key: &[u8], value: Option<&Bytes>) {
-        if !is_kept(family) || (value.is_none() && family != Family::Meta) {
+    fn cache_row(&self, family: Family, key: &[u8], value: Option<&Bytes>) {
+        if !is_cached(family) || (value.is_none() && family != Family::Meta) {
             return;
         }
         let _lock = self.hot.mark(family, key).1.lock();
         let generation = self.hot.last_written(family, key);
         if generation <= self.generation {
-            let hot = Hot::new(generation, value.cloned());
+            let hot = HotRow::new(generation, value.cloned());
             self.hot.rows.insert(Key(family, key.into()), hot);
         }
     }
@@ -258,34 +258,34 @@ impl HotView {
 #[async_trait]
 impl View for HotView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        if let Some(hot) = self.kept(family, key) {
+        if let Some(hot) = self.cached_row(family, key) {
             return Ok(hot.value);
         }
         let value = self.view.get(family, key)?;
-        self.keep(family, key, value.as_ref());
+        self.cache_row(family, key, value.as_ref());
         Ok(value)
     }
 
     fn get_at_once(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
-        if let Some(hot) = self.kept(family, key) {
+        if let Some(hot) = self.cached_row(family, key) {
             return Ok(AtOnce::Known(hot.value));
         }
         let found = self.view.get_at_once(family, key)?;
         if let AtOnce::Known(value) = &found {
-            self.keep(family, key, value.as_ref());
+            self.cache_row(family, key, value.as_ref());
         }
         Ok(found)
     }
 
-    fn get_if_at_hand(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
-        let kept = self.kept(family, key);
+    fn get_if_cached(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
+        let kept = self.cached_row(family, key);
         Ok(kept.map_or(AtOnce::NeedsFile, |hot| AtOnce::Known(hot.value)))
     }
 
     async fn fetch(&self, rows: &[(Family, Bytes)]) -> Result<Vec<Option<Bytes>>, EngineError> {
         let values = self.view.fetch(rows).await?;
         for ((family, key), value) in rows.iter().zip(&values) {
-            self.keep(*family, key, value.as_ref());
+            self.cache_row(*family, key, value.as_ref());
         }
         Ok(values)
     }
@@ -300,7 +300,9 @@ impl View for HotView {
     fn footprint(&self, rows: &mut dyn Iterator<Item = (Family, &[u8])>) -> Option<Footprint> {
         Some(Footprint {
             generation: self.generation,
-            marks: rows.map(|(family, key)| (family, mark_of(family, key))).collect(),
+            marks: rows
+                .map(|(family, key)| (family, mark_index(family, key)))
+                .collect(),
         })
     }
 
@@ -311,7 +313,7 @@ impl View for HotView {
     }
 
     fn attached(&self, family: Family, key: &[u8]) -> Option<Bytes> {
-        self.kept(family, key)?.attached
+        self.cached_row(family, key)?.attached
     }
 
     fn attach(&self, family: Family, key: &[u8], made: Bytes) {
@@ -324,7 +326,7 @@ impl View for HotView {
             drop(
                 self.hot
                     .rows
-                    .replace(Key(family, key.into()), Hot { attached, ..hot }, true),
+                    .replace(Key(family, key.into()), HotRow { attached, ..hot }, true),
             );
         }
     }
@@ -391,7 +393,7 @@ mod tests {
 
         fn write(&mut self, value: &'static str) {
             let batch = Self::batch(value);
-            self.hot.writing(&batch, self.generation + 1);
+            self.hot.before_write(&batch, self.generation + 1);
             self.engine.write(batch).unwrap();
             self.generation += 1;
         }
@@ -425,7 +427,7 @@ mod tests {
         store.write("1");
         let early = store.view();
         let batch = Store::batch("2");
-        store.hot.writing(&batch, store.generation + 1);
+        store.hot.before_write(&batch, store.generation + 1);
         assert_eq!(read(&early), "1", "after the mark, before the write");
         store.engine.write(batch).unwrap();
         // This view already shows the new row, but still has the generation before it.
@@ -443,14 +445,14 @@ mod tests {
         store.write("1");
         assert_eq!(read(&store.view()), "1");
         store.write("2");
-        // Other keys take all marks.
+        // Writes of other keys raise every mark.
         let mut others = Batch::default();
         for key in 0..HOT_ROW_MARKS * 8 {
             others.delete(Family::Request, key.to_be_bytes().to_vec());
         }
         store.generation += 1;
-        store.hot.writing(&others, store.generation);
-        let hot = store.view().kept(Family::Account, b"k").unwrap();
+        store.hot.before_write(&others, store.generation);
+        let hot = store.view().cached_row(Family::Account, b"k").unwrap();
         assert_eq!(hot.value.unwrap(), "2");
     }
 
@@ -460,8 +462,8 @@ mod tests {
         let enters = |family, key: &'static str, bytes| {
             let mut batch = Batch::default();
             batch.put(family, key, vec![0; bytes]);
-            store.hot.writing(&batch, 0);
-            store.view().kept(family, key.as_bytes()).is_some()
+            store.hot.before_write(&batch, 0);
+            store.view().cached_row(family, key.as_bytes()).is_some()
         };
         assert!(!enters(Family::Activity, item, SESSION_BYTES_MAX + 1));
         assert!(enters(Family::Activity, item, SESSION_BYTES_MAX));
@@ -489,7 +491,7 @@ mod tests {
         assert!(!new.is_unchanged(&footprint(&old)) && !old.is_unchanged(&footprint(&new)));
         assert!(new.is_unchanged(&footprint(&new)));
         store.generation += 1;
-        store.hot.forget(&Family::ALL, store.generation);
+        store.hot.evict_families(&Family::ALL, store.generation);
         assert!(!store.view().is_unchanged(&footprint(&new)));
     }
 
@@ -507,7 +509,7 @@ mod tests {
         let after = version(&store.view());
         assert!(after.is_some() && after != before);
         store.generation += 1;
-        store.hot.forget(&[Family::Account], store.generation);
+        store.hot.evict_families(&[Family::Account], store.generation);
         assert_ne!(version(&store.view()), after);
     }
 
@@ -534,15 +536,15 @@ mod tests {
         store.write("1");
         let view = store.view();
         assert_eq!(read(&view), "1");
-        let is_kept = || store.hot.rows.get(&Key(Family::Account, &b"k"[..])).is_some();
-        assert!(is_kept());
+        let is_cached = || store.hot.rows.get(&Key(Family::Account, &b"k"[..])).is_some();
+        assert!(is_cached());
         let mut erase = Batch::default();
         erase.delete(Family::Account, "k");
-        store.hot.writing(&erase, store.generation + 1);
-        assert!(!is_kept());
+        store.hot.before_write(&erase, store.generation + 1);
+        assert!(!is_cached());
         // An earlier view still finds the row on disk, but does not bring it back into memory.
         assert_eq!(read(&view), "1");
-        assert!(!is_kept());
+        assert!(!is_cached());
     }
 
     #[test]
@@ -554,7 +556,7 @@ mod tests {
         store.engine.write(Store::batch("2")).unwrap();
         assert_eq!(read(&store.view()), "1");
         store.generation += 1;
-        store.hot.forget(&Family::ALL, store.generation);
+        store.hot.evict_families(&Family::ALL, store.generation);
         assert_eq!(read(&store.view()), "2");
     }
 }

@@ -40,16 +40,16 @@ use holdfast_types::{Family, Millis, ShardId};
 use openraft::OptionalSend;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 
-use crate::apply::applied::{Applied, Stored};
+use crate::apply::applied::{Applied, StoredState};
 use crate::apply::recent_digests::RecentDigests;
 use crate::disk::codec::{self, Installing, InstallingTables};
 use crate::disk::keys;
 use crate::fatal::FatalSink;
 use crate::log::store::LogStore;
-use crate::log::writer::writes_flow;
+use crate::log::writer::wait_for_stall_end;
 use crate::metric_definitions::{APPLY_SECONDS, RAFT_SNAPSHOTS_INSTALLED_TOTAL};
 use crate::snapshot::staging::Stager;
-use crate::snapshot::{SnapshotBuilder, SnapshotData, Walk, install};
+use crate::snapshot::{RowWalk, SnapshotBuilder, SnapshotData, install};
 use crate::trace;
 use crate::type_config::{
     ApplyReply, LogEntry, LogId, Membership, Payload, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
@@ -63,29 +63,29 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// The decoded content of an entry.
-enum Content {
+enum EntryContent {
     Blank,
     Command(Command),
     Membership(Membership),
 }
 
-impl Content {
+impl EntryContent {
     fn of(entry: LogEntry) -> io::Result<Self> {
         let index = entry.log_id.index;
         Ok(match entry.payload {
-            Payload::Blank => Content::Blank,
+            Payload::Blank => EntryContent::Blank,
             Payload::Normal(encoded) => {
-                let command = command::decode(&encoded.0).map_err(|error| not_applied(index, &error))?;
-                Content::Command(command)
+                let command = command::decode(&encoded.0).map_err(|error| apply_error(index, &error))?;
+                EntryContent::Command(command)
             }
-            Payload::Membership(membership) => Content::Membership(membership),
+            Payload::Membership(membership) => EntryContent::Membership(membership),
         })
     }
 
     /// The rows that are checked when the entry is applied.
     fn guards(&self) -> &[Guard] {
         match self {
-            Content::Command(Command {
+            EntryContent::Command(Command {
                 body: Body::Mutate(mutation),
                 ..
             }) => &mutation.guards,
@@ -97,8 +97,8 @@ impl Content {
     /// changes to check.
     fn reads_rows(&self) -> bool {
         match self {
-            Content::Blank | Content::Membership(_) => false,
-            Content::Command(command) => match &command.body {
+            EntryContent::Blank | EntryContent::Membership(_) => false,
+            EntryContent::Command(command) => match &command.body {
                 Body::Sequenced(sequenced) => !sequenced.evaluated.is_empty(),
                 _ => true,
             },
@@ -108,7 +108,7 @@ impl Content {
     fn is_sequenced(&self) -> bool {
         matches!(
             self,
-            Content::Command(Command {
+            EntryContent::Command(Command {
                 body: Body::Sequenced(_),
                 ..
             })
@@ -117,11 +117,11 @@ impl Content {
 }
 
 /// A decoded entry, and where to send the reply if this node has proposed it.
-type Decoded = (LogId, Content, Option<ApplyResponder<TypeConfig>>);
+type DecodedEntry = (LogId, EntryContent, Option<ApplyResponder<TypeConfig>>);
 
 /// The result of executing a batch of entries, apart from the rows that they write.
 #[derive(Default)]
-struct Executed {
+struct BatchResult {
     replies: Vec<(ApplyResponder<TypeConfig>, ApplyReply)>,
     /// The digest of the state after each entry, by log index.
     digests: Vec<(u64, [u8; 16])>,
@@ -136,7 +136,7 @@ struct Executed {
     shared: Option<u64>,
 }
 
-fn not_applied(index: u64, why: &dyn std::fmt::Display) -> io::Error {
+fn apply_error(index: u64, why: &dyn std::fmt::Display) -> io::Error {
     io::Error::other(format!("log entry {index} cannot be applied: {why}"))
 }
 
@@ -147,7 +147,7 @@ pub(crate) struct StateMachine {
     log: LogStore,
     fatal: FatalSink,
     shared: Arc<Applied>,
-    stored: Stored,
+    stored: StoredState,
     /// The last log index at startup. This node may have proposed the entries up to it, so they do
     /// not confirm its state.
     tail: Option<u64>,
@@ -163,7 +163,7 @@ impl StateMachine {
         hot_rows_bytes: usize,
         fatal: FatalSink,
     ) -> io::Result<(Self, Arc<Applied>)> {
-        let stored = Stored::load(&*engine.view(), shard)?;
+        let stored = StoredState::load(&*engine.view(), shard)?;
         let shared = Arc::new(Applied::open(engine.clone(), shard, &stored, hot_rows_bytes)?);
         Ok((
             StateMachine {
@@ -227,7 +227,7 @@ impl StateMachine {
             batch.put(Family::Meta, keys::applied(self.shard), codec::encode(&applied));
         }
         self.log.wait_written(last.index).await?;
-        writes_flow(&*self.engine).await;
+        wait_for_stall_end(&*self.engine).await;
         if let Some(reason) = self.fatal.reason() {
             reached!("apply.silent-after-failure");
             return Err(io::Error::other(reason));
@@ -241,12 +241,12 @@ impl StateMachine {
         if let Some(index) = executed.shared {
             self.shared.doubts.confirm(index);
         }
-        self.shared.writing(&batch);
+        self.shared.before_write(&batch);
         self.engine.write(batch).map_err(io::Error::other)?;
         if apart {
             let mut id = Batch::default();
             id.put(Family::Meta, keys::applied(self.shard), codec::encode(&applied));
-            self.shared.writing(&id);
+            self.shared.before_write(&id);
             self.engine.write(id).map_err(io::Error::other)?;
         }
         self.shared.renew_view();
@@ -274,10 +274,10 @@ impl StateMachine {
         &mut self,
         entries: Vec<EntryResponder<TypeConfig>>,
         batch: &mut Batch,
-    ) -> io::Result<Executed> {
+    ) -> io::Result<BatchResult> {
         let entries = entries
             .into_iter()
-            .map(|(entry, responder)| Ok((entry.log_id, Content::of(entry)?, responder)))
+            .map(|(entry, responder)| Ok((entry.log_id, EntryContent::of(entry)?, responder)))
             .collect::<io::Result<Vec<_>>>()?;
         if !entries.iter().any(|(_, content, _)| content.reads_rows()) {
             let mut rows = InOrder::default();
@@ -301,10 +301,10 @@ impl StateMachine {
     fn execute_on(
         &mut self,
         tables: &mut impl Tables<Error = EngineError>,
-        entries: Vec<Decoded>,
+        entries: Vec<DecodedEntry>,
         batch: &mut Batch,
-    ) -> io::Result<Executed> {
-        let mut executed = Executed::default();
+    ) -> io::Result<BatchResult> {
+        let mut executed = BatchResult::default();
         let mut next = self.stored.last.map(|last| last.index + 1);
         for (log_id, content, responder) in entries {
             // Check that no entry is missing. A release build of openraft does not detect a gap,
@@ -312,7 +312,7 @@ impl StateMachine {
             // skips to entries that are in no log, which a node never applies.
             if next.is_some_and(|next| next != log_id.index) && !self.log.begins_after(log_id.index) {
                 let expected = next.unwrap_or_default();
-                return Err(not_applied(log_id.index, &format!("entry {expected} comes next")));
+                return Err(apply_error(log_id.index, &format!("entry {expected} comes next")));
             }
             next = Some(log_id.index + 1);
             let is_sequenced = content.is_sequenced();
@@ -339,13 +339,13 @@ impl StateMachine {
         tables: &mut impl Tables<Error = EngineError>,
         batch: &mut Batch,
         log_id: LogId,
-        content: Content,
+        content: EntryContent,
     ) -> io::Result<ApplyReply> {
         let index = log_id.index;
         match content {
-            // A new leader begins with a blank entry, and `quorum::hold` writes one to see which
+            // A new leader begins with a blank entry, and `quorum::probe` writes one to see which
             // members store it.
-            Content::Blank => {
+            EntryContent::Blank => {
                 if planted!("request-record-forgotten-after-leader-change") {
                     tables.delete_range(Family::Request, bytes::Bytes::new(), keys::above_all());
                 }
@@ -355,20 +355,20 @@ impl StateMachine {
                 }
                 Ok(ApplyReply::Nothing)
             }
-            Content::Command(mut command) => {
+            EntryContent::Command(mut command) => {
                 if planted!("expiry-by-local-clock") {
                     expire_by_own_clock(&mut command);
                 }
                 if tracing::enabled!(tracing::Level::DEBUG) {
-                    for trace_id in trace::of_command(&command) {
+                    for trace_id in trace::command_trace_ids(&command) {
                         tracing::debug!(index, trace_id, "an entry is applied");
                     }
                 }
                 let reply = holdfast_machine::apply(&mut self.stored.state, tables, index, &command)
-                    .map_err(|error| not_applied(index, &error))?;
+                    .map_err(|error| apply_error(index, &error))?;
                 Ok(ApplyReply::Command(reply))
             }
-            Content::Membership(membership) => {
+            EntryContent::Membership(membership) => {
                 self.stored.membership = StoredMembership::new(Some(log_id), membership);
                 let value = codec::encode(&self.stored.membership);
                 batch.put(Family::Meta, keys::membership(self.shard), value);
@@ -381,7 +381,7 @@ impl StateMachine {
     /// passes a snapshot without a network.
     async fn stage(&self, view: Box<dyn View>) -> Result<u64, EngineError> {
         let mut stager = Stager::resume(self.engine.clone(), "a view").await?;
-        let mut walk = Walk::new(view, self.shard);
+        let mut walk = RowWalk::new(view, self.shard);
         while let Some((family, rows)) = walk.next_chunk()? {
             stager.add(family, rows).await?;
         }
@@ -403,7 +403,7 @@ impl StateMachine {
         let marked = install::mark(&*self.engine, self.shard, &mark, progress).await;
         marked.map_err(io::Error::other)?;
         install::finish(&self.engine, self.shard, progress).await?;
-        self.stored = Stored::load(&*self.engine.view(), self.shard)?;
+        self.stored = StoredState::load(&*self.engine.view(), self.shard)?;
         if self.stored.last != meta.last_log_id {
             return Err(io::Error::other(
                 "the installed snapshot is not the one that was sent",
@@ -443,7 +443,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             while let Some(item) = entries.next().await {
                 let (mut entry, responder) = item?;
                 if entry.is_stub {
-                    entry = self.log.entry_of(entry.log_id, &mut ahead)?;
+                    entry = self.log.resolve_stub(entry.log_id, &mut ahead)?;
                 }
                 bytes += entry.encoded.as_ref().map_or(0, bytes::Bytes::len);
                 waiting.push((entry, responder));
@@ -491,7 +491,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             Ok(()) => {
                 // First the view, then the index, because a reader that sees the new index must not
                 // get the old view.
-                self.shared.thaw();
+                self.shared.unfreeze();
                 *self.shared.digests.lock() = RecentDigests::default();
                 // A snapshot is ingested as table files, so it needs no flush.
                 self.shared.note_flushed(self.stored.last);
@@ -596,7 +596,7 @@ mod tests {
         for stub in &stubs {
             assert!(stub.encoded.is_none());
             assert_eq!(stub.payload, Payload::Normal(EncodedCommand(Default::default())));
-            let whole = log.entry_of(stub.log_id, &mut ahead).unwrap();
+            let whole = log.resolve_stub(stub.log_id, &mut ahead).unwrap();
             assert_eq!(whole.payload, command(stub.log_id.index).payload);
             assert!(ahead.len() < 3, "a megabyte at a time");
         }
@@ -692,7 +692,7 @@ mod tests {
             let mut batch = Batch::default();
             let id = codec::encode(&log_id(1, index));
             batch.put(Family::Meta, keys::applied(shard), id);
-            applied.writing(&batch);
+            applied.before_write(&batch);
             engine.write(batch).unwrap();
             applied.renew_view();
             assert_eq!(applied.next_index(), 0, "nothing is published yet");

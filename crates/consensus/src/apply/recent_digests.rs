@@ -2,20 +2,21 @@
 //!
 //! Members apply the log at different speeds. So each member remembers its digest after each recent
 //! entry, and sends the others a sample: the digests after its newest entries, and after every
-//! [`EVERY`]th entry before them. The newest digests reveal a difference at once between members
-//! that are close. The others are at the same indexes on all members, however far apart they are.
+//! [`SAMPLE_STRIDE`]th entry before them. The newest digests reveal a difference at once between
+//! members that are close. The others are at the same indexes on all members, however far apart
+//! they are.
 
 use std::collections::VecDeque;
 
 /// Number of digests that are kept. A member that lags by more entries cannot be compared until it
 /// has caught up.
-const KEPT: usize = 4_096;
+const DIGESTS_MAX: usize = 4_096;
 /// Number of newest entries whose digests are sent to other members.
-const NEWEST: u64 = 16;
+const NEWEST_SAMPLES: u64 = 16;
 /// The index distance between the earlier entries whose digests are sent.
-const EVERY: u64 = 64;
+const SAMPLE_STRIDE: u64 = 64;
 /// Number of earlier entries whose digests are sent. At peak load they span a fraction of a second.
-const EARLIER: u64 = 32;
+const OLDER_SAMPLES: u64 = 32;
 
 /// The digest of everything that was applied up to a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +42,7 @@ impl RecentDigests {
     pub(crate) fn add(&mut self, index: u64, digest: [u8; 16]) {
         if index != self.next_index {
             self.digests.clear();
-        } else if self.digests.len() == KEPT {
+        } else if self.digests.len() == DIGESTS_MAX {
             self.digests.pop_front();
         }
         self.digests.push_back(digest);
@@ -61,9 +62,9 @@ impl RecentDigests {
         let Some(last) = self.next_index.checked_sub(1) else {
             return Vec::new();
         };
-        let newest = last.saturating_sub(NEWEST - 1)..=last;
-        let earlier = (0..EARLIER).map_while(|back| (last / EVERY).checked_sub(back));
-        let earlier = earlier.map(|number| number * EVERY);
+        let newest = last.saturating_sub(NEWEST_SAMPLES - 1)..=last;
+        let earlier = (0..OLDER_SAMPLES).map_while(|back| (last / SAMPLE_STRIDE).checked_sub(back));
+        let earlier = earlier.map(|number| number * SAMPLE_STRIDE);
         let indexes = earlier
             .filter(|index| !newest.contains(index))
             .chain(newest.clone());
@@ -85,7 +86,7 @@ mod tests {
         assert_eq!(recent.after(0), None);
         assert_eq!(recent.after(u64::MAX), None);
         let digest = |index: u64| [index as u8; 16];
-        let last = KEPT as u64 + 6;
+        let last = DIGESTS_MAX as u64 + 6;
         for index in 5..=last {
             recent.add(index, digest(index));
         }
@@ -113,7 +114,7 @@ mod tests {
         let expected = [[64, 0].to_vec(), (85..=100).collect()].concat();
         assert_eq!(told(100), expected);
         let (ahead, behind) = (told(9_000), told(7_500));
-        assert_eq!(ahead.len() as u64, NEWEST + EARLIER);
+        assert_eq!(ahead.len() as u64, NEWEST_SAMPLES + OLDER_SAMPLES);
         assert!(ahead.iter().any(|index| behind.contains(index)));
     }
 }

@@ -16,7 +16,7 @@ use holdfast_storage::engine::View;
 use holdfast_storage::overlay::Staged;
 use holdfast_types::{Family, ShardId};
 
-use crate::apply::applied::Stored;
+use crate::apply::applied::StoredState;
 use crate::apply::recent_digests::{RecentDigests, StateDigest};
 use crate::type_config::{LogEntry, Payload};
 
@@ -33,13 +33,13 @@ pub(crate) enum RehearsalError {
     Failed(String),
 }
 
-fn failed(error: impl std::fmt::Display) -> RehearsalError {
+fn rehearsal_error(error: impl std::fmt::Display) -> RehearsalError {
     RehearsalError::Failed(error.to_string())
 }
 
 /// A state in memory that is ahead of the applied one.
 pub(crate) struct Rehearsal<'v> {
-    rows: Rows<'v>,
+    rows: RehearsalRows<'v>,
     state: State,
     /// The last entry that the state includes.
     index: u64,
@@ -49,11 +49,11 @@ pub(crate) struct Rehearsal<'v> {
 impl<'v> Rehearsal<'v> {
     /// Begins on a view that includes the entries up to `index`.
     pub(crate) fn begin(view: &'v dyn View, index: u64, shard: ShardId) -> Result<Self, RehearsalError> {
-        let rows = Rows {
+        let rows = RehearsalRows {
             staged: Some(Staged::new(view)),
             room_bytes: ROWS_BYTES_MAX,
         };
-        let state = Stored::state(view, shard).map_err(failed)?;
+        let state = StoredState::state(view, shard).map_err(rehearsal_error)?;
         Ok(Rehearsal {
             rows,
             state,
@@ -69,10 +69,10 @@ impl<'v> Rehearsal<'v> {
             return Ok(());
         }
         if index != self.index + 1 {
-            return Err(failed(format!("entry {} is missing", self.index + 1)));
+            return Err(rehearsal_error(format!("entry {} is missing", self.index + 1)));
         }
         if let Payload::Normal(encoded) = &entry.payload {
-            let mut command = command::decode(&encoded.0).map_err(failed)?;
+            let mut command = command::decode(&encoded.0).map_err(rehearsal_error)?;
             if let Body::Sequenced(sequenced) = &mut command.body {
                 // These checks of test builds would read rows, and do not change the digest.
                 sequenced.evaluated.clear();
@@ -80,7 +80,7 @@ impl<'v> Rehearsal<'v> {
             match holdfast_machine::apply(&mut self.state, &mut self.rows, index, &command) {
                 Ok(_) => {}
                 Err(holdfast_machine::ApplyError::Tables(error)) => return Err(error),
-                Err(error) => return Err(failed(error)),
+                Err(error) => return Err(rehearsal_error(error)),
             }
         }
         self.index = index;
@@ -103,13 +103,13 @@ impl<'v> Rehearsal<'v> {
 }
 
 /// The rows of a rehearsal.
-struct Rows<'v> {
+struct RehearsalRows<'v> {
     /// `None`: the written rows exceeded the memory limit, so reads fail from now on.
     staged: Option<Staged<'v>>,
     room_bytes: usize,
 }
 
-impl<'v> Rows<'v> {
+impl<'v> RehearsalRows<'v> {
     fn with_room_for(&mut self, bytes: usize) -> Option<&mut Staged<'v>> {
         match self.room_bytes.checked_sub(bytes) {
             Some(left) => self.room_bytes = left,
@@ -119,12 +119,12 @@ impl<'v> Rows<'v> {
     }
 }
 
-impl Tables for Rows<'_> {
+impl Tables for RehearsalRows<'_> {
     type Error = RehearsalError;
 
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, RehearsalError> {
         let staged = self.staged.as_ref().ok_or(RehearsalError::TooLong)?;
-        Tables::get(staged, family, key).map_err(failed)
+        Tables::get(staged, family, key).map_err(rehearsal_error)
     }
 
     fn put(&mut self, family: Family, key: Bytes, value: Bytes) {
@@ -169,7 +169,7 @@ mod tests {
         LogEntry::new(log_id(1, index), Payload::Normal(encoded))
     }
 
-    fn on(base: [u8; 16]) -> Sequenced {
+    fn sequenced_on(base: [u8; 16]) -> Sequenced {
         let mut rows = BytesMut::new();
         let value = envelope::encode(0, Stamp(1), b"value");
         add_row(&mut rows, Family::Account, b"k", Some(&value));
@@ -184,11 +184,11 @@ mod tests {
     fn entries_of_a_damaged_state_have_no_effect_and_none_may_be_missing() {
         let view = FaultyDisk::new(1).open().unwrap().view();
         let mut rehearsal = Rehearsal::begin(&*view, 0, ShardId(0)).unwrap();
-        let sound = on([0; 16]);
+        let sound = sequenced_on([0; 16]);
         let digest = sound.digest();
         rehearsal.execute(&entry(1, Body::Sequenced(sound))).unwrap();
         rehearsal.execute(&entry(1, Body::Tick)).unwrap();
-        let damaged = Body::Sequenced(on([9; 16]));
+        let damaged = Body::Sequenced(sequenced_on([9; 16]));
         rehearsal.execute(&entry(2, damaged)).unwrap();
         assert_eq!(rehearsal.digest(), StateDigest { index: 2, digest });
         let gap = rehearsal.execute(&entry(4, Body::Tick)).unwrap_err();
@@ -201,7 +201,7 @@ mod tests {
         let mut rehearsal = Rehearsal::begin(&*view, 0, ShardId(0)).unwrap();
         rehearsal.rows.room_bytes = 3;
         rehearsal
-            .execute(&entry(1, Body::Sequenced(on([0; 16]))))
+            .execute(&entry(1, Body::Sequenced(sequenced_on([0; 16]))))
             .unwrap();
         let guard = Guard {
             family: Family::Account,

@@ -18,7 +18,7 @@ use holdfast_types::{Family, NodeId, ShardId};
 use parking_lot::Mutex;
 
 use crate::disk::keys;
-use crate::log::writer::writes_flow;
+use crate::log::writer::wait_for_stall_end;
 
 /// Voters whose state differs from this node's, each with a log index after which it did.
 pub type Disputes = BTreeMap<NodeId, u64>;
@@ -80,7 +80,7 @@ impl Suspicion {
 
     /// Stores the disputes. They are durable when this returns.
     pub(crate) async fn store(&self) -> Result<(), EngineError> {
-        writes_flow(&*self.engine).await;
+        wait_for_stall_end(&*self.engine).await;
         let mut batch = Batch::default();
         let (from, to) = keys::dispute_range(self.shard);
         batch.delete_range(Family::RaftMeta, from, to);

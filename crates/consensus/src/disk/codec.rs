@@ -33,7 +33,7 @@ pub(crate) enum CodecError {
 /// A value with a stored form.
 pub(crate) trait Stored: Sized {
     /// The type's name in error messages.
-    const WHAT: &'static str;
+    const DESCRIPTION: &'static str;
     /// The struct that is encoded.
     type Record: Encode + Decode<()>;
 
@@ -51,7 +51,10 @@ pub(crate) fn encode<T: Stored>(value: &T) -> Bytes {
 
 /// Decodes a stored value. Trailing bytes are an error.
 pub(crate) fn decode<T: Stored>(bytes: &[u8]) -> Result<T, CodecError> {
-    let body = |why: String| CodecError::Body { what: T::WHAT, why };
+    let body = |why: String| CodecError::Body {
+        what: T::DESCRIPTION,
+        why,
+    };
     match bytes.split_first() {
         Some((&FORMAT, rest)) => {
             let (record, used) = bincode::decode_from_slice::<T::Record, Configuration>(rest, standard())
@@ -63,7 +66,7 @@ pub(crate) fn decode<T: Stored>(bytes: &[u8]) -> Result<T, CodecError> {
             T::from_record(record).map_err(body)
         }
         other => Err(CodecError::Format {
-            what: T::WHAT,
+            what: T::DESCRIPTION,
             found: other.map(|(byte, _)| *byte),
         }),
     }
@@ -77,7 +80,7 @@ pub(crate) struct VoteRecord {
 }
 
 impl Stored for Vote {
-    const WHAT: &'static str = "the stored vote";
+    const DESCRIPTION: &'static str = "the stored vote";
     type Record = VoteRecord;
 
     fn to_record(&self) -> VoteRecord {
@@ -113,7 +116,7 @@ impl From<LogId> for LogIdRecord {
 }
 
 impl Stored for LogId {
-    const WHAT: &'static str = "a stored log id";
+    const DESCRIPTION: &'static str = "a stored log id";
     type Record = LogIdRecord;
 
     fn to_record(&self) -> LogIdRecord {
@@ -141,7 +144,7 @@ pub(crate) struct MembershipRecord {
 }
 
 impl Stored for Membership {
-    const WHAT: &'static str = "a stored membership";
+    const DESCRIPTION: &'static str = "a stored membership";
     type Record = MembershipRecord;
 
     fn to_record(&self) -> MembershipRecord {
@@ -199,7 +202,7 @@ pub(crate) struct StoredMembershipRecord {
 }
 
 impl Stored for StoredMembership {
-    const WHAT: &'static str = "the stored membership in force";
+    const DESCRIPTION: &'static str = "the stored membership in force";
     type Record = StoredMembershipRecord;
 
     fn to_record(&self) -> StoredMembershipRecord {
@@ -234,7 +237,7 @@ pub(crate) struct InstallingRecord {
 }
 
 impl Stored for Installing {
-    const WHAT: &'static str = "the mark of a snapshot being installed";
+    const DESCRIPTION: &'static str = "the mark of a snapshot being installed";
     type Record = InstallingRecord;
 
     fn to_record(&self) -> InstallingRecord {
@@ -261,7 +264,7 @@ pub(crate) struct InstallingTables {
 }
 
 impl Stored for InstallingTables {
-    const WHAT: &'static str = Installing::WHAT;
+    const DESCRIPTION: &'static str = Installing::DESCRIPTION;
     type Record = (InstallingRecord, u64);
 
     fn to_record(&self) -> Self::Record {
@@ -286,7 +289,7 @@ pub(crate) struct TableNote {
 }
 
 impl Stored for TableNote {
-    const WHAT: &'static str = "the note of a staged table";
+    const DESCRIPTION: &'static str = "the note of a staged table";
     type Record = Self;
 
     fn to_record(&self) -> Self {
@@ -320,7 +323,7 @@ pub(crate) struct IdentityRecord {
 }
 
 impl Stored for Identity {
-    const WHAT: &'static str = "the directory's identity";
+    const DESCRIPTION: &'static str = "the directory's identity";
     type Record = IdentityRecord;
 
     fn to_record(&self) -> IdentityRecord {
@@ -347,7 +350,7 @@ impl Stored for Identity {
 pub(crate) struct Cleaned(pub(crate) u64);
 
 impl Stored for Cleaned {
-    const WHAT: &'static str = "the mark of the last pass";
+    const DESCRIPTION: &'static str = "the mark of the last erasure compaction";
     type Record = u64;
 
     fn to_record(&self) -> u64 {
@@ -368,7 +371,7 @@ mod tests {
             &encode(&value)[..],
             bytes,
             "the stored form of {} changed",
-            T::WHAT
+            T::DESCRIPTION
         );
         assert_eq!(decode::<T>(bytes), Ok(value));
     }
@@ -439,14 +442,14 @@ mod tests {
         assert_eq!(
             decode::<Vote>(&[]),
             Err(CodecError::Format {
-                what: Vote::WHAT,
+                what: Vote::DESCRIPTION,
                 found: None
             })
         );
         assert_eq!(
             decode::<Vote>(&[2, 0, 0, 0]),
             Err(CodecError::Format {
-                what: Vote::WHAT,
+                what: Vote::DESCRIPTION,
                 found: Some(2)
             })
         );

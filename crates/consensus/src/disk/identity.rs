@@ -31,8 +31,8 @@ use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 use crate::config::Directory;
+use crate::disk::bootstrap::{BootstrapId, OtherClusters};
 use crate::disk::codec::{self, Identity};
-use crate::disk::founding::{Founding, Others};
 use crate::disk::keys;
 use crate::error::StartError;
 
@@ -41,7 +41,7 @@ pub(crate) const FORMAT: u32 = 1;
 
 /// The format of a directory into which a backup is being restored. No release starts a node with
 /// it.
-pub(crate) const UNFINISHED: u32 = u32::MAX;
+pub(crate) const FORMAT_UNFINISHED: u32 = u32::MAX;
 
 /// Checks the directory's identity. An empty directory gets one, durably. Returns the directory's
 /// name.
@@ -55,7 +55,7 @@ pub(crate) async fn check(
         return create(engine, cluster_id, node_id).await;
     };
     let found: Identity = codec::decode(&stored).map_err(|error| StartError::Damaged(error.to_string()))?;
-    if found.format == UNFINISHED {
+    if found.format == FORMAT_UNFINISHED {
         return Err(StartError::NotRestored);
     }
     if found.format > FORMAT {
@@ -155,10 +155,10 @@ pub(crate) struct OtherDirectory;
 /// The list of founders in a peer's message was not accepted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LearnError {
-    /// It is not a list of directories.
+    /// A directory name in the list is malformed.
     #[error("a founder's data directory is not readable")]
     Unreadable,
-    /// It could not be stored.
+    /// The list could not be stored.
     #[error(transparent)]
     Engine(#[from] EngineError),
 }
@@ -167,9 +167,9 @@ pub(crate) enum LearnError {
 pub(crate) struct Directories {
     /// This node's own directory.
     pub(crate) own: Directory,
-    pub(crate) other_foundings: Others,
+    pub(crate) other_clusters: OtherClusters,
     engine: Arc<dyn Engine>,
-    known: Mutex<Known>,
+    known: Mutex<KnownDirectories>,
     /// Held while a new directory is stored, because callers may continue only once it is stored.
     /// `known` is a separate lock, because every message needs it and the engine may block a write
     /// for seconds.
@@ -177,17 +177,17 @@ pub(crate) struct Directories {
 }
 
 #[derive(Default)]
-struct Known {
+struct KnownDirectories {
     /// The directories of the cluster's initial members, if this node is one or has learned them.
     founders: BTreeMap<NodeId, Directory>,
     /// `founders` in the form in which every message carries them.
     told: Vec<wire::Founder>,
-    founding: Option<Founding>,
+    bootstrap: Option<BootstrapId>,
     /// The directory with which each other node was first met.
     met: BTreeMap<NodeId, Directory>,
 }
 
-impl Known {
+impl KnownDirectories {
     fn set_founders(&mut self, founders: BTreeMap<NodeId, Directory>) {
         self.told = founders
             .iter()
@@ -196,7 +196,7 @@ impl Known {
                 directory: Bytes::copy_from_slice(directory),
             })
             .collect();
-        self.founding = Founding::by(&self.told);
+        self.bootstrap = BootstrapId::from_founders(&self.told);
         self.founders = founders;
     }
 
@@ -225,15 +225,15 @@ impl Directories {
             })
             .collect::<Result<BTreeMap<_, _>, StartError>>()
         };
-        let mut known = Known {
+        let mut known = KnownDirectories {
             met: stored(keys::peer_directory)?,
-            ..Known::default()
+            ..KnownDirectories::default()
         };
         known.set_founders(stored(keys::founder)?);
         drop(view);
         Ok(Directories {
             own,
-            other_foundings: Others::open(engine.clone())?,
+            other_clusters: OtherClusters::open(engine.clone())?,
             engine,
             known: Mutex::new(known),
             writing: Mutex::default(),
@@ -246,12 +246,12 @@ impl Directories {
     }
 
     /// The bootstrap identity that follows from the known initial members.
-    pub(crate) fn founding(&self) -> Option<Founding> {
-        self.lock().founding
+    pub(crate) fn bootstrap_id(&self) -> Option<BootstrapId> {
+        self.lock().bootstrap
     }
 
     /// The founders as they are sent in every message.
-    pub(crate) fn told(&self) -> Vec<wire::Founder> {
+    pub(crate) fn wire_founders(&self) -> Vec<wire::Founder> {
         self.lock().told.clone()
     }
 
@@ -259,7 +259,7 @@ impl Directories {
     /// comes with another directory later.
     ///
     /// The row is written but not synced. If it is lost, the next message counts as the first.
-    pub(crate) fn meet(
+    pub(crate) fn check_peer(
         &self,
         node: NodeId,
         directory: Directory,
@@ -286,7 +286,10 @@ impl Directories {
     }
 
     /// Stores the directories of the cluster's founders durably.
-    pub(crate) async fn found(&self, founders: BTreeMap<NodeId, Directory>) -> Result<(), EngineError> {
+    pub(crate) async fn store_founders(
+        &self,
+        founders: BTreeMap<NodeId, Directory>,
+    ) -> Result<(), EngineError> {
         {
             let _writing = self.writing.lock();
             self.write_founders(founders)?;
@@ -300,7 +303,7 @@ impl Directories {
     ///
     /// The rows are written but not synced. They are durable before any part of the log is, because
     /// both are in one write-ahead log.
-    pub(crate) fn learn(&self, told: &[wire::Founder], joined: bool) -> Result<(), LearnError> {
+    pub(crate) fn learn_founders(&self, told: &[wire::Founder], joined: bool) -> Result<(), LearnError> {
         let nothing_new = || {
             let known = self.lock();
             told.is_empty() || known.told == told || (joined && !known.founders.is_empty())
@@ -334,7 +337,7 @@ impl Directories {
         Ok(())
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
+    fn lock(&self) -> MutexGuard<'_, KnownDirectories> {
         self.known.lock()
     }
 }
@@ -351,15 +354,15 @@ mod tests {
         let open = || Directories::open([1; 16], Arc::new(disk.open().unwrap())).unwrap();
         let directories = open();
         assert_eq!(directories.of(2), None);
-        assert_eq!(directories.meet(2, [2; 16]).unwrap(), Ok(()));
-        // A directory that was met before the founding is ignored. What founders store is durable.
+        assert_eq!(directories.check_peer(2, [2; 16]).unwrap(), Ok(()));
+        // A peer's directory from before the bootstrap is ignored. What founders store is durable.
         let founders = [(2, [22; 16]), (3, [3; 16])];
-        directories.found(founders.into()).await.unwrap();
+        directories.store_founders(founders.into()).await.unwrap();
         disk.crash();
 
         let directories = open();
-        assert_eq!(directories.meet(2, [2; 16]).unwrap(), Err(OtherDirectory));
-        assert_eq!(directories.meet(2, [22; 16]).unwrap(), Ok(()));
+        assert_eq!(directories.check_peer(2, [2; 16]).unwrap(), Err(OtherDirectory));
+        assert_eq!(directories.check_peer(2, [22; 16]).unwrap(), Ok(()));
         assert_eq!(directories.of(3), Some([3; 16]));
     }
 
@@ -370,22 +373,25 @@ mod tests {
             Directories::open([1; 16], Arc::new(engine)).unwrap()
         };
         let (first, other) = (open(), open());
-        first.found([(2, [2; 16])].into()).await.unwrap();
-        other.found([(2, [22; 16]), (3, [3; 16])].into()).await.unwrap();
+        first.store_founders([(2, [2; 16])].into()).await.unwrap();
+        other
+            .store_founders([(2, [22; 16]), (3, [3; 16])].into())
+            .await
+            .unwrap();
 
         let learner = open();
-        learner.learn(&first.told(), true).unwrap();
-        learner.learn(&other.told(), true).unwrap();
+        learner.learn_founders(&first.wire_founders(), true).unwrap();
+        learner.learn_founders(&other.wire_founders(), true).unwrap();
         assert_eq!((learner.of(2), learner.of(3)), (Some([2; 16]), None));
-        learner.learn(&[], false).unwrap();
-        let mut broken = other.told();
+        learner.learn_founders(&[], false).unwrap();
+        let mut broken = other.wire_founders();
         broken[0].directory.truncate(3);
         assert!(matches!(
-            learner.learn(&broken, false),
+            learner.learn_founders(&broken, false),
             Err(LearnError::Unreadable)
         ));
-        assert_eq!(learner.told(), first.told());
-        learner.learn(&other.told(), false).unwrap();
-        assert_eq!(learner.told(), other.told());
+        assert_eq!(learner.wire_founders(), first.wire_founders());
+        learner.learn_founders(&other.wire_founders(), false).unwrap();
+        assert_eq!(learner.wire_founders(), other.wire_founders());
     }
 }

@@ -5,7 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_types::{Family, NodeId, RowKind, ShardId};
 
 /// The placeholder shard in keys that apply to the whole data directory.
-const DIRECTORY: ShardId = ShardId(u32::MAX);
+const DIRECTORY_SHARD: ShardId = ShardId(u32::MAX);
 
 /// The row of a log entry.
 pub(crate) fn log(shard: ShardId, index: u64) -> Bytes {
@@ -21,17 +21,17 @@ pub(crate) fn log_index(key: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(index.try_into().ok()?))
 }
 
-fn single(kind: RowKind, shard: ShardId) -> Bytes {
+fn shard_key(kind: RowKind, shard: ShardId) -> Bytes {
     Bytes::copy_from_slice(&kind.prefix(shard))
 }
 
-fn of_node(kind: RowKind, shard: ShardId, node: NodeId) -> Bytes {
+fn node_key(kind: RowKind, shard: ShardId, node: NodeId) -> Bytes {
     [&kind.prefix(shard)[..], &node.to_be_bytes()].concat().into()
 }
 
 fn range(kind: RowKind, shard: ShardId) -> (Bytes, Bytes) {
     (
-        single(kind, shard),
+        shard_key(kind, shard),
         Bytes::copy_from_slice(&kind.prefix_end(shard)),
     )
 }
@@ -42,29 +42,29 @@ pub(crate) fn node(key: &[u8]) -> Option<NodeId> {
 }
 
 pub(crate) fn vote(shard: ShardId) -> Bytes {
-    single(RowKind::Vote, shard)
+    shard_key(RowKind::Vote, shard)
 }
 
 pub(crate) fn purged(shard: ShardId) -> Bytes {
-    single(RowKind::Purged, shard)
+    shard_key(RowKind::Purged, shard)
 }
 
 pub(crate) fn installing(shard: ShardId) -> Bytes {
-    single(RowKind::Installing, shard)
+    shard_key(RowKind::Installing, shard)
 }
 
 pub(crate) fn cleaned(shard: ShardId) -> Bytes {
-    single(RowKind::Cleaned, shard)
+    shard_key(RowKind::Cleaned, shard)
 }
 
 /// The row that says how much of the log a member holds.
 pub(crate) fn held(shard: ShardId, node: NodeId) -> Bytes {
-    of_node(RowKind::HeldLog, shard, node)
+    node_key(RowKind::HeldLog, shard, node)
 }
 
 /// The row that records that a voter's state differs from this node's.
 pub(crate) fn dispute(shard: ShardId, node: NodeId) -> Bytes {
-    of_node(RowKind::Dispute, shard, node)
+    node_key(RowKind::Dispute, shard, node)
 }
 
 /// The first key of a shard's disputes, and the first key after them.
@@ -84,31 +84,31 @@ pub(crate) fn unstage(key: &Bytes) -> Option<(Family, Bytes)> {
 }
 
 pub(crate) fn identity() -> Bytes {
-    single(RowKind::Identity, DIRECTORY)
+    shard_key(RowKind::Identity, DIRECTORY_SHARD)
 }
 
 /// The row that records another node's directory.
 pub(crate) fn peer_directory(node: NodeId) -> Bytes {
-    of_node(RowKind::PeerDirectory, DIRECTORY, node)
+    node_key(RowKind::PeerDirectory, DIRECTORY_SHARD, node)
 }
 
 /// The row that records an older cluster with this cluster's ID. It uses node ID 0, which no node
 /// has, so earlier releases ignore it, and a recovery deletes it with the rows of the old members.
-pub(crate) fn earlier_founding() -> Bytes {
+pub(crate) fn earlier_bootstrap() -> Bytes {
     peer_directory(0)
 }
 
 /// The row that records the data directory of an initial member.
 pub(crate) fn founder(node: NodeId) -> Bytes {
-    of_node(RowKind::Founder, DIRECTORY, node)
+    node_key(RowKind::Founder, DIRECTORY_SHARD, node)
 }
 
 pub(crate) fn applied(shard: ShardId) -> Bytes {
-    single(RowKind::Applied, shard)
+    shard_key(RowKind::Applied, shard)
 }
 
 pub(crate) fn membership(shard: ShardId) -> Bytes {
-    single(RowKind::Membership, shard)
+    shard_key(RowKind::Membership, shard)
 }
 
 /// A key above every row of every family, because no row's key has this many `ff` bytes.

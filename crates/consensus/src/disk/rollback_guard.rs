@@ -41,12 +41,12 @@ use crate::error::StartError;
 pub(crate) struct RollbackGuard {
     engine: Arc<dyn Engine>,
     shard: ShardId,
-    known: Mutex<Known>,
+    known: Mutex<MemberLogs>,
 }
 
 #[derive(Default)]
-struct Known {
-    led: Led,
+struct MemberLogs {
+    led: LeaderProgress,
     /// The last committed index that each member certainly has.
     held: BTreeMap<NodeId, u64>,
     /// The part of `held` that is stored.
@@ -57,25 +57,25 @@ struct Known {
 
 /// What this node learned in the last term that it led.
 #[derive(Default)]
-struct Led {
+struct LeaderProgress {
     term: u64,
     committed: Option<u64>,
     matched: BTreeMap<NodeId, u64>,
 }
 
-impl Known {
+impl MemberLogs {
     /// What this node learned as the leader of `term`. `None` if it has led a later term since.
-    fn led(&mut self, term: u64) -> Option<&mut Led> {
+    fn leader_progress(&mut self, term: u64) -> Option<&mut LeaderProgress> {
         if term > self.led.term {
-            self.led = Led {
+            self.led = LeaderProgress {
                 term,
-                ..Led::default()
+                ..LeaderProgress::default()
             };
         }
         (term == self.led.term).then_some(&mut self.led)
     }
 
-    fn hold(&mut self, node: NodeId, index: u64) {
+    fn note_held(&mut self, node: NodeId, index: u64) {
         let held = self.held.entry(node).or_insert(index);
         *held = index.max(*held);
     }
@@ -105,10 +105,10 @@ impl RollbackGuard {
             }
         }
         drop(view);
-        let known = Known {
+        let known = MemberLogs {
             stored: held.clone(),
             held,
-            ..Known::default()
+            ..MemberLogs::default()
         };
         Ok(RollbackGuard {
             engine,
@@ -120,7 +120,9 @@ impl RollbackGuard {
     /// Notes that a quorum holds everything up to `index`, while this node leads `term`.
     pub(crate) fn committed(&self, term: u64, index: u64) {
         let mut known = self.lock();
-        let Some(led) = known.led(term) else { return };
+        let Some(led) = known.leader_progress(term) else {
+            return;
+        };
         if led.committed >= Some(index) {
             return;
         }
@@ -131,7 +133,7 @@ impl RollbackGuard {
             .map(|(node, at)| (*node, index.min(*at)))
             .collect();
         for (node, index) in held {
-            known.hold(node, index);
+            known.note_held(node, index);
         }
     }
 
@@ -139,12 +141,14 @@ impl RollbackGuard {
     /// node leads `term`.
     pub(crate) fn matched(&self, term: u64, node: NodeId, index: u64) {
         let mut known = self.lock();
-        let Some(led) = known.led(term) else { return };
+        let Some(led) = known.leader_progress(term) else {
+            return;
+        };
         let matched = led.matched.entry(node).or_insert(index);
         *matched = index.max(*matched);
         if let Some(committed) = led.committed {
             let index = committed.min(*matched);
-            known.hold(node, index);
+            known.note_held(node, index);
         }
     }
 
@@ -157,10 +161,10 @@ impl RollbackGuard {
     }
 
     /// Adds what a peer's message says about the members' logs.
-    pub(crate) fn heard(&self, header: &wire::PeerHeader) {
+    pub(crate) fn read_header(&self, header: &wire::PeerHeader) {
         let mut known = self.lock();
         for held in &header.held {
-            known.hold(held.node, held.index);
+            known.note_held(held.node, held.index);
         }
     }
 
@@ -177,7 +181,7 @@ impl RollbackGuard {
     }
 
     /// Adds the known log positions of the members to a message for `to`.
-    pub(crate) fn tell(&self, to: NodeId, header: &mut wire::PeerHeader) {
+    pub(crate) fn fill_header(&self, to: NodeId, header: &mut wire::PeerHeader) {
         let known = self.lock();
         header.held = known
             .held
@@ -193,7 +197,8 @@ impl RollbackGuard {
         });
     }
 
-    /// Stores what has changed, unless another call is already doing so.
+    /// Stores the members' log positions that have changed, unless another call is already doing
+    /// so.
     ///
     /// Nothing is locked while it writes, because every message needs these facts and the engine
     /// may block a write for seconds.
@@ -221,7 +226,7 @@ impl RollbackGuard {
         Ok(())
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
+    fn lock(&self) -> MutexGuard<'_, MemberLogs> {
         self.known.lock()
     }
 }
@@ -229,7 +234,7 @@ impl RollbackGuard {
 /// Finds out whether the receiver of a message lacks entries that it has acknowledged. If so,
 /// returns the index that its log should reach. The receiver's log reaches `last`, and its vote has
 /// the term `term`.
-pub(crate) fn forgotten(header: &wire::PeerHeader, last: Option<u64>, term: u64) -> Option<u64> {
+pub(crate) fn lost_index(header: &wire::PeerHeader, last: Option<u64>, term: u64) -> Option<u64> {
     let held = header
         .held
         .iter()
@@ -245,7 +250,7 @@ pub(crate) fn forgotten(header: &wire::PeerHeader, last: Option<u64>, term: u64)
 }
 
 /// The error message for a restored directory, with instructions.
-pub(crate) fn put_back(node: NodeId, has: Option<u64>, had: u64) -> String {
+pub(crate) fn rollback_message(node: NodeId, has: Option<u64>, had: u64) -> String {
     let has = has.map_or("nothing of the log".into(), |index| {
         format!("the log up to entry {index}")
     });
@@ -269,7 +274,7 @@ mod tests {
             to_node: to,
             ..wire::PeerHeader::default()
         };
-        known.tell(to, &mut header);
+        known.fill_header(to, &mut header);
         header
     }
 
@@ -280,10 +285,10 @@ mod tests {
         let known = RollbackGuard::open(engine.clone(), SHARD).unwrap();
         known.matched(3, 2, 10);
         assert_eq!(known.held_by(2), None, "not committed");
-        assert_eq!(forgotten(&header(&known, 2), Some(9), 3), Some(10));
-        assert_eq!(forgotten(&header(&known, 2), Some(10), 3), None);
+        assert_eq!(lost_index(&header(&known, 2), Some(9), 3), Some(10));
+        assert_eq!(lost_index(&header(&known, 2), Some(10), 3), None);
         assert_eq!(
-            forgotten(&header(&known, 2), Some(4), 4),
+            lost_index(&header(&known, 2), Some(4), 4),
             None,
             "the leader of term 4 may have cut it off"
         );
@@ -297,8 +302,8 @@ mod tests {
 
         known.committed(3, 7);
         assert_eq!(known.held_by(2), Some(7));
-        assert_eq!(forgotten(&header(&known, 2), Some(6), 4), Some(7));
-        assert_eq!(forgotten(&header(&known, 2), None, 4), Some(7));
+        assert_eq!(lost_index(&header(&known, 2), Some(6), 4), Some(7));
+        assert_eq!(lost_index(&header(&known, 2), None, 4), Some(7));
 
         // What was matched in one term is unknown in the next, and late answers change nothing.
         known.matched(5, 3, 20);
@@ -313,9 +318,9 @@ mod tests {
         // A third node learns from a message how much of the log node 2 holds.
         let other: Arc<dyn Engine> = Arc::new(FaultyDisk::new(2).open().unwrap());
         let third = RollbackGuard::open(other, SHARD).unwrap();
-        third.heard(&header(&later, 3));
-        assert_eq!(forgotten(&header(&third, 2), Some(6), 9), Some(7));
-        assert_eq!(forgotten(&header(&third, 3), Some(0), 9), None);
+        third.read_header(&header(&later, 3));
+        assert_eq!(lost_index(&header(&third, 2), Some(6), 9), Some(7));
+        assert_eq!(lost_index(&header(&third, 3), Some(0), 9), None);
     }
 
     #[cfg(not(madsim))]
@@ -342,7 +347,7 @@ mod tests {
         let (answer, answered) = mpsc::channel();
         std::thread::spawn(move || {
             let told = header(&known, 2);
-            known.heard(&told);
+            known.read_header(&told);
             known.store().unwrap();
             answer.send(told.held.len()).unwrap();
         });

@@ -15,25 +15,25 @@ use tokio::time::Instant;
 use crate::config::ConsensusConfig;
 
 /// The log may grow to the size of the state divided by this.
-const LOG_SHARE: u64 = 10;
+const LOG_SIZE_DIVISOR: u64 = 10;
 /// A member that makes no progress for this long gets a snapshot. The log has the rows of accounts
 /// that were purged since, so it must not be kept for weeks.
 const ABSENCE_MAX: Duration = Duration::from_secs(3 * 86_400);
 /// How often the sizes are checked.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Decides whether the log is worth keeping for a member that is down.
 #[derive(Default)]
-pub(super) struct Absence {
+pub(super) struct AbsenceRetention {
     looked: Option<(Instant, bool)>,
     /// The log index at which the slowest member is stuck, and since when.
     stuck: Option<(u64, Instant)>,
 }
 
-impl Absence {
+impl AbsenceRetention {
     /// The index after which the log is kept. `needed`: the last log index of the member that is
     /// furthest behind, if this node leads.
-    pub(super) fn awaited(
+    pub(super) fn retain_after(
         &mut self,
         needed: Option<u64>,
         purged: u64,
@@ -46,7 +46,7 @@ impl Absence {
             return None;
         }
         let (at, is_kept) = match self.looked {
-            Some(looked @ (at, _)) if at.elapsed() < LOOK => looked,
+            Some(looked @ (at, _)) if at.elapsed() < CHECK_INTERVAL => looked,
             _ => (Instant::now(), is_worth_keeping(&usage(), config)),
         };
         self.looked = Some((at, is_kept));
@@ -67,9 +67,9 @@ fn is_worth_keeping(usage: &Usage, config: &ConsensusConfig) -> bool {
     };
     let (state, log) = (size_of(&Family::STATE), size_of(&[Family::RaftLog]));
     // The node refuses new accounts below a reserve that also grows with the state.
-    let free_min = config.log_disk_free_bytes_min.max(state / (2 * LOG_SHARE));
+    let free_min = config.log_disk_free_bytes_min.max(state / (2 * LOG_SIZE_DIVISOR));
     let has_space = usage.disk_free_bytes.is_none_or(|free| free >= free_min);
-    state > LARGE_STATE_BYTES && log < state / LOG_SHARE && has_space
+    state > LARGE_STATE_BYTES && log < state / LOG_SIZE_DIVISOR && has_space
 }
 
 #[cfg(all(test, not(madsim)))]
@@ -91,7 +91,7 @@ mod tests {
                 disk_free_bytes: Some(free_gib << 30),
                 ..Usage::default()
             };
-            Absence::default().awaited(needed, 50, &config, usage)
+            AbsenceRetention::default().retain_after(needed, 50, &config, usage)
         };
         assert_eq!(awaited(Some(50), [1_000, 99, 500]), Some(50));
         assert_eq!(
@@ -112,9 +112,9 @@ mod tests {
             families: vec![(Family::Account, 1 << 40)],
             ..Usage::default()
         };
-        let mut absence = Absence::default();
+        let mut absence = AbsenceRetention::default();
         for (needed, awaited) in [(50, Some(50)), (60, Some(60)), (60, Some(60)), (60, None)] {
-            assert_eq!(absence.awaited(Some(needed), 50, &config, usage), awaited);
+            assert_eq!(absence.retain_after(Some(needed), 50, &config, usage), awaited);
             tokio::time::sleep(ABSENCE_MAX / 2).await;
         }
     }

@@ -33,10 +33,10 @@ use crate::type_config::{StoredMembership, Vote};
 
 /// What this node knows about its leader's process.
 #[derive(Default)]
-pub(crate) struct Pulse(Mutex<Findings>);
+pub(crate) struct LeaderPulse(Mutex<PulseState>);
 
 #[derive(Default)]
-struct Findings {
+struct PulseState {
     heartbeat: Option<Instant>,
     /// The term whose leader has refused a connection since its last heartbeat.
     gone_in: Option<u64>,
@@ -44,18 +44,18 @@ struct Findings {
     agreed: Option<Instant>,
 }
 
-impl Pulse {
+impl LeaderPulse {
     /// Notes that a heartbeat has arrived.
-    pub(crate) fn beat(&self) {
-        *self.0.lock() = Findings {
+    pub(crate) fn note_heartbeat(&self) {
+        *self.0.lock() = PulseState {
             heartbeat: Some(Instant::now()),
-            ..Findings::default()
+            ..PulseState::default()
         };
     }
 
-    /// Whether this node has found, too, that the leader of `term` is gone. If so, it leaves the
+    /// Whether this node has also detected that the leader of `term` is gone. If so, it leaves the
     /// election to the node that asks.
-    pub(crate) fn agrees(&self, term: u64) -> bool {
+    pub(crate) fn agrees_leader_gone(&self, term: u64) -> bool {
         let mut findings = self.0.lock();
         let agrees = findings.gone_in == Some(term);
         if agrees {
@@ -74,7 +74,7 @@ pub(crate) struct Failover {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
     pub(crate) peers: Arc<Peers>,
-    pub(crate) pulse: Arc<Pulse>,
+    pub(crate) pulse: Arc<LeaderPulse>,
 }
 
 impl Failover {
@@ -88,7 +88,7 @@ impl Failover {
             match self.pulse.last().filter(|last| last.elapsed() < hopeless) {
                 Some(last) if last.elapsed() < missed => sleep_until(last + missed).await,
                 Some(last) => {
-                    self.attempt(last, step).await;
+                    self.try_election(last, step).await;
                     sleep(step).await;
                 }
                 None => sleep(interval).await,
@@ -97,7 +97,7 @@ impl Failover {
     }
 
     /// Stands for election if a majority finds that the leader is gone. `last`: its last heartbeat.
-    async fn attempt(&self, last: Instant, step: Duration) -> Option<()> {
+    async fn try_election(&self, last: Instant, step: Duration) -> Option<()> {
         let me = self.peers.config.node_id;
         let (vote, leader, membership) = {
             let receiver = self.raft.metrics();
@@ -108,7 +108,7 @@ impl Failover {
         let followers = membership.voter_ids().filter(|voter| *voter != leader);
         let followers: Vec<NodeId> = followers.collect();
         let turn = followers.iter().position(|voter| *voter == me)? as u32;
-        if !self.refuses(leader, &membership).await || self.pulse.last() != Some(last) {
+        if !self.refuses_connection(leader, &membership).await || self.pulse.last() != Some(last) {
             return None;
         }
         let term = vote.leader_id.term;
@@ -136,7 +136,7 @@ impl Failover {
     }
 
     /// Whether the leader's machine refuses connections. Any read-only call works as the probe.
-    async fn refuses(&self, leader: NodeId, membership: &StoredMembership) -> bool {
+    async fn refuses_connection(&self, leader: NodeId, membership: &StoredMembership) -> bool {
         let ttl = Duration::from_millis(self.peers.config.rpc_timeout_ms);
         let answer = async {
             let member = membership.get_node(&leader)?;

@@ -20,7 +20,7 @@ use crate::runtime::timeout;
 use crate::type_config::LogId;
 
 /// How long to wait for a requested snapshot before requesting it again.
-const ASK_AGAIN: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Flushes once a snapshot is older than `pause`. The purge that follows a snapshot must take less.
 pub(crate) async fn after_snapshots(raft: Raft, peers: Arc<Peers>, pause: Duration) {
@@ -61,12 +61,12 @@ pub(crate) async fn up_to(raft: &Raft, peers: &Peers, wanted: Option<u64>) -> Re
         if let Some(why) = ended {
             return Err(stopped(why));
         }
-        if asked.is_none_or(|(before, at)| before != snapshot || at.elapsed() >= ASK_AGAIN) {
+        if asked.is_none_or(|(before, at)| before != snapshot || at.elapsed() >= RETRY_INTERVAL) {
             asked = Some((snapshot, Instant::now()));
             let triggered = raft.trigger().snapshot().await;
             triggered.map_err(|error| stopped(error.to_string()))?;
         }
-        if let Ok(Err(_)) = timeout(ASK_AGAIN, receiver.changed()).await {
+        if let Ok(Err(_)) = timeout(RETRY_INTERVAL, receiver.changed()).await {
             return Err(stopped("its metrics ended".into()));
         }
     }

@@ -16,41 +16,41 @@ use openraft::{ChangeMembers, Precondition, RaftMetrics};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::absence::Absence;
-use super::cleaning::{Cleaning, LogKept};
+use super::absence::AbsenceRetention;
+use super::erasure::{ErasureState, LogKept};
 use crate::apply::Raft;
 use crate::config::ConsensusConfig;
 use crate::fatal::FatalSink;
 use crate::log::change_count::ChangeCount;
 use crate::log::store::LogStore;
 use crate::log::writer::LogWriter;
-use crate::members::quorum::{heard_since, hold, is_majority};
-use crate::members::{best_successor, caught_up, patience};
+use crate::members::quorum::{heard_since, is_majority, probe};
+use crate::members::{best_successor, caught_up, quorum_timeout};
 use crate::metric_definitions::{
     LEADER_CHANGES_TOTAL, RAFT_IS_LEADER, RAFT_SLOW_DISK_HANDOVERS_TOTAL, RAFT_TERM,
 };
 use crate::network::peers::Peers;
 use crate::reads::barrier::Barrier;
-use crate::runtime::{Watcher, run_aside};
-use crate::snapshot::turns::SnapshotTurns;
+use crate::runtime::{WatchRx, spawn_detached};
+use crate::snapshot::schedule::SnapshotSchedule;
 use crate::status::Leadership;
 use crate::type_config::{LogId, TypeConfig};
 
 /// How long a membership change may stay half done before the leader completes it.
-const JOINT_REST_MAX: Duration = Duration::from_secs(5);
+const JOINT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The minimum timeout of a staleness probe. The leader may be on another continent.
-const PROBE_MIN: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// Without enough disk space, this many times `log_entries_kept_max` changes are kept for members
 /// that are catching up.
-const RECEIVER_SHARE: u64 = 4;
+const CATCH_UP_FACTOR: u64 = 4;
 /// How often the free disk space is checked.
-const LOOK_FOR_ROOM: Duration = Duration::from_secs(1);
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum time between two log messages about missing disk space.
-const TELL_OF_ROOM: Duration = Duration::from_secs(600);
+const SPACE_LOG_INTERVAL: Duration = Duration::from_secs(600);
 /// How often the rollback guard stores how much of the log each member holds.
-const STORE_EVERY: Duration = Duration::from_secs(5);
+const STORE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Keeps [`Leadership`] up to date. A leader is `ready` once a barrier of its own term has been
 /// passed.
@@ -68,10 +68,10 @@ pub(crate) async fn watch_leadership(
     // If the term is the one from before the start, its leader may have been elected long ago.
     let remembered = receiver.borrow_and_update().current_term;
     loop {
-        let Some((term, leader, is_me)) = present_leader(&mut receiver, &mut server).await else {
+        let Some((term, leader, is_me)) = current_leader(&mut receiver, &mut server).await else {
             return;
         };
-        peers.restraint.note(term);
+        peers.restraint.note_term(term);
         let changed = sender.send_if_modified(|current| {
             let ready = is_me && current.ready && current.term == term;
             let next = Leadership {
@@ -122,9 +122,9 @@ pub(crate) async fn watch_leadership(
 ///
 /// openraft updates `server` first and the other metrics a moment later. So this waits until both
 /// agree. Otherwise it might miss the newest leader, because only `server` wakes the caller.
-async fn present_leader(
-    metrics: &mut Watcher<RaftMetrics<TypeConfig>>,
-    server: &mut Watcher<RaftServerMetrics<TypeConfig>>,
+async fn current_leader(
+    metrics: &mut WatchRx<RaftMetrics<TypeConfig>>,
+    server: &mut WatchRx<RaftServerMetrics<TypeConfig>>,
 ) -> Option<(u64, Option<NodeId>, bool)> {
     loop {
         let (present, known) = {
@@ -177,7 +177,7 @@ pub(crate) async fn probe_staleness(barrier: Barrier, every: Duration) {
         tokio::time::sleep(every).await;
         if barrier.staleness().is_none_or(|age| age >= every) {
             // An error is ignored: without a leader the maximum age grows, which is correct.
-            drop(barrier.pass(Instant::now() + every.max(PROBE_MIN)).await);
+            drop(barrier.pass(Instant::now() + every.max(PROBE_TIMEOUT_MIN)).await);
         }
     }
 }
@@ -200,16 +200,16 @@ pub(crate) struct Maintenance {
     pub(crate) writer: LogWriter,
     pub(crate) peers: Arc<Peers>,
     pub(crate) fatal: FatalSink,
-    pub(crate) cleaning: Arc<Cleaning>,
+    pub(crate) cleaning: Arc<ErasureState>,
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
 /// What [`Maintenance::shorten_log`] remembers.
 #[derive(Default)]
-struct Purges {
-    turns: SnapshotTurns,
-    room: Room,
-    absence: Absence,
+struct PurgeState {
+    turns: SnapshotSchedule,
+    room: DiskSpace,
+    absence: AbsenceRetention,
     snapshot_asked_at: Option<u64>,
     purge_asked_at: Option<u64>,
 }
@@ -217,7 +217,7 @@ struct Purges {
 impl Maintenance {
     pub(crate) async fn run(self) {
         let every = Duration::from_millis(self.config.heartbeat_interval_ms);
-        let mut purges = Purges::default();
+        let mut purges = PurgeState::default();
         let mut handed_over_at: Option<Instant> = None;
         let mut joint_since: Option<(u64, Instant)> = None;
         let mut stored_at = Instant::now();
@@ -235,16 +235,16 @@ impl Maintenance {
             }
             if let Err(error) = &metrics.running_state {
                 if !*self.stopping.borrow() {
-                    self.fatal.report(died(error));
+                    self.fatal.report(fatal_message(error));
                 }
                 return;
             }
-            *self.peers.caught_up.lock() = caught_up(&metrics, patience(&self.peers));
+            *self.peers.caught_up.lock() = caught_up(&metrics, quorum_timeout(&self.peers));
             self.shorten_log(&metrics, &mut purges).await;
             applied.release_view();
-            self.note_own(&metrics);
+            self.note_own_position(&metrics);
             self.note_quorum(&metrics);
-            if stored_at.elapsed() >= STORE_EVERY && self.fatal.reason().is_none() {
+            if stored_at.elapsed() >= STORE_INTERVAL && self.fatal.reason().is_none() {
                 stored_at = Instant::now();
                 self.store_acknowledged();
                 applied.incoming.discard_outdated(applied.next_index());
@@ -259,25 +259,25 @@ impl Maintenance {
     }
 
     /// Takes a snapshot and purges the log, if either is due or an erasure compaction waits for it.
-    async fn shorten_log(&self, metrics: &RaftMetrics<TypeConfig>, purges: &mut Purges) {
+    async fn shorten_log(&self, metrics: &RaftMetrics<TypeConfig>, purges: &mut PurgeState) {
         let (applied, config) = (&self.peers.applied, &*self.config);
         let usage = || applied.usage();
         let mut at = self.positions(metrics);
-        let lacking = at.lacking(&applied.changes());
-        let kept = purges.room.for_log(&at, lacking, config, usage);
+        let lacking = at.missing_changes(&applied.changes());
+        let kept = purges.room.log_limit(&at, lacking, config, usage);
         // Ignore members that need a snapshot anyway, so that the log is kept for the slowest
         // member that can still catch up from it.
         let matched = metrics.replication.iter().flat_map(|all| all.values());
         let matched = matched.map(|id| id.map_or(0, |id| id.index));
         let oldest = matched.filter(|index| *index >= at.purged).min();
-        at.awaited = purges.absence.awaited(oldest, at.purged, config, usage);
+        at.awaited = purges.absence.retain_after(oldest, at.purged, config, usage);
         // A voter that was down may need the log to verify this node's state.
         let is_trusted = applied.is_trusted();
         let needed = match is_trusted {
             true => needed_after(&at, config, kept, &applied.changes()),
             false => Some((0, LogKept::Untrusted)),
         };
-        let wanted = self.cleaning.wanted(needed);
+        let wanted = self.cleaning.purge_target(needed);
         let wanted = wanted.filter(|wanted| at.purged < *wanted && *wanted <= at.applied);
 
         let due = {
@@ -356,7 +356,7 @@ impl Maintenance {
         let acknowledged = metrics.last_quorum_acked.as_ref().map(|at| at.0);
         let standing = (is_leader && needs_others).then_some((metrics.current_term, acknowledged));
         self.peers.quiet.tick(standing);
-        let leads = is_leader && self.peers.confirmed.lately();
+        let leads = is_leader && self.peers.confirmed.is_recent();
         metrics::gauge!(RAFT_IS_LEADER).set(f64::from(u8::from(leads)));
     }
 
@@ -368,7 +368,7 @@ impl Maintenance {
             return;
         }
         let (peers, fatal) = (self.peers.clone(), self.fatal.clone());
-        run_aside(move || {
+        spawn_detached(move || {
             if let Err(error) = peers.rollback_guard.store() {
                 fatal.report(format!(
                     "storing how much of the log the members hold failed: {error}"
@@ -379,7 +379,7 @@ impl Maintenance {
 
     /// Records the leader's own position, because its log counts for its quorums too. The positions
     /// of its followers are recorded when their answers arrive.
-    fn note_own(&self, metrics: &RaftMetrics<TypeConfig>) {
+    fn note_own_position(&self, metrics: &RaftMetrics<TypeConfig>) {
         if metrics.current_leader != Some(metrics.id) {
             return;
         }
@@ -442,14 +442,14 @@ impl Maintenance {
         let Some(id) = membership
             .log_id()
             .filter(|_| membership.get_joint_config().len() > 1 && committed && is_member)
-            .filter(|_| !self.peers.stand_ins.are_there())
+            .filter(|_| !self.peers.stand_ins.is_active())
         else {
             *since = None;
             return;
         };
         match since {
             Some((index, began)) if *index == id.index => {
-                if began.elapsed() < JOINT_REST_MAX {
+                if began.elapsed() < JOINT_TIMEOUT {
                     return;
                 }
                 *began = Instant::now();
@@ -466,7 +466,7 @@ impl Maintenance {
                     // The change cannot be reverted once the earlier voters no longer count, so a
                     // majority of the new ones must answer first.
                     let enough = |holders: &BTreeSet<NodeId>| is_majority(&after, holders);
-                    if hold(&raft, &fatal, JOINT_REST_MAX / 2, enough).await.is_err() {
+                    if probe(&raft, &fatal, JOINT_TIMEOUT / 2, enough).await.is_err() {
                         tracing::warn!(
                             voters = ?after,
                             "a half-done membership change cannot finish, because no majority of its new voters answers; \
@@ -486,7 +486,7 @@ impl Maintenance {
     }
 }
 
-fn died(error: &Fatal<TypeConfig>) -> String {
+fn fatal_message(error: &Fatal<TypeConfig>) -> String {
     match error {
         Fatal::Stopped => "Raft stopped unexpectedly".into(),
         error => format!("Raft failed: {error}"),
@@ -501,12 +501,12 @@ struct Positions {
     purged: u64,
     /// The last log index of the member that is furthest behind, if this node leads.
     needed: Option<u64>,
-    /// That member.
+    /// The member that is furthest behind.
     furthest_behind: NodeId,
     /// Among the members that answer or are receiving a snapshot, the one that is furthest behind,
     /// and the index after which it needs the log.
     catching_up: Option<(NodeId, u64)>,
-    /// The index after which the log is kept for a member that is down: see [`Absence`].
+    /// The index after which the log is kept for a member that is down: see [`AbsenceRetention`].
     awaited: Option<u64>,
     /// The index up to which the log is archived, if it is.
     archived: Option<u64>,
@@ -515,7 +515,7 @@ struct Positions {
 impl Positions {
     /// Number of changes that the member in `catching_up` or the archive lacks, whichever lacks
     /// more.
-    fn lacking(&self, changes: &ChangeCount) -> u64 {
+    fn missing_changes(&self, changes: &ChangeCount) -> u64 {
         let of_member = self.catching_up.map(|(_, index)| index);
         let has = of_member.into_iter().chain(self.archived).min();
         let has = changes.up_to(has.unwrap_or(self.applied));
@@ -569,28 +569,32 @@ fn purge_upto(at: &Positions, config: &ConsensusConfig, kept: u64, changes: &Cha
 
 /// Whether the disk has enough free space to keep more of the log than usual.
 #[derive(Default)]
-struct Room {
+struct DiskSpace {
     looked_at: Option<Instant>,
     is_there: bool,
     told_at: Option<Instant>,
 }
 
-impl Room {
+impl DiskSpace {
     /// The number of changes that may be kept for members that are catching up and for the archive.
-    /// With enough disk space there is no limit. `lacking`: see [`Positions::lacking`]. `usage` is
-    /// called at most once per [`LOOK_FOR_ROOM`], and only if more than the reserve is needed.
-    fn for_log(
+    /// With enough disk space there is no limit. `lacking`: see [`Positions::missing_changes`].
+    /// `usage` is called at most once per [`SPACE_CHECK_INTERVAL`], and only if more than the
+    /// reserve is needed.
+    fn log_limit(
         &mut self,
         at: &Positions,
         lacking: u64,
         config: &ConsensusConfig,
         usage: impl FnOnce() -> Usage,
     ) -> u64 {
-        let reserve = config.log_entries_kept_max.saturating_mul(RECEIVER_SHARE);
+        let reserve = config.log_entries_kept_max.saturating_mul(CATCH_UP_FACTOR);
         if lacking <= reserve {
             return reserve;
         }
-        if self.looked_at.is_none_or(|at| at.elapsed() >= LOOK_FOR_ROOM) {
+        if self
+            .looked_at
+            .is_none_or(|at| at.elapsed() >= SPACE_CHECK_INTERVAL)
+        {
             self.looked_at = Some(Instant::now());
             let free = usage().disk_free_bytes;
             self.is_there = free.is_none_or(|free| free >= config.log_disk_free_bytes_min);
@@ -598,7 +602,7 @@ impl Room {
         if self.is_there {
             return u64::MAX;
         }
-        if self.told_at.is_none_or(|at| at.elapsed() >= TELL_OF_ROOM) {
+        if self.told_at.is_none_or(|at| at.elapsed() >= SPACE_LOG_INTERVAL) {
             self.told_at = Some(Instant::now());
             reached!("log.no-room-for-a-receiver");
             let node = at.catching_up.map(|(node, _)| node);
@@ -669,7 +673,7 @@ mod tests {
             needed: Some(5),
             ..Positions::default()
         };
-        let mut room = Room::default();
+        let mut room = DiskSpace::default();
         let mut purge = |at: &Positions, free: Option<u64>| {
             room.looked_at = None;
             let usage = || Usage {
@@ -677,7 +681,7 @@ mod tests {
                 ..Usage::default()
             };
             let one_each = ChangeCount::default();
-            let kept = room.for_log(at, at.lacking(&one_each), &config, usage);
+            let kept = room.log_limit(at, at.missing_changes(&one_each), &config, usage);
             purge_upto(at, &config, kept, &one_each)
         };
         assert_eq!(purge(&at, None), Some(900), "past the hopeless");
@@ -710,7 +714,7 @@ mod tests {
                 ..Usage::default()
             };
             let one_each = ChangeCount::default();
-            let kept = Room::default().for_log(&at, at.lacking(&one_each), &config, usage);
+            let kept = DiskSpace::default().log_limit(&at, at.missing_changes(&one_each), &config, usage);
             purge_upto(&at, &config, kept, &one_each)
         };
         let enough = config.log_disk_free_bytes_min;

@@ -3,14 +3,14 @@
 //! `start` opens the group, and `peer_service` receives the messages of other members. In the
 //! background, `maintenance` purges the log, completes changes and hands over leadership, and
 //! `flushes` follows each snapshot. `trust` says whether this replica's state may be used, and
-//! `cleaning` purges the log for erasure compaction. `failover` shortens the wait for a leader that
+//! `erasure` purges the log for erasure compaction. `failover` shortens the wait for a leader that
 //! died.
 
 mod absence;
-mod cleaning;
+mod bootstrap;
+mod erasure;
 mod failover;
 pub(crate) mod flushes;
-mod founding;
 pub(crate) mod maintenance;
 pub(crate) mod peer_service;
 pub(crate) mod start;
@@ -39,9 +39,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use self::cleaning::Cleaning;
-pub use self::cleaning::LogKept;
-use self::failover::{Failover, Pulse};
+use self::erasure::ErasureState;
+pub use self::erasure::LogKept;
+use self::failover::{Failover, LeaderPulse};
 pub use self::trust::NotRehearsed;
 use crate::apply::Raft;
 use crate::apply::applied::Applied;
@@ -55,11 +55,11 @@ use crate::error::{
 use crate::fatal::FatalSink;
 use crate::group::maintenance::Maintenance;
 use crate::group::peer_service::PeerService;
-use crate::group::start::Stored;
+use crate::group::start::StoredGroup;
 use crate::group_parts::GroupParts;
 use crate::log::store::LogStore;
 use crate::log::writer::LogWriter;
-use crate::members::half_done::Ask;
+use crate::members::half_done::VoterEdit;
 use crate::members::{self, Change};
 use crate::metric_definitions::{COMMIT_SECONDS, PROPOSALS_TOTAL};
 use crate::network::backoff_reset::{self, BackoffReset};
@@ -92,9 +92,9 @@ struct Inner {
     applied: Arc<Applied>,
     peers: Arc<Peers>,
     directories: Arc<Directories>,
-    cleaning: Arc<Cleaning>,
+    cleaning: Arc<ErasureState>,
     /// Held while this node writes the initial membership.
-    founding: tokio::sync::Mutex<()>,
+    bootstrap: tokio::sync::Mutex<()>,
     barrier: Barrier,
     peer_service: PeerService,
     leadership: Arc<watch::Sender<Leadership>>,
@@ -117,8 +117,8 @@ impl Group {
         fatal: FatalSink,
     ) -> Result<Group, StartError> {
         let config = Arc::new(config);
-        let stored = Stored::open(&config, &engine, &writer, &fatal).await?;
-        let cleaning = Arc::new(Cleaning::open(engine, config.shard)?);
+        let stored = StoredGroup::open(&config, &engine, &writer, &fatal).await?;
+        let cleaning = Arc::new(ErasureState::open(engine, config.shard)?);
         let stands = !stored.applied.suspicion.is_raised() || planted!("suspect-stands-for-election");
         let raft_config = start::raft_config(&config, stands)?;
         let (backoff_reset, members_back) = BackoffReset::new();
@@ -149,7 +149,7 @@ impl Group {
         };
         let rounds = LeaderRounds::start(&parts);
         let barrier = Barrier::start(&parts, &recovered);
-        let pulse = Arc::new(Pulse::default());
+        let pulse = Arc::new(LeaderPulse::default());
         let peer_service = PeerService::new(parts, rounds, pulse.clone());
         let mut inner = Inner {
             config,
@@ -160,7 +160,7 @@ impl Group {
             peers,
             directories: stored.directories,
             cleaning,
-            founding: tokio::sync::Mutex::default(),
+            bootstrap: tokio::sync::Mutex::default(),
             barrier,
             peer_service,
             leadership: Arc::new(watch::channel(Leadership::default()).0),
@@ -202,12 +202,12 @@ impl Group {
             .iter_mut()
             .filter_map(|(id, member)| Some((*id, member.directory.take()?)))
             .collect();
-        let _one_at_a_time = self.inner.founding.lock().await;
+        let _one_at_a_time = self.inner.bootstrap.lock().await;
         if !self.inner.log.is_empty() || self.voted_term() > 0 {
             reached!("start.others-founded-first");
             return Err(InitializeError::AlreadyInitialized);
         }
-        if let Err(error) = self.inner.directories.found(directories).await {
+        if let Err(error) = self.inner.directories.store_founders(directories).await {
             let why = format!("storing the founders' directories failed: {error}");
             self.inner.fatal.report(why.clone());
             return Err(InitializeError::Stopped(why));
@@ -250,15 +250,15 @@ impl Group {
                 .with_leader(term)
                 .responder(responder)
                 .await
-                .map_err(|error| unknown(&error))?;
+                .map_err(|error| unknown_outcome(&error))?;
             receiver
                 .await
-                .map_err(|_| unknown(&"Raft stopped before it answered"))
+                .map_err(|_| unknown_outcome(&"Raft stopped before it answered"))
         };
         let answer = timeout_at(deadline, self.inner.fatal.unless_failed(answer))
             .await
-            .map_err(|_| unknown(&"the deadline passed before it was committed"))?
-            .ok_or_else(|| unknown(&"this node has failed"))??;
+            .map_err(|_| unknown_outcome(&"the deadline passed before it was committed"))?
+            .ok_or_else(|| unknown_outcome(&"this node has failed"))??;
         self.outcome(answer)
     }
 
@@ -275,16 +275,19 @@ impl Group {
         let (responder, receiver) = ProgressResponder::complete_only();
         let sent = async {
             let write = self.inner.raft.write(command).with_leader(term);
-            write.responder(responder).await.map_err(|error| unknown(&error))
+            write
+                .responder(responder)
+                .await
+                .map_err(|error| unknown_outcome(&error))
         };
         let sent = self.inner.fatal.unless_failed(sent).await;
         let group = self.clone();
         let outcome = async move {
-            sent.ok_or_else(|| unknown(&"this node has failed"))??;
+            sent.ok_or_else(|| unknown_outcome(&"this node has failed"))??;
             let answer = group.inner.fatal.unless_failed(receiver).await;
             let answer = answer
-                .ok_or_else(|| unknown(&"this node has failed"))?
-                .map_err(|_| unknown(&"Raft stopped before it answered"))?;
+                .ok_or_else(|| unknown_outcome(&"this node has failed"))?
+                .map_err(|_| unknown_outcome(&"Raft stopped before it answered"))?;
             group.outcome(answer)
         };
         outcome
@@ -295,13 +298,13 @@ impl Group {
     fn outcome(&self, answer: ClientWriteResult<TypeConfig>) -> Result<Committed, ProposeError> {
         match answer {
             // The other members may have skipped the entry.
-            Ok(_) if self.is_suspect() => Err(unknown(&suspicion::REFUSAL)),
+            Ok(_) if self.is_suspect() => Err(unknown_outcome(&suspicion::REFUSAL)),
             Ok(response) => match response.data {
                 ApplyReply::Command(reply) => Ok(Committed {
                     index: response.log_id.index,
                     reply,
                 }),
-                ApplyReply::Nothing => Err(unknown(&"the committed entry is not this command")),
+                ApplyReply::Nothing => Err(unknown_outcome(&"the committed entry is not this command")),
             },
             // This is the only answer which proves that the entry was never appended.
             Err(ClientWriteError::ForwardToLeader(forward)) => {
@@ -310,7 +313,7 @@ impl Group {
                     .filter(|leader| *leader != self.inner.config.node_id);
                 Err(ProposeError::NotAppended { leader })
             }
-            Err(error) => Err(unknown(&error)),
+            Err(error) => Err(unknown_outcome(&error)),
         }
     }
 
@@ -434,7 +437,7 @@ impl Group {
     /// that has lost its leader, notice this only after a while.
     pub fn confirmed_leader(&self) -> Option<NodeId> {
         let leader = self.inner.leadership.borrow().leader;
-        leader.filter(|_| self.inner.peers.confirmed.lately())
+        leader.filter(|_| self.inner.peers.confirmed.is_recent())
     }
 
     /// The term of the newest vote that this node has given or stored, durable or not; 0 if there
@@ -581,7 +584,7 @@ impl Group {
         expected_membership_id: Option<String>,
         deadline: Instant,
     ) -> Result<String, MembershipError> {
-        self.change_voters(Ask::Promote(id), expected_membership_id, deadline)
+        self.change_voters(VoterEdit::Promote(id), expected_membership_id, deadline)
             .await
     }
 
@@ -594,7 +597,7 @@ impl Group {
         expected_membership_id: Option<String>,
         deadline: Instant,
     ) -> Result<String, MembershipError> {
-        self.change_voters(Ask::Replace { old, new }, expected_membership_id, deadline)
+        self.change_voters(VoterEdit::Replace { old, new }, expected_membership_id, deadline)
             .await
     }
 
@@ -605,7 +608,7 @@ impl Group {
         expected_membership_id: Option<String>,
         deadline: Instant,
     ) -> Result<String, MembershipError> {
-        self.change_voters(Ask::Remove(id), expected_membership_id, deadline)
+        self.change_voters(VoterEdit::Remove(id), expected_membership_id, deadline)
             .await
     }
 
@@ -628,7 +631,7 @@ impl Group {
     /// Ends a half-done change if `ask` is about it, and otherwise begins the change.
     async fn change_voters(
         &self,
-        ask: Ask,
+        ask: VoterEdit,
         expected: Option<String>,
         deadline: Instant,
     ) -> Result<String, MembershipError> {
@@ -639,9 +642,9 @@ impl Group {
         }
         let change = self.change(expected, deadline)?;
         match ask {
-            Ask::Promote(id) => change.promote(id).await,
-            Ask::Replace { old, new } => change.replace(old, new).await,
-            Ask::Remove(id) => change.remove(id).await,
+            VoterEdit::Promote(id) => change.promote(id).await,
+            VoterEdit::Replace { old, new } => change.replace(old, new).await,
+            VoterEdit::Remove(id) => change.remove(id).await,
         }
     }
 
@@ -708,7 +711,7 @@ impl Inner {
         tail: Option<u64>,
         recovered: watch::Sender<bool>,
         members_back: mpsc::UnboundedReceiver<NodeId>,
-        pulse: Arc<Pulse>,
+        pulse: Arc<LeaderPulse>,
     ) -> Vec<JoinHandle<()>> {
         let recovery = maintenance::watch_recovery(self.raft.clone(), tail, recovered);
         let leadership = maintenance::watch_leadership(
@@ -790,7 +793,7 @@ impl Inner {
     }
 }
 
-fn unknown(why: &dyn std::fmt::Display) -> ProposeError {
+fn unknown_outcome(why: &dyn std::fmt::Display) -> ProposeError {
     ProposeError::Unknown { why: why.to_string() }
 }
 

@@ -24,19 +24,19 @@ use crate::apply::Raft;
 use crate::apply::rehearsal::{Rehearsal, RehearsalError};
 use crate::apply::suspicion;
 use crate::config::Directory;
-use crate::disk::founding::{Founding, TwoClusters};
+use crate::disk::bootstrap::{BootstrapId, TwoClusters};
 use crate::disk::identity::{LearnError, OtherDirectory};
-use crate::disk::rollback_guard::{forgotten, put_back};
+use crate::disk::rollback_guard::{lost_index, rollback_message};
 use crate::disk::{codec, entry};
 use crate::fatal::FatalSink;
-use crate::group::failover::Pulse;
+use crate::group::failover::LeaderPulse;
 use crate::group_parts::GroupParts;
 use crate::log::store::LogStore;
 use crate::network::compression::Compressible;
 use crate::network::peers::Peers;
 use crate::network::{NetworkFactory, convert, relay};
-use crate::reads::leader_rounds::{LeaderRounds, Vouched};
-use crate::reads::standing::LeaderError;
+use crate::reads::leader_rounds::{FollowerVote, LeaderRounds};
+use crate::reads::leader_state::LeaderError;
 use crate::runtime::{stopped, timeout};
 use crate::snapshot::SnapshotData;
 use crate::snapshot::incoming::{SILENCE_MAX, next_part};
@@ -54,14 +54,14 @@ struct Inner {
     raft: Raft,
     log: LogStore,
     rounds: LeaderRounds,
-    pulse: Arc<Pulse>,
+    pulse: Arc<LeaderPulse>,
     /// True once this node is stopping.
     stopping: watch::Receiver<bool>,
     fatal: FatalSink,
 }
 
 impl PeerService {
-    pub(crate) fn new(parts: GroupParts, rounds: LeaderRounds, pulse: Arc<Pulse>) -> Self {
+    pub(crate) fn new(parts: GroupParts, rounds: LeaderRounds, pulse: Arc<LeaderPulse>) -> Self {
         PeerService {
             inner: Arc::new(Inner {
                 fatal: parts.peers.fatal.clone(),
@@ -88,7 +88,7 @@ impl PeerService {
                 config.node_id, config.cluster_id
             )));
         }
-        self.check_founding(&header)?;
+        self.check_bootstrap(&header)?;
         if header.to_node != config.node_id {
             return Err(Status::failed_precondition(format!(
                 "this address belongs to node {}, not to node {}; check the addresses",
@@ -124,17 +124,18 @@ impl PeerService {
     /// Rejects nodes of a separately bootstrapped cluster with the same ID. This runs before the
     /// checks that can stop this node, because such a node's claims about directories and logs
     /// concern another cluster.
-    fn check_founding(&self, header: &wire::PeerHeader) -> Result<(), Status> {
+    fn check_bootstrap(&self, header: &wire::PeerHeader) -> Result<(), Status> {
         let (node, directories) = (Some(header.from_node), &self.inner.peers.directories);
-        let own = directories.founding().filter(|_| self.inner.log.joined());
-        let Some(other) = Founding::by(&header.founders).filter(|other| Some(*other) != own) else {
+        let own = directories.bootstrap_id().filter(|_| self.inner.log.joined());
+        let Some(other) = BootstrapId::from_founders(&header.founders).filter(|other| Some(*other) != own)
+        else {
             return Ok(());
         };
         // Ignore a sender that has applied nothing, because its bootstrap may have been abandoned.
         if header.applied_next > 0 {
             directories
-                .other_foundings
-                .note(own, node, other, &self.inner.fatal);
+                .other_clusters
+                .note_contact(own, node, other, &self.inner.fatal);
         }
         match own {
             Some(own) => Err(Status::failed_precondition(
@@ -176,7 +177,7 @@ impl PeerService {
             .map_err(|_| Status::invalid_argument("the sender's directory is missing"))?;
         // Learn the initial members' directories before checking the sender's directory. Otherwise
         // it might be compared with one left over from a bootstrap that never completed.
-        match directories.learn(&header.founders, self.inner.log.joined()) {
+        match directories.learn_founders(&header.founders, self.inner.log.joined()) {
             Ok(()) => {}
             Err(error @ LearnError::Unreadable) => return Err(Status::invalid_argument(error.to_string())),
             Err(LearnError::Engine(error)) => {
@@ -184,7 +185,7 @@ impl PeerService {
                 return Err(Status::unavailable(error.to_string()));
             }
         }
-        match directories.meet(header.from_node, from) {
+        match directories.check_peer(header.from_node, from) {
             Ok(Ok(())) => Ok(()),
             Ok(Err(OtherDirectory)) => {
                 reached!("peer.wiped-refused");
@@ -223,13 +224,13 @@ impl PeerService {
     }
 
     /// Calls Raft, unless the node has failed or fails meanwhile.
-    async fn ask<T, E: std::fmt::Display>(
+    async fn call_raft<T, E: std::fmt::Display>(
         &self,
         work: impl Future<Output = Result<T, E>>,
     ) -> Result<T, Status> {
         match self.inner.fatal.unless_failed(work).await {
             Some(answer) => answer.map_err(raft_stopped),
-            None => Err(failed(self.inner.fatal.reason())),
+            None => Err(failed_status(self.inner.fatal.reason())),
         }
     }
 
@@ -241,7 +242,7 @@ impl PeerService {
     }
 
     /// Returns the reply, unless the node has failed meanwhile.
-    fn answer<T>(&self, reply: T) -> Result<Response<T>, Status> {
+    fn respond<T>(&self, reply: T) -> Result<Response<T>, Status> {
         unless_failed(&self.inner.fatal)?;
         Ok(Response::new(reply))
     }
@@ -256,13 +257,13 @@ impl PeerService {
         let (highest, term) = (log.highest_index(), log.voted_term());
         // After a snapshot was installed, the log may end before the applied index.
         let last = highest.max(peers.applied.next_index().checked_sub(1));
-        if let Some(index) = forgotten(header, last, term) {
-            let why = put_back(peers.config.node_id, last, index);
+        if let Some(index) = lost_index(header, last, term) {
+            let why = rollback_message(peers.config.node_id, last, index);
             peers.rollback_guard.condemn(&why);
             fatal.report(&*why);
             return Err(Status::failed_precondition(why));
         }
-        peers.rollback_guard.heard(header);
+        peers.rollback_guard.read_header(header);
         Ok(())
     }
 
@@ -285,7 +286,7 @@ impl PeerService {
         let held = candidate.and_then(|id| Some((id, self.inner.peers.rollback_guard.held_by(id)?)));
         match held {
             Some((id, held)) if last < Some(held) => {
-                Err(Status::failed_precondition(put_back(id, last, held)))
+                Err(Status::failed_precondition(rollback_message(id, last, held)))
             }
             _ => convert::vote_request_from_wire(request, self.inner.log.vote()),
         }
@@ -304,14 +305,14 @@ impl PeerService {
             .map_or((0, 0), |header| (header.from_node, header.deadline_ms));
         self.check(header, "read_index")?;
         self.unless_suspect()?;
-        let vouched = Vouched {
+        let vouched = FollowerVote {
             node,
             term: voted_term,
         };
         let ttl = Duration::from_millis(u64::from(deadline_ms));
-        let result = match timeout(ttl, self.inner.rounds.join_vouching(vouched)).await {
+        let result = match timeout(ttl, self.inner.rounds.join_with_vote(vouched)).await {
             Ok(Ok(id)) => {
-                self.inner.peers.commit_notices.hurry(id.index);
+                self.inner.peers.commit_notices.expedite(id.index);
                 Kind::ReadLogId(convert::log_id_to_wire(&id))
             }
             Ok(Err(LeaderError::NotLeader(leader))) => Kind::NotLeader(wire::NotLeader {
@@ -330,7 +331,7 @@ impl PeerService {
     }
 
     /// Receives and stages a snapshot.
-    async fn receive(
+    async fn receive_snapshot(
         &self,
         chunks: Streaming<wire::SnapshotChunk>,
     ) -> Result<(wire::SnapshotStart, SnapshotData), Status> {
@@ -353,12 +354,18 @@ impl PeerService {
         if offer.term < self.inner.log.voted_term() {
             return Err(Status::aborted("the offer is from an earlier term"));
         }
-        peers.applied.incoming.offered(offer).await.inspect_err(|status| {
-            let own = peers.config.node_id;
-            if status.code() == Code::ResourceExhausted && peers.told_of_refusals.due(own, Instant::now()) {
-                tracing::warn!("this node cannot receive a snapshot: {}", status.message());
-            }
-        })
+        peers
+            .applied
+            .incoming
+            .accept_offer(offer)
+            .await
+            .inspect_err(|status| {
+                let own = peers.config.node_id;
+                if status.code() == Code::ResourceExhausted && peers.told_of_refusals.due(own, Instant::now())
+                {
+                    tracing::warn!("this node cannot receive a snapshot: {}", status.message());
+                }
+            })
     }
 }
 
@@ -373,12 +380,12 @@ fn epochs_contradict(one: (u64, u64), other: (u64, u64)) -> bool {
 /// true before the failure.
 fn unless_failed(fatal: &FatalSink) -> Result<(), Status> {
     match fatal.reason() {
-        Some(reason) => Err(failed(Some(reason))),
+        Some(reason) => Err(failed_status(Some(reason))),
         None => Ok(()),
     }
 }
 
-fn failed(reason: Option<String>) -> Status {
+fn failed_status(reason: Option<String>) -> Status {
     reached!("peer.silent-after-failure");
     Status::unavailable(format!("this node has failed: {}", reason.unwrap_or_default()))
 }
@@ -388,7 +395,7 @@ async fn first_message<T>(requests: &mut Streaming<T>) -> Result<T, Status> {
     first.ok_or_else(|| Status::invalid_argument("the stream ended before it began"))
 }
 
-fn not_rehearsed(error: RehearsalError) -> Status {
+fn rehearsal_status(error: RehearsalError) -> Status {
     match error {
         RehearsalError::TooLong => Status::resource_exhausted(error.to_string()),
         RehearsalError::Failed(why) => Status::aborted(why),
@@ -412,14 +419,14 @@ impl peer_service_server::PeerService for PeerService {
         self.check(first.header.take(), "stream_append")?;
         let first = convert::append_from_wire(first)?;
         let node = self.inner.peers.config.node_id;
-        trace::arrived(node, &first.entries);
+        trace::log_arrival(node, &first.entries);
         // A request that does not decode ends the stream. Raft answers all requests before it, and
         // none after it.
         let rest = requests.scan((), move |(), request| {
             let request = request.and_then(convert::append_from_wire);
             futures::future::ready(match request {
                 Ok(request) => {
-                    trace::arrived(node, &request.entries);
+                    trace::log_arrival(node, &request.entries);
                     Some(request)
                 }
                 Err(status) => {
@@ -451,10 +458,10 @@ impl peer_service_server::PeerService for PeerService {
     ) -> Result<Response<wire::AppendReply>, Status> {
         let mut request = request.into_inner();
         self.check(request.header.take(), "append")?;
-        self.inner.pulse.beat();
+        self.inner.pulse.note_heartbeat();
         let request = convert::append_from_wire(request)?;
-        let reply = self.ask(self.inner.raft.append_entries(request)).await?;
-        self.answer(convert::append_reply_to_wire(reply))
+        let reply = self.call_raft(self.inner.raft.append_entries(request)).await?;
+        self.respond(convert::append_reply_to_wire(reply))
     }
 
     type ConfirmLeaderStream = BoxStream<'static, Result<wire::ConfirmLeaderReply, Status>>;
@@ -486,8 +493,8 @@ impl peer_service_server::PeerService for PeerService {
 
     async fn vote(&self, request: Request<wire::VoteRequest>) -> Result<Response<wire::VoteReply>, Status> {
         let request = self.checked_vote_request(request.into_inner(), "vote")?;
-        let reply = self.ask(self.inner.raft.vote(request)).await?;
-        self.answer(convert::vote_reply_to_wire(&reply))
+        let reply = self.call_raft(self.inner.raft.vote(request)).await?;
+        self.respond(convert::vote_reply_to_wire(&reply))
     }
 
     async fn pre_vote(
@@ -500,20 +507,20 @@ impl peer_service_server::PeerService for PeerService {
             let Inner { log, pulse, .. } = &*self.inner;
             let term = request.vote.leader_id.term.saturating_sub(1);
             let is_fit = request.last_log_id >= log.last_log_id() && term == log.voted_term();
-            return self.answer(wire::VoteReply {
-                granted: is_fit && pulse.agrees(term),
+            return self.respond(wire::VoteReply {
+                granted: is_fit && pulse.agrees_leader_gone(term),
                 ..Default::default()
             });
         }
-        let reply = self.ask(self.inner.raft.pre_vote(request)).await?;
-        self.answer(convert::vote_reply_to_wire(&reply))
+        let reply = self.call_raft(self.inner.raft.pre_vote(request)).await?;
+        self.respond(convert::vote_reply_to_wire(&reply))
     }
 
     async fn install_snapshot(
         &self,
         request: Request<Streaming<wire::SnapshotChunk>>,
     ) -> Result<Response<wire::SnapshotReply>, Status> {
-        let received = self.receive(request.into_inner()).await;
+        let received = self.receive_snapshot(request.into_inner()).await;
         let (start, snapshot) = received.inspect_err(|_| reached!("snapshot.not-received"))?;
         let vote = convert::vote_from_wire(start.vote)?;
         let last_membership = codec::decode::<StoredMembership>(&start.membership)
@@ -524,8 +531,8 @@ impl peer_service_server::PeerService for PeerService {
         };
         let snapshot = Snapshot { meta, snapshot };
         let installed = self.inner.raft.install_full_snapshot(vote, snapshot);
-        let reply = self.ask(installed).await?;
-        self.answer(wire::SnapshotReply {
+        let reply = self.call_raft(installed).await?;
+        self.respond(wire::SnapshotReply {
             vote: Some(convert::vote_to_wire(&reply.vote)),
         })
     }
@@ -545,7 +552,7 @@ impl peer_service_server::PeerService for PeerService {
             None => None,
         };
         let (steps, received_bytes, installed_bytes) = applied.incoming.progress.read();
-        self.answer(wire::SnapshotProgressReply {
+        self.respond(wire::SnapshotProgressReply {
             applied_next: applied.next_index(),
             busy,
             steps,
@@ -570,7 +577,7 @@ impl peer_service_server::PeerService for PeerService {
         let replies = relay::send_for_leader(factory, &self.inner.raft, request).await?;
         let fatal = self.inner.fatal.clone();
         let replies = replies.map(move |reply| unless_failed(&fatal).and(reply));
-        self.answer(replies.take_until(stopped(self.inner.stopping.clone())).boxed())
+        self.respond(replies.take_until(stopped(self.inner.stopping.clone())).boxed())
     }
 
     async fn transfer_leader(
@@ -588,7 +595,10 @@ impl peer_service_server::PeerService for PeerService {
             request.to_node,
             request.last_log_id.map(convert::log_id_from_wire),
         );
-        let result = match self.ask(self.inner.raft.handle_transfer_leader(request)).await? {
+        let result = match self
+            .call_raft(self.inner.raft.handle_transfer_leader(request))
+            .await?
+        {
             Ok(()) => Kind::Accepted(wire::TransferAccepted {}),
             Err(TransferLeaderError::VoteChanged { actual, .. }) => {
                 reached!("leadership.offer-outdated");
@@ -601,7 +611,7 @@ impl peer_service_server::PeerService for PeerService {
                 })
             }
         };
-        self.answer(wire::TransferLeaderReply { result: Some(result) })
+        self.respond(wire::TransferLeaderReply { result: Some(result) })
     }
 
     async fn rehearse(
@@ -614,12 +624,13 @@ impl peer_service_server::PeerService for PeerService {
         let peers = &self.inner.peers;
         let view = peers.applied.view_at();
         let (view, applied) = view.map_err(|error| Status::unavailable(error.to_string()))?;
-        let mut rehearsal = Rehearsal::begin(&*view, applied, peers.config.shard).map_err(not_rehearsed)?;
+        let mut rehearsal =
+            Rehearsal::begin(&*view, applied, peers.config.shard).map_err(rehearsal_status)?;
         let mut next = Some(first);
         while let Some(request) = next {
             for stored in &request.entries {
                 let entry = entry::decode(stored).map_err(|error| Status::data_loss(error.to_string()))?;
-                rehearsal.execute(&entry).map_err(not_rehearsed)?;
+                rehearsal.execute(&entry).map_err(rehearsal_status)?;
             }
             tokio::task::yield_now().await;
             let message = timeout(SILENCE_MAX, requests.message()).await;
@@ -628,7 +639,7 @@ impl peer_service_server::PeerService for PeerService {
         reached!("peer.rehearsed");
         peers.applied.note_rehearsed(rehearsal.to_compare());
         let reached = rehearsal.digest();
-        self.answer(wire::RehearseReply {
+        self.respond(wire::RehearseReply {
             index: reached.index,
             digest: reached.digest.to_vec().into(),
         })

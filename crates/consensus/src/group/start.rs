@@ -21,11 +21,11 @@ use crate::log::store::LogStore;
 use crate::log::writer::LogWriter;
 use crate::network::NetworkFactory;
 use crate::network::peers::Peers;
-use crate::runtime::raising;
+use crate::runtime::report_panics;
 use crate::snapshot::{Progress, install};
 
 /// The stored log, state and metadata of a node's group.
-pub(crate) struct Stored {
+pub(crate) struct StoredGroup {
     pub(crate) directories: Arc<Directories>,
     pub(crate) rollback_guard: Arc<RollbackGuard>,
     pub(crate) log: LogStore,
@@ -35,7 +35,7 @@ pub(crate) struct Stored {
     pub(crate) applied: Arc<Applied>,
 }
 
-impl Stored {
+impl StoredGroup {
     /// Checks the directory's identity, completes what a crash interrupted, and reads the log and
     /// the state.
     pub(crate) async fn open(
@@ -84,7 +84,7 @@ impl Stored {
             log.purge(last).await.map_err(damaged)?;
         }
         let rollback_guard = Arc::new(RollbackGuard::open(engine.clone(), config.shard)?);
-        Ok(Stored {
+        Ok(StoredGroup {
             directories,
             rollback_guard,
             log,
@@ -115,7 +115,7 @@ pub(crate) async fn start_raft(
         log: log.clone(),
     };
     let starting = Raft::new(node, config, network, log.clone(), machine);
-    raising(&peers.fatal, starting)
+    report_panics(&peers.fatal, starting)
         .instrument(tracing::info_span!("raft", node, shard))
         .await
         .map_err(|error| StartError::Raft(error.to_string()))
@@ -141,7 +141,7 @@ pub(crate) fn raft_config(
         api_channel_size: Some(4_096),
         enable_elect: stands_for_election,
         enable_pre_vote: Some(true),
-        // `network::quiet` handles a lost quorum instead, with a longer grace period.
+        // `network::heartbeat_pause` handles a lost quorum instead, with a longer grace period.
         quorum_loss_probe_interval: None,
         // Otherwise a restarted leader would stand for election at once, without checking whether
         // it has a successor.

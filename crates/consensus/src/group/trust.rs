@@ -22,7 +22,7 @@ use crate::runtime::{timeout, timeout_at};
 /// Number of bytes of entries that are read at a time.
 const READ_BYTES: usize = 1 << 20;
 /// How long a voter may take for a rehearsal. A dead connection ends it much earlier.
-const REHEARSAL: Duration = Duration::from_secs(300);
+const REHEARSAL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Why a voter has not rehearsed entries.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -118,7 +118,7 @@ impl Group {
         let failed = |why: &dyn std::fmt::Display| NotRehearsed::Failed(why.to_string());
         let member = self.with_member(node, Clone::clone);
         let member = member.ok_or_else(|| failed(&"it is no longer a member"))?;
-        let mut header = Some(peers.header(node, member.directory, REHEARSAL));
+        let mut header = Some(peers.header(node, member.directory, REHEARSAL_TIMEOUT));
         let (mut next, end) = (applied + 1, self.inner.applied.next_index());
         // If the log cannot be read, the node stops, and the stream ends early.
         let requests = std::iter::from_fn(move || {
@@ -131,7 +131,12 @@ impl Group {
         });
         let client = peers.client(&member.peer, Purpose::Common);
         let mut client = client.map_err(|status| failed(&status))?;
-        let reply = match timeout(REHEARSAL, client.rehearse(futures::stream::iter(requests))).await {
+        let reply = match timeout(
+            REHEARSAL_TIMEOUT,
+            client.rehearse(futures::stream::iter(requests)),
+        )
+        .await
+        {
             Ok(Ok(reply)) => reply.into_inner(),
             Ok(Err(status)) if matches!(status.code(), Code::Unimplemented | Code::ResourceExhausted) => {
                 return Err(NotRehearsed::NeedsLeader);

@@ -14,26 +14,26 @@
 use std::collections::VecDeque;
 
 /// Number of changes between two samples.
-const STEP: u64 = 256;
+const SAMPLE_STRIDE: u64 = 256;
 /// Maximum number of samples. They cover four million changes.
-const MARKS_MAX: usize = 16_384;
+const SAMPLES_MAX: usize = 16_384;
 
 /// The log's indexes, and the number of changes up to each.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeCount {
     /// The samples, oldest first. The newest is that of the last applied entry.
-    marks: VecDeque<Mark>,
+    marks: VecDeque<Sample>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Mark {
+struct Sample {
     index: u64,
     changes: u64,
 }
 
 impl ChangeCount {
     /// Notes the number of changes up to the last applied entry.
-    pub(crate) fn reach(&mut self, index: u64, changes: u64) {
+    pub(crate) fn advance(&mut self, index: u64, changes: u64) {
         // Both numbers only grow. This loop is a safeguard that keeps the samples sorted.
         while let Some(last) = self.marks.back()
             && (last.index >= index || last.changes >= changes)
@@ -41,13 +41,13 @@ impl ChangeCount {
             self.marks.pop_back();
         }
         let before = self.marks.len().checked_sub(2).map(|at| self.marks[at]);
-        if before.is_some_and(|before| changes - before.changes < STEP) {
+        if before.is_some_and(|before| changes - before.changes < SAMPLE_STRIDE) {
             self.marks.pop_back();
         }
-        if self.marks.len() == MARKS_MAX {
+        if self.marks.len() == SAMPLES_MAX {
             self.marks.pop_front();
         }
-        self.marks.push_back(Mark { index, changes });
+        self.marks.push_back(Sample { index, changes });
     }
 
     /// The number of changes up to a log index.
@@ -68,7 +68,7 @@ impl ChangeCount {
     /// Converts an index to a change count, or the reverse. `pair` returns both numbers of a
     /// sample, the given kind first. Between two samples it interpolates linearly. Outside them it
     /// assumes one change per entry.
-    fn convert(&self, given: u64, pair: fn(&Mark) -> (u64, u64)) -> u64 {
+    fn convert(&self, given: u64, pair: fn(&Sample) -> (u64, u64)) -> u64 {
         let after = self.marks.partition_point(|mark| pair(mark).0 <= given);
         let before = after.checked_sub(1).and_then(|at| self.marks.get(at)).map(pair);
         match (before, self.marks.get(after).map(pair)) {
@@ -107,10 +107,10 @@ impl LogCount {
     }
 
     /// Records the state machine's change count up to the last applied entry.
-    pub(crate) fn reach(&mut self, index: u64, counted: u64) {
+    pub(crate) fn advance(&mut self, index: u64, counted: u64) {
         let new = counted.saturating_sub(std::mem::replace(&mut self.counted, counted));
         self.uncounted += (std::mem::take(&mut self.rows) / ROWS_PER_CHANGE).saturating_sub(new);
-        self.count.reach(index, counted + self.uncounted);
+        self.count.advance(index, counted + self.uncounted);
     }
 }
 
@@ -123,7 +123,7 @@ mod tests {
         let mut count = ChangeCount::default();
         assert_eq!((count.up_to(5), count.index_of(5)), (5, 5));
         for index in 100..5_000 {
-            count.reach(index, index);
+            count.advance(index, index);
         }
         for index in [0, 99, 100, 777, 4_999, 6_000] {
             assert_eq!((count.up_to(index), count.index_of(index)), (index, index));
@@ -136,7 +136,7 @@ mod tests {
         let mut count = ChangeCount::default();
         // From index 1,000 on, each entry has 100 changes.
         for entries in 0..500 {
-            count.reach(1_000 + entries, 1_000 + entries * 100);
+            count.advance(1_000 + entries, 1_000 + entries * 100);
         }
         assert_eq!(count.up_to(1_499), 1_000 + 49_900);
         let kept = 1_499 - count.before_newest(10_000, 1_499);
@@ -152,7 +152,7 @@ mod tests {
             let mut log = LogCount::default();
             for index in 1..=2_000 {
                 log.add_rows(50 * ROWS_PER_CHANGE);
-                log.reach(index, index * events_per_entry.max(1));
+                log.advance(index, index * events_per_entry.max(1));
             }
             2_000 - log.count.before_newest(10_000, 2_000)
         };
@@ -162,11 +162,11 @@ mod tests {
     #[test]
     fn the_marks_are_limited_and_stay_in_order() {
         let mut count = ChangeCount::default();
-        for entry in 1..=2 * MARKS_MAX as u64 {
-            count.reach(entry, entry * STEP);
+        for entry in 1..=2 * SAMPLES_MAX as u64 {
+            count.advance(entry, entry * SAMPLE_STRIDE);
         }
-        assert_eq!(count.marks.len(), MARKS_MAX);
-        count.reach(10, 2_000);
+        assert_eq!(count.marks.len(), SAMPLES_MAX);
+        count.advance(10, 2_000);
         assert_eq!(count.up_to(10), 2_000);
         assert_eq!(count.marks.len(), 1);
     }

@@ -24,8 +24,8 @@ use tokio::sync::oneshot;
 use crate::disk::entry::{self, EntryError};
 use crate::disk::{codec, keys};
 use crate::log::change_count::ChangeCount;
-use crate::log::writer::{Done, LogWriter};
-use crate::runtime::others_first;
+use crate::log::writer::{Completion, LogWriter};
+use crate::runtime::yield_to_others;
 use crate::type_config::{LogEntry, LogId, Payload, TypeConfig, Vote};
 
 /// One read for replication or apply stops after this many bytes.
@@ -68,13 +68,13 @@ struct Log {
     /// The index of the oldest entry, or of the next one if the log is empty.
     first: u64,
     /// The newest entries, without a gap, up to `last`.
-    tail: VecDeque<Cached>,
+    tail: VecDeque<CachedEntry>,
     tail_bytes: usize,
     /// The log archive still needs the entries after this index. `None`: there is no archive.
     archived: Option<u64>,
 }
 
-struct Cached {
+struct CachedEntry {
     entry: LogEntry,
     bytes: usize,
     /// The number of the request that writes the entry. Once the log writer has written that
@@ -123,7 +123,7 @@ impl LogStore {
             };
             // The log has no entries if it was purged past its end, as happens after a snapshot is
             // installed. Then the purged id is the last one.
-            let last = further(newest.map(|entry| entry.log_id), purged);
+            let last = higher_log_id(newest.map(|entry| entry.log_id), purged);
             Log {
                 vote,
                 promised_term: vote.map_or(0, |vote| vote.leader_id.term),
@@ -250,7 +250,7 @@ impl LogStore {
 
     /// Reads the full entry for a stub. `ahead` buffers the following entries, which may be
     /// uncommitted, so it must not be reused for entries that are committed later.
-    pub(crate) fn entry_of(&self, stub: LogId, ahead: &mut VecDeque<LogEntry>) -> io::Result<LogEntry> {
+    pub(crate) fn resolve_stub(&self, stub: LogId, ahead: &mut VecDeque<LogEntry>) -> io::Result<LogEntry> {
         while ahead
             .pop_front_if(|next| next.log_id.index < stub.index)
             .is_some()
@@ -367,7 +367,7 @@ fn missing_entry(expected: u64, found: u64) -> io::Error {
 /// The log id with the higher index, or the second if the indexes are equal. Log ids themselves
 /// compare by term first. That would be wrong here: the last entry may be uncommitted, and have a
 /// later term but a lower index than the purged one.
-fn further(one: Option<LogId>, other: Option<LogId>) -> Option<LogId> {
+fn higher_log_id(one: Option<LogId>, other: Option<LogId>) -> Option<LogId> {
     let index = |id: Option<LogId>| id.map(|id| id.index);
     if index(one) > index(other) { one } else { other }
 }
@@ -443,7 +443,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
                 if next > start {
                     // Yield, because openraft reads a long range in one go and heartbeats need this
                     // thread.
-                    others_first().await;
+                    yield_to_others().await;
                 }
                 let read = store.read(next, end.min(next + APPLY_ENTRIES_MAX), REQUEST_BYTES_MAX)?;
                 ready.extend(read.into_iter().map(LogEntry::into_stub));
@@ -510,12 +510,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let mut log = self.lock();
             let op = Op::Put(Family::RaftMeta, keys::vote(inner.shard), value);
             if planted!("vote-not-synced") {
-                inner.writer.enqueue(room, vec![op], 0, Done::NotAwaited)?;
+                inner.writer.enqueue(room, vec![op], 0, Completion::NotAwaited)?;
                 log.vote = Some(*vote);
                 log.promised_term = vote.leader_id.term;
                 return Ok(());
             }
-            inner.writer.enqueue(room, vec![op], 0, Done::Reply(sender))?;
+            inner
+                .writer
+                .enqueue(room, vec![op], 0, Completion::Reply(sender))?;
             log.vote = Some(*vote);
         }
         crash_point!("vote.queued-not-synced").await;
@@ -548,7 +550,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             ));
             let bytes = encoded.len();
             entry.encoded = Some(encoded);
-            cached.push_back(Cached {
+            cached.push_back(CachedEntry {
                 entry,
                 bytes,
                 ticket: 0,
@@ -566,7 +568,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         let ticket = inner
             .writer
-            .enqueue(room, ops, cached.len(), Done::Flushed(callback))?;
+            .enqueue(room, ops, cached.len(), Completion::Flushed(callback))?;
         if log.last.is_none() {
             log.first = first;
         }
@@ -587,7 +589,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let room = inner.writer.reserve(1).await?;
         {
             let mut log = self.lock();
-            let keep = further(last_log_id, log.purged);
+            let keep = higher_log_id(last_log_id, log.purged);
             let (Some(last), first_gone) = (log.last, keep.map_or(0, |id| id.index + 1)) else {
                 return Ok(());
             };
@@ -600,7 +602,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 keys::log(inner.shard, first_gone),
                 keys::log(inner.shard, last.index + 1),
             );
-            inner.writer.enqueue(room, vec![op], 0, Done::NotAwaited)?;
+            inner.writer.enqueue(room, vec![op], 0, Completion::NotAwaited)?;
             while log
                 .tail
                 .back()
@@ -639,7 +641,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 keys::log(inner.shard, log_id.index + 1),
             ),
         ];
-        inner.writer.enqueue(room, ops, 0, Done::NotAwaited)?;
+        inner.writer.enqueue(room, ops, 0, Completion::NotAwaited)?;
         while log
             .tail
             .front()
@@ -650,7 +652,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         log.purged = Some(log_id);
         log.first = log_id.index + 1;
-        log.last = further(log.last, Some(log_id));
+        log.last = higher_log_id(log.last, Some(log_id));
         log.highest_index = log.highest_index.max(Some(log_id.index));
         Ok(())
     }

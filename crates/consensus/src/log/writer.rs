@@ -29,7 +29,7 @@ use tokio::time::Instant;
 
 use crate::fatal::FatalSink;
 use crate::metric_definitions::{LOG_BATCH_ENTRIES, LOG_SYNC_SECONDS, RAFT_LOG_QUEUE_BYTES};
-use crate::runtime::others_first;
+use crate::runtime::yield_to_others;
 use crate::type_config::TypeConfig;
 
 /// Maximum number of bytes in one sync.
@@ -37,17 +37,17 @@ const SYNC_BYTES_MAX: usize = 4 << 20;
 /// Maximum number of bytes in the queue, as a multiple of the maximum in one sync.
 const WAITING_BATCHES_MAX: usize = 4;
 /// How often to check whether an engine that has stopped writes accepts them again.
-const STALL_PAUSE: Duration = Duration::from_millis(5);
+const STALL_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Waits while the engine has stopped writes.
-pub(crate) async fn writes_flow(engine: &dyn Engine) {
+pub(crate) async fn wait_for_stall_end(engine: &dyn Engine) {
     while engine.stall() == Stall::Stopped {
-        tokio::time::sleep(STALL_PAUSE).await;
+        tokio::time::sleep(STALL_POLL_INTERVAL).await;
     }
 }
 
 /// Where to report that a request is durable.
-pub(crate) enum Done {
+pub(crate) enum Completion {
     /// No caller waits for this write, so it does not trigger a sync.
     NotAwaited,
     /// To openraft, for appended entries.
@@ -56,13 +56,13 @@ pub(crate) enum Done {
     Reply(oneshot::Sender<io::Result<()>>),
 }
 
-impl Done {
+impl Completion {
     fn report(self, result: io::Result<()>) {
         match self {
-            Done::NotAwaited => {}
-            Done::Flushed(callback) => callback.io_completed(result),
+            Completion::NotAwaited => {}
+            Completion::Flushed(callback) => callback.io_completed(result),
             // The waiting task may have been dropped, so a failure to send is ignored.
-            Done::Reply(sender) => drop(sender.send(result)),
+            Completion::Reply(sender) => drop(sender.send(result)),
         }
     }
 }
@@ -72,7 +72,7 @@ struct Request {
     ops: Vec<Op>,
     entries: usize,
     bytes: usize,
-    done: Done,
+    done: Completion,
     _room: OwnedSemaphorePermit,
 }
 
@@ -86,7 +86,7 @@ struct Progress {
 
 /// Reserved space in the queue. It is reserved before the request gets its place in the order, so
 /// waiting for space never reorders requests.
-pub(crate) struct Room {
+pub(crate) struct QueuePermit {
     permit: OwnedSemaphorePermit,
     bytes: usize,
 }
@@ -157,20 +157,26 @@ impl LogWriter {
     }
 
     /// Waits until there is space for `bytes` in the queue.
-    pub(crate) async fn reserve(&self, bytes: usize) -> io::Result<Room> {
+    pub(crate) async fn reserve(&self, bytes: usize) -> io::Result<QueuePermit> {
         let permits = u32::try_from(bytes.clamp(1, self.room_max)).unwrap_or(u32::MAX);
         let permit = self
             .room
             .clone()
             .acquire_many_owned(permits)
             .await
-            .map_err(|_| stopped())?;
-        Ok(Room { permit, bytes })
+            .map_err(|_| stopped_error())?;
+        Ok(QueuePermit { permit, bytes })
     }
 
     /// Queues a request and returns its ticket, a number by which callers can wait for it. Requests
     /// are executed in the order of the calls.
-    pub(crate) fn enqueue(&self, room: Room, ops: Vec<Op>, entries: usize, done: Done) -> io::Result<u64> {
+    pub(crate) fn enqueue(
+        &self,
+        room: QueuePermit,
+        ops: Vec<Op>,
+        entries: usize,
+        done: Completion,
+    ) -> io::Result<u64> {
         let mut next = self.next_ticket.lock();
         let ticket = *next;
         let request = Request {
@@ -189,8 +195,8 @@ impl LogWriter {
                 Ok(ticket)
             }
             Err(refused) => {
-                refused.0.done.report(Err(stopped()));
-                Err(stopped())
+                refused.0.done.report(Err(stopped_error()));
+                Err(stopped_error())
             }
         }
     }
@@ -223,7 +229,7 @@ impl LogWriter {
                     return Ok(());
                 }
             }
-            progress.changed().await.map_err(|_| stopped())?;
+            progress.changed().await.map_err(|_| stopped_error())?;
         }
     }
 
@@ -234,16 +240,16 @@ impl LogWriter {
 }
 
 /// A guard that marks the disk as busy until it is dropped.
-struct Busy<'a>(&'a Mutex<Option<Instant>>);
+struct BusyGuard<'a>(&'a Mutex<Option<Instant>>);
 
-impl<'a> Busy<'a> {
+impl<'a> BusyGuard<'a> {
     fn begin(since: &'a Mutex<Option<Instant>>) -> Self {
         *since.lock() = Some(Instant::now());
-        Busy(since)
+        BusyGuard(since)
     }
 }
 
-impl Drop for Busy<'_> {
+impl Drop for BusyGuard<'_> {
     fn drop(&mut self) {
         *self.0.lock() = None;
     }
@@ -267,7 +273,7 @@ struct Writer {
 impl Writer {
     async fn run(mut self) {
         while let Some(first) = self.requests.recv().await {
-            others_first().await;
+            yield_to_others().await;
             let mut bytes = first.bytes;
             let mut group = vec![first];
             while bytes < self.sync_bytes_max {
@@ -279,7 +285,7 @@ impl Writer {
                 self.fatal.report(why.clone());
                 self.progress
                     .send_modify(|progress| progress.failed = Some(why.clone()));
-                return self.refuse(group, why).await;
+                return self.fail_requests(group, why).await;
             }
             for request in group {
                 request.done.report(Ok(()));
@@ -302,18 +308,18 @@ impl Writer {
             reached!("log.silent-after-failure");
             return Err(reason);
         }
-        let _busy = Busy::begin(&self.busy_since);
-        writes_flow(&*self.engine).await;
+        let _busy = BusyGuard::begin(&self.busy_since);
+        wait_for_stall_end(&*self.engine).await;
         let (progress, ticket) = (self.progress.clone(), group.last().map_or(0, |last| last.ticket));
         let awaited = group
             .iter()
-            .any(|request| !matches!(request.done, Done::NotAwaited));
-        let too_early: Vec<Done> = group
+            .any(|request| !matches!(request.done, Completion::NotAwaited));
+        let too_early: Vec<Completion> = group
             .iter_mut()
             .filter(|request| {
-                matches!(request.done, Done::Flushed(_)) && planted!("flush-reported-before-sync")
+                matches!(request.done, Completion::Flushed(_)) && planted!("flush-reported-before-sync")
             })
-            .map(|request| std::mem::replace(&mut request.done, Done::NotAwaited))
+            .map(|request| std::mem::replace(&mut request.done, Completion::NotAwaited))
             .collect();
         let written = move || {
             progress.send_modify(|progress| progress.written = ticket);
@@ -346,7 +352,7 @@ impl Writer {
     }
 
     /// Answers all requests with the failure until there are no more callers.
-    async fn refuse(mut self, group: Vec<Request>, why: String) {
+    async fn fail_requests(mut self, group: Vec<Request>, why: String) {
         for request in group {
             request.done.report(Err(io::Error::other(why.clone())));
         }
@@ -357,6 +363,6 @@ impl Writer {
     }
 }
 
-fn stopped() -> io::Error {
+fn stopped_error() -> io::Error {
     io::Error::other("the log writer has stopped")
 }

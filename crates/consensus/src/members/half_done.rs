@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 use crate::apply::Raft;
 use crate::error::MembershipError;
-use crate::members::quorum::{heard_since, is_majority, name};
+use crate::members::quorum::{format_nodes, heard_since, is_majority};
 use crate::network::peers::Peers;
 use crate::network::stand_ins::StandIn;
 use crate::runtime::{timeout, timeout_at};
@@ -41,11 +41,11 @@ use crate::status::show_id;
 use crate::type_config::LogId;
 
 /// The pause before openraft is asked again to end the change.
-const ASK_AGAIN: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// An operator's membership request while a change is half done.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Ask {
+pub(crate) enum VoterEdit {
     Promote(NodeId),
     Remove(NodeId),
     Replace { old: NodeId, new: NodeId },
@@ -53,28 +53,28 @@ pub(crate) enum Ask {
 
 /// The voters that remain when a half-done change has ended, and whether that reverts the change.
 #[derive(Debug, PartialEq, Eq)]
-struct Goal {
+struct TargetVoters {
     voters: BTreeSet<NodeId>,
     is_back: bool,
 }
 
-impl Ask {
+impl VoterEdit {
     /// How this request ends the change from `before` to `after`. The request that began the change
     /// completes it, and the opposite request reverts it. `None`: the request is about another
     /// change.
-    fn goal(self, before: &BTreeSet<NodeId>, after: &BTreeSet<NodeId>) -> Option<Goal> {
+    fn goal(self, before: &BTreeSet<NodeId>, after: &BTreeSet<NodeId>) -> Option<TargetVoters> {
         let leaves = |node| before.contains(&node) && !after.contains(&node);
         let joins = |node| after.contains(&node) && !before.contains(&node);
         let is_back = match self {
-            Ask::Promote(node) if joins(node) => false,
-            Ask::Promote(node) if leaves(node) => true,
-            Ask::Remove(node) if leaves(node) => false,
-            Ask::Remove(node) if joins(node) => true,
-            Ask::Replace { old, new } if leaves(old) && joins(new) => false,
+            VoterEdit::Promote(node) if joins(node) => false,
+            VoterEdit::Promote(node) if leaves(node) => true,
+            VoterEdit::Remove(node) if leaves(node) => false,
+            VoterEdit::Remove(node) if joins(node) => true,
+            VoterEdit::Replace { old, new } if leaves(old) && joins(new) => false,
             _ => return None,
         };
         let voters = if is_back { before } else { after };
-        Some(Goal {
+        Some(TargetVoters {
             voters: voters.clone(),
             is_back,
         })
@@ -86,7 +86,7 @@ impl Ask {
 pub(crate) async fn end(
     raft: &Raft,
     peers: &Peers,
-    ask: Ask,
+    ask: VoterEdit,
     deadline: Instant,
 ) -> Result<String, MembershipError> {
     let metrics = raft.metrics().borrow_watched().clone();
@@ -102,16 +102,16 @@ pub(crate) async fn end(
     } else {
         is_committed
     };
-    if !is_possible || peers.stand_ins.are_there() {
+    if !is_possible || peers.stand_ins.is_active() {
         return Err(MembershipError::Busy);
     }
 
-    let heard = answering(raft, peers, &goal.voters).await;
+    let heard = responsive_voters(raft, peers, &goal.voters).await;
     if !is_majority(&goal.voters, &heard) {
         let silent: BTreeSet<_> = goal.voters.difference(&heard).copied().collect();
         let why = format!(
             "the voters would be {}, but {} of them do not answer, so there would be no majority",
-            name(&goal.voters),
+            format_nodes(&goal.voters),
             silent.len()
         );
         return Err(MembershipError::QuorumAtRisk {
@@ -148,7 +148,7 @@ pub(crate) async fn end(
 
 /// This node and the voters that answer its heartbeats. A leader without a quorum sends heartbeats
 /// only from time to time, so this may take a while.
-async fn answering(raft: &Raft, peers: &Peers, goal: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+async fn responsive_voters(raft: &Raft, peers: &Peers, goal: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let election = Duration::from_millis(peers.config.election_timeout_ms_max);
     let began = Instant::now();
     let mut receiver = raft.metrics();
@@ -167,7 +167,7 @@ async fn answering(raft: &Raft, peers: &Peers, goal: &BTreeSet<NodeId>) -> BTree
 }
 
 /// Proposes the membership that remains after the change.
-async fn propose(raft: &Raft, goal: &Goal, joint: &Option<LogId>) -> Result<String, MembershipError> {
+async fn propose(raft: &Raft, goal: &TargetVoters, joint: &Option<LogId>) -> Result<String, MembershipError> {
     loop {
         let voters = ChangeMembers::ReplaceAllVoters(goal.voters.clone());
         let precondition = Precondition::LastMembershipLogId {
@@ -187,7 +187,7 @@ async fn propose(raft: &Raft, goal: &Goal, joint: &Option<LogId>) -> Result<Stri
                 | ClientWriteError::ChangeMembershipError(
                     ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
                 ),
-            )) => tokio::time::sleep(ASK_AGAIN).await,
+            )) => tokio::time::sleep(RETRY_INTERVAL).await,
             Err(error) => {
                 return Err(MembershipError::Unknown {
                     why: error.to_string(),
@@ -204,26 +204,29 @@ mod tests {
     #[test]
     fn the_opposite_takes_a_change_back() {
         let set = |nodes: &[NodeId]| -> BTreeSet<NodeId> { nodes.iter().copied().collect() };
-        let ends = |ask: Ask, before: &[NodeId], after: &[NodeId]| {
+        let ends = |ask: VoterEdit, before: &[NodeId], after: &[NodeId]| {
             let goal = ask.goal(&set(before), &set(after))?;
             assert_eq!(goal.voters, set(if goal.is_back { before } else { after }));
             Some(goal.is_back)
         };
         // Node 2 is being removed.
-        assert_eq!(ends(Ask::Remove(2), &[1, 2, 3], &[1, 3]), Some(false));
-        assert_eq!(ends(Ask::Promote(2), &[1, 2, 3], &[1, 3]), Some(true));
+        assert_eq!(ends(VoterEdit::Remove(2), &[1, 2, 3], &[1, 3]), Some(false));
+        assert_eq!(ends(VoterEdit::Promote(2), &[1, 2, 3], &[1, 3]), Some(true));
         assert_eq!(
-            ends(Ask::Promote(3), &[1, 2, 3], &[1, 3]),
+            ends(VoterEdit::Promote(3), &[1, 2, 3], &[1, 3]),
             None,
             "the change is not about node 3"
         );
         // Node 4 is getting its vote.
-        assert_eq!(ends(Ask::Promote(4), &[1, 2, 3], &[1, 2, 3, 4]), Some(false));
-        assert_eq!(ends(Ask::Remove(4), &[1, 2, 3], &[1, 2, 3, 4]), Some(true));
+        assert_eq!(
+            ends(VoterEdit::Promote(4), &[1, 2, 3], &[1, 2, 3, 4]),
+            Some(false)
+        );
+        assert_eq!(ends(VoterEdit::Remove(4), &[1, 2, 3], &[1, 2, 3, 4]), Some(true));
         // Node 4 takes the place of node 3.
-        let replace = Ask::Replace { old: 3, new: 4 };
+        let replace = VoterEdit::Replace { old: 3, new: 4 };
         assert_eq!(ends(replace, &[1, 2, 3], &[1, 2, 4]), Some(false));
-        assert_eq!(ends(Ask::Remove(4), &[1, 2, 3], &[1, 2, 4]), Some(true));
-        assert_eq!(ends(Ask::Remove(3), &[1, 2, 3], &[1, 2, 4]), Some(false));
+        assert_eq!(ends(VoterEdit::Remove(4), &[1, 2, 3], &[1, 2, 4]), Some(true));
+        assert_eq!(ends(VoterEdit::Remove(3), &[1, 2, 3], &[1, 2, 4]), Some(false));
     }
 }

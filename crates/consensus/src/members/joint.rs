@@ -32,7 +32,7 @@ pub(super) async fn change(
         }]
     };
     let mut last = *before.log_id();
-    if let Some(joint) = between(before.membership(), edit.clone()) {
+    if let Some(joint) = joint_membership(before.membership(), edit.clone()) {
         let appended = raft.append_membership(joint, Payload::Blank, follows(last));
         last = Some(appended.await?.log_id);
     }
@@ -43,7 +43,7 @@ pub(super) async fn change(
 
 /// The joint membership for an edit. `None`: the voters do not change, or openraft will refuse the
 /// edit.
-fn between(before: &Membership, edit: Edit) -> Option<Membership> {
+fn joint_membership(before: &Membership, edit: Edit) -> Option<Membership> {
     let after = edit.apply(before, true).ok()?;
     let (old, new) = (before.get_joint_config(), after.get_joint_config());
     if old == new {

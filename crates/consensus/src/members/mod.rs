@@ -27,8 +27,8 @@ use tokio::time::Instant;
 use crate::apply::Raft;
 use crate::config::PeerAddresses;
 use crate::error::MembershipError;
-use crate::members::half_done::Ask;
-use crate::members::quorum::{Missing, TooFew, is_majority, name};
+use crate::members::half_done::VoterEdit;
+use crate::members::quorum::{Missing, QuorumError, format_nodes, is_majority};
 use crate::network::peers::Peers;
 use crate::runtime::{timeout, timeout_at};
 use crate::status::{SnapshotStep, show_id};
@@ -62,7 +62,7 @@ pub(crate) struct Change {
 }
 
 /// How long members may take to store an entry before they count as not answering.
-pub(crate) fn patience(peers: &Peers) -> Duration {
+pub(crate) fn quorum_timeout(peers: &Peers) -> Duration {
     Duration::from_millis(peers.config.election_timeout_ms_max) * 2
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn patience(peers: &Peers) -> Duration {
 pub(crate) async fn end_half_done(
     raft: &Raft,
     peers: &Peers,
-    ask: Ask,
+    ask: VoterEdit,
     expected: Option<&str>,
     deadline: Instant,
 ) -> Option<Result<String, MembershipError>> {
@@ -82,7 +82,7 @@ pub(crate) async fn end_half_done(
         if !leads || metrics.membership_config.get_joint_config().len() < 2 {
             return None;
         }
-        as_expected(&metrics, expected)
+        check_expected(&metrics, expected)
     };
     if let Err(changed) = checked {
         return Some(Err(changed));
@@ -102,7 +102,7 @@ pub(crate) async fn end_half_done(
             }
         }
     };
-    Some(match timeout(patience(peers), ended).await {
+    Some(match timeout(quorum_timeout(peers), ended).await {
         Ok(()) => Err(MembershipError::Busy),
         Err(_) => half_done::end(raft, peers, ask, deadline).await,
     })
@@ -148,7 +148,7 @@ impl Change {
         if after.is_empty() {
             return Err(MembershipError::Refused(format!(
                 "{} is the only voter; promote another before removing it",
-                name(&self.voters())
+                format_nodes(&self.voters())
             )));
         }
         // The new voter counts as answering here. Later the change waits until it has caught up,
@@ -168,12 +168,15 @@ impl Change {
         enough: impl Fn(&BTreeSet<NodeId>) -> bool,
     ) -> Result<(), MembershipError> {
         let before = self.voters();
-        let patience = patience(&self.peers).min(self.deadline.saturating_duration_since(Instant::now()));
+        let patience =
+            quorum_timeout(&self.peers).min(self.deadline.saturating_duration_since(Instant::now()));
         let both = |holders: &BTreeSet<NodeId>| is_majority(&before, holders) && enough(holders);
-        match quorum::hold(&self.raft, &self.peers.fatal, patience, both).await {
+        match quorum::probe(&self.raft, &self.peers.fatal, patience, both).await {
             Ok(()) => Ok(()),
-            Err(TooFew::NotLeader(leader)) => Err(MembershipError::NotLeader { leader }),
-            Err(TooFew::Missing(missing)) => Err(at_risk(after, missing.among(&(&before | after)))),
+            Err(QuorumError::NotLeader(leader)) => Err(MembershipError::NotLeader { leader }),
+            Err(QuorumError::Missing(missing)) => {
+                Err(quorum_at_risk(after, missing.among(&(&before | after))))
+            }
         }
     }
 
@@ -209,13 +212,13 @@ impl Change {
             }
             None => {}
         }
-        self.not_in_use(&addresses.peer, replaced)?;
+        self.check_address_free(&addresses.peer, replaced)?;
         self.run(ChangeMembers::AddNodes(BTreeMap::from([(id, addresses)])), true)
             .await
     }
 
     /// Refuses a peer address that a member other than `replaced` has.
-    fn not_in_use(&self, peer: &str, replaced: Option<NodeId>) -> Result<(), MembershipError> {
+    fn check_address_free(&self, peer: &str, replaced: Option<NodeId>) -> Result<(), MembershipError> {
         let mut members = self.metrics.membership_config.nodes();
         match members.find(|(id, node)| node.peer == peer && Some(**id) != replaced) {
             Some((other, _)) => Err(MembershipError::Refused(format!(
@@ -240,7 +243,7 @@ impl Change {
             return Ok(self.current_id());
         }
         if known.peer != addresses.peer {
-            self.not_in_use(&addresses.peer, None)?;
+            self.check_address_free(&addresses.peer, None)?;
         }
         let addresses = PeerAddresses {
             directory: known.directory,
@@ -304,7 +307,7 @@ impl Change {
         let began = Instant::now();
         let caught_up = async {
             loop {
-                let behind = self.behind(id)?;
+                let behind = self.lag_entries(id)?;
                 if behind <= CAUGHT_UP_ENTRIES {
                     return Ok(());
                 }
@@ -313,7 +316,7 @@ impl Change {
                         "node {id} cannot catch up: {why}"
                     )));
                 }
-                self.still_answers(id, began)?;
+                self.check_responsive(id, began)?;
                 reached!("membership.waited-for-catch-up");
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
@@ -325,7 +328,7 @@ impl Change {
             }
             Err(_) => {
                 reached!("membership.not-caught-up");
-                let lag = match (self.peers.deliveries.status(id), self.behind(id)?) {
+                let lag = match (self.peers.deliveries.status(id), self.lag_entries(id)?) {
                     (Some(snapshot), _) => {
                         let percent = (snapshot.share * 100.0) as u32;
                         match snapshot.step {
@@ -347,8 +350,8 @@ impl Change {
 
     /// Returns an error if the learner does not answer. A member that is installing a snapshot
     /// cannot answer heartbeats. Instead it reports its progress, which also counts as an answer.
-    fn still_answers(&self, id: NodeId, began: Instant) -> Result<(), MembershipError> {
-        let silence_max = patience(&self.peers) * 2;
+    fn check_responsive(&self, id: NodeId, began: Instant) -> Result<(), MembershipError> {
+        let silence_max = quorum_timeout(&self.peers) * 2;
         let Some(silent_since) = Instant::now()
             .checked_sub(silence_max)
             .filter(|since| *since > began)
@@ -366,10 +369,10 @@ impl Change {
             behind: Vec::new(),
         };
         let after = self.voters().into_iter().chain([id]).collect();
-        Err(at_risk(&after, missing))
+        Err(quorum_at_risk(&after, missing))
     }
 
-    fn behind(&self, id: NodeId) -> Result<u64, MembershipError> {
+    fn lag_entries(&self, id: NodeId) -> Result<u64, MembershipError> {
         let receiver = self.raft.metrics();
         let metrics = receiver.borrow_watched();
         let Some(replication) = &metrics.replication else {
@@ -414,7 +417,7 @@ impl Change {
         // The checks so far hold for this membership only. If another change commits first, this
         // one must not begin.
         let checked = self.metrics.membership_config.clone();
-        timeout_at(self.deadline, own_entry_committed(&self.raft))
+        timeout_at(self.deadline, wait_own_commit(&self.raft))
             .await
             .map_err(|_| MembershipError::NotLeader { leader: None })?;
         let (raft, peers) = (self.raft.clone(), self.peers.clone());
@@ -476,7 +479,7 @@ impl Change {
 
 /// Waits until this node has committed an entry of its term, or no longer leads. openraft refuses
 /// changes before that.
-async fn own_entry_committed(raft: &Raft) {
+async fn wait_own_commit(raft: &Raft) {
     let is_early = |metrics: &RaftMetrics<TypeConfig>| {
         let committed_in = metrics.cluster_committed.map(|id| id.leader_id.term);
         metrics.current_leader == Some(metrics.id) && committed_in < Some(metrics.current_term)
@@ -490,12 +493,12 @@ async fn own_entry_committed(raft: &Raft) {
 }
 
 /// The error for a change that would leave the voters without a quorum.
-fn at_risk(after: &BTreeSet<NodeId>, missing: Missing) -> MembershipError {
+fn quorum_at_risk(after: &BTreeSet<NodeId>, missing: Missing) -> MembershipError {
     reached!("membership.quorum-at-risk");
     let why = format!(
         "the voters would be {}, but {missing}. Voters can change only while a majority of them and every new voter \
          answer. Start or replace the missing nodes first",
-        name(after)
+        format_nodes(after)
     );
     MembershipError::QuorumAtRisk {
         silent: missing.silent.into_iter().collect(),
@@ -519,7 +522,7 @@ fn may_change(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Resu
         reached!("membership.leader-is-no-member");
         return Err(MembershipError::NotLeader { leader: None });
     }
-    as_expected(metrics, expected)?;
+    check_expected(metrics, expected)?;
     // openraft would accept another change on top of a half-done one. But then `Change::voters`
     // would include voters that are about to leave, and the leader may be one of them. So the
     // caller must wait. The leader soon completes the half-done change, even if an earlier leader
@@ -532,7 +535,7 @@ fn may_change(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Resu
 }
 
 /// Checks that the membership is the `expected` one, if the caller named one.
-fn as_expected(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Result<(), MembershipError> {
+fn check_expected(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Result<(), MembershipError> {
     let Some(expected) = expected else { return Ok(()) };
     let found = show_id(metrics.membership_config.log_id().as_ref());
     // Parsed first, so that "03-1" and "3-1" are equal.
@@ -606,11 +609,11 @@ async fn successor(
         None => others.iter().copied().filter(|id| !avoid.contains(id)).collect(),
     };
     let enough = |holders: &BTreeSet<NodeId>| !holders.is_disjoint(&wanted);
-    let patience = patience(peers).min(deadline.saturating_duration_since(Instant::now()) / 2);
-    let missing = match quorum::hold(raft, &peers.fatal, patience, enough).await {
+    let patience = quorum_timeout(peers).min(deadline.saturating_duration_since(Instant::now()) / 2);
+    let missing = match quorum::probe(raft, &peers.fatal, patience, enough).await {
         Ok(()) => Missing::default(),
-        Err(TooFew::NotLeader(leader)) => return Err(MembershipError::NotLeader { leader }),
-        Err(TooFew::Missing(missing)) => missing,
+        Err(QuorumError::NotLeader(leader)) => return Err(MembershipError::NotLeader { leader }),
+        Err(QuorumError::Missing(missing)) => missing,
     };
     let metrics = raft.metrics().borrow_watched().clone();
     let ready =
@@ -705,7 +708,7 @@ mod tests {
     use crate::type_config::{Membership, StoredMembership};
 
     /// The metrics of node 1 as the leader of a group with these voters.
-    fn leading(configurations: &[&[u64]]) -> RaftMetrics<TypeConfig> {
+    fn leader_metrics(configurations: &[&[u64]]) -> RaftMetrics<TypeConfig> {
         let sets = configurations.iter().map(|set| set.iter().copied().collect());
         let sets: Vec<BTreeSet<u64>> = sets.collect();
         let nodes: BTreeMap<u64, PeerAddresses> = sets
@@ -723,10 +726,10 @@ mod tests {
 
     #[test]
     fn a_change_waits_for_the_end_of_the_one_before() {
-        assert_eq!(may_change(&leading(&[&[1, 2, 3]]), Some("3-7")), Ok(()));
+        assert_eq!(may_change(&leader_metrics(&[&[1, 2, 3]]), Some("3-7")), Ok(()));
         // Node 1's own removal was left half done, and it was elected again. It must not begin
         // another change.
-        let half = leading(&[&[1, 2, 3], &[2, 3]]);
+        let half = leader_metrics(&[&[1, 2, 3], &[2, 3]]);
         assert_eq!(may_change(&half, None), Err(MembershipError::Busy));
         let changed = may_change(&half, Some("3-6"));
         assert!(
@@ -737,7 +740,7 @@ mod tests {
 
     #[test]
     fn a_node_that_is_not_a_member_changes_nothing() {
-        let refused = may_change(&leading(&[&[2, 3]]), None);
+        let refused = may_change(&leader_metrics(&[&[2, 3]]), None);
         assert_eq!(refused, Err(MembershipError::NotLeader { leader: None }));
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! There are two checks. Health, status and metrics constantly ask whether a quorum answered
 //! *recently*, so that must be cheap: everything that proves a quorum updates `network::confirmed`.
-//! A voter change or a leadership transfer needs a quorum *now*: [`hold`] writes an empty entry and
-//! counts the members that store it. A heartbeat would not be enough, because a member whose log is
-//! far behind answers heartbeats but does not help to commit anything.
+//! A voter change or a leadership transfer needs a quorum *now*: [`probe`] writes an empty entry
+//! and counts the members that store it. A heartbeat would not be enough, because a member whose
+//! log is far behind answers heartbeats but does not help to commit anything.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -28,7 +28,7 @@ pub(crate) fn is_majority(voters: &BTreeSet<NodeId>, nodes: &BTreeSet<NodeId>) -
 
 /// Why an entry was not stored by enough members.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum TooFew {
+pub(crate) enum QuorumError {
     /// This node is not the leader; the given node may be.
     NotLeader(Option<NodeId>),
     /// Too many members did not store the entry in time.
@@ -58,8 +58,8 @@ impl fmt::Display for Missing {
         let mut parts = Vec::new();
         match self.silent.len() {
             0 => {}
-            1 => parts.push(format!("{} does not answer", name(&self.silent))),
-            _ => parts.push(format!("{} do not answer", name(&self.silent))),
+            1 => parts.push(format!("{} does not answer", format_nodes(&self.silent))),
+            _ => parts.push(format!("{} do not answer", format_nodes(&self.silent))),
         }
         for (node, entries) in &self.behind {
             parts.push(match *entries {
@@ -75,7 +75,7 @@ impl fmt::Display for Missing {
 }
 
 /// "node 1", "nodes 1 and 2", "nodes 1, 2 and 3".
-pub(crate) fn name(nodes: &BTreeSet<NodeId>) -> String {
+pub(crate) fn format_nodes(nodes: &BTreeSet<NodeId>) -> String {
     let mut ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     match ids.pop() {
         None => "no node".to_owned(),
@@ -86,12 +86,12 @@ pub(crate) fn name(nodes: &BTreeSet<NodeId>) -> String {
 
 /// Writes an empty entry to the log and waits until `enough` accepts the set of members that have
 /// stored it. The set includes this node once it has stored the entry. Works on the leader only.
-pub(crate) async fn hold(
+pub(crate) async fn probe(
     raft: &Raft,
     fatal: &FatalSink,
     patience: Duration,
     enough: impl Fn(&BTreeSet<NodeId>) -> bool,
-) -> Result<(), TooFew> {
+) -> Result<(), QuorumError> {
     let began = Instant::now();
     let mut receiver = raft.metrics();
     // Every entry after this index is written after this call began.
@@ -103,7 +103,7 @@ pub(crate) async fn hold(
         {
             let metrics = receiver.borrow_and_update();
             if metrics.current_leader != Some(metrics.id) {
-                return Err(TooFew::NotLeader(metrics.current_leader));
+                return Err(QuorumError::NotLeader(metrics.current_leader));
             }
             if enough(&holders(&metrics, before)) {
                 return Ok(());
@@ -111,11 +111,11 @@ pub(crate) async fn hold(
         }
         match timeout_at(began + patience, receiver.changed()).await {
             Ok(Ok(())) => {}
-            Ok(Err(_)) => return Err(TooFew::NotLeader(None)),
+            Ok(Err(_)) => return Err(QuorumError::NotLeader(None)),
             Err(_) => {
                 reached!("quorum.too-few-answer");
                 let metrics = receiver.borrow_watched();
-                return Err(TooFew::Missing(missing(&metrics, before, began)));
+                return Err(QuorumError::Missing(missing_members(&metrics, before, began)));
             }
         }
     }
@@ -131,7 +131,7 @@ fn holders(metrics: &RaftMetrics<TypeConfig>, before: Option<u64>) -> BTreeSet<N
         .collect()
 }
 
-fn missing(metrics: &RaftMetrics<TypeConfig>, before: Option<u64>, began: Instant) -> Missing {
+fn missing_members(metrics: &RaftMetrics<TypeConfig>, before: Option<u64>, began: Instant) -> Missing {
     let holders = holders(metrics, before);
     let heard = heard_since(metrics, began);
     let mut missing = Missing::default();

@@ -26,7 +26,7 @@ type Request = AppendEntriesRequest<TypeConfig>;
 
 /// How long a notice waits for the next request. A client in the same data centre sends its next
 /// change within this time.
-const PATIENCE: Duration = Duration::from_millis(2);
+const NOTICE_DELAY: Duration = Duration::from_millis(2);
 
 /// Delays this node's commit notices, for all members.
 #[derive(Default)]
@@ -37,7 +37,7 @@ pub(crate) struct CommitNotices {
 
 impl CommitNotices {
     /// Sends notices at once until the members know that the entry at `index` is committed.
-    pub(crate) fn hurry(&self, index: u64) {
+    pub(crate) fn expedite(&self, index: u64) {
         self.awaited.send_if_modified(|awaited| {
             let is_higher = index > *awaited;
             *awaited = index.max(*awaited);
@@ -62,29 +62,29 @@ pub(crate) struct Delayed<S> {
     awaited: watch::Receiver<u64>,
     /// The commit index in the last request that was sent.
     announced: u64,
-    waiting: Option<Waiting>,
+    waiting: Option<PendingNotice>,
 }
 
 /// A notice that has not been sent.
-struct Waiting {
+struct PendingNotice {
     notice: Request,
     due: BoxFuture<'static, ()>,
 }
 
 impl<S: Stream<Item = Request> + Unpin> Delayed<S> {
     /// Holds back a notice. If it replaces an earlier notice, the earlier deadline still applies.
-    fn keep(&mut self, notice: Request) {
+    fn defer_notice(&mut self, notice: Request) {
         let due = match self.waiting.take() {
             Some(earlier) => earlier.due,
-            None => due(self.awaited.clone(), self.announced).boxed(),
+            None => wait_until_due(self.awaited.clone(), self.announced).boxed(),
         };
-        self.waiting = Some(Waiting { notice, due });
+        self.waiting = Some(PendingNotice { notice, due });
     }
 
     fn poll_request(&mut self, context: &mut Context<'_>) -> Poll<Option<Request>> {
         loop {
             match self.requests.poll_next_unpin(context) {
-                Poll::Ready(Some(request)) if request.entries.is_empty() => self.keep(request),
+                Poll::Ready(Some(request)) if request.entries.is_empty() => self.defer_notice(request),
                 Poll::Ready(Some(request)) => {
                     if self.waiting.take().is_some() {
                         reached!("network.commit-sent-with-entries");
@@ -118,9 +118,9 @@ impl<S: Stream<Item = Request> + Unpin> Stream for Delayed<S> {
 }
 
 /// Waits until a notice has waited long enough, or a read needs a higher index than `announced`.
-async fn due(mut awaited: watch::Receiver<u64>, announced: u64) {
+async fn wait_until_due(mut awaited: watch::Receiver<u64>, announced: u64) {
     let needed = awaited.wait_for(|awaited| *awaited > announced);
-    if timeout(PATIENCE, needed).await.is_ok() {
+    if timeout(NOTICE_DELAY, needed).await.is_ok() {
         reached!("network.commit-sent-for-a-read");
     }
 }
@@ -184,7 +184,7 @@ mod tests {
         let began = Instant::now();
         raft.unbounded_send(request(5, 5, 5)).unwrap();
         assert_eq!(commit_index(&sent.next().await.unwrap()), 5);
-        assert!(began.elapsed() >= PATIENCE);
+        assert!(began.elapsed() >= NOTICE_DELAY);
         assert_eq!(ready(&mut sent), None);
     }
 
@@ -201,9 +201,9 @@ mod tests {
     async fn only_a_notice_that_a_read_needs_is_sent_at_once() {
         let notices = CommitNotices::default();
         let (raft, mut sent) = stream(&notices);
-        notices.hurry(3);
+        notices.expedite(3);
         assert_eq!(ready(&mut sent), None);
-        notices.hurry(4);
+        notices.expedite(4);
         assert_eq!(ready(&mut sent), Some((0, 4)));
         raft.unbounded_send(request(5, 5, 5)).unwrap();
         assert_eq!(ready(&mut sent), None);
@@ -212,8 +212,8 @@ mod tests {
     #[tokio::test]
     async fn a_read_may_ask_before_the_notice_exists() {
         let notices = CommitNotices::default();
-        notices.hurry(4);
-        notices.hurry(2);
+        notices.expedite(4);
+        notices.expedite(2);
         let (_raft, mut sent) = stream(&notices);
         assert_eq!(ready(&mut sent), Some((0, 4)));
     }

@@ -9,17 +9,17 @@ use tokio::time::Instant;
 use crate::config::ConsensusConfig;
 
 /// When a quorum last confirmed a leader, as far as this node knows.
-pub(crate) struct Confirmed {
+pub(crate) struct LastQuorum {
     at: Mutex<Option<Instant>>,
     /// How long a confirmation is valid.
     lasts: Duration,
 }
 
-impl Confirmed {
+impl LastQuorum {
     /// A confirmation is valid for longer than an ordinary election takes, and for longer than the
     /// pause between two staleness probes, so that neither looks like a lost quorum.
     pub(crate) fn new(config: &ConsensusConfig) -> Self {
-        Confirmed {
+        LastQuorum {
             at: Mutex::default(),
             lasts: Duration::from_millis(2 * (config.election_timeout_ms_max + config.staleness_probe_ms)),
         }
@@ -32,7 +32,7 @@ impl Confirmed {
     }
 
     /// Whether the last confirmation is still valid.
-    pub(crate) fn lately(&self) -> bool {
+    pub(crate) fn is_recent(&self) -> bool {
         let last = *self.at.lock();
         last.is_some_and(|last| last.elapsed() < self.lasts)
     }
@@ -45,16 +45,16 @@ mod tests {
     #[test]
     fn a_confirmation_does_not_last() {
         let mut config = ConsensusConfig::new(holdfast_types::ClusterId(uuid::Uuid::nil()), 1);
-        let confirmed = Confirmed::new(&config);
-        assert!(!confirmed.lately(), "nothing was heard yet");
+        let confirmed = LastQuorum::new(&config);
+        assert!(!confirmed.is_recent(), "nothing was heard yet");
         let now = Instant::now();
         confirmed.note(now);
         confirmed.note(now - Duration::from_secs(1));
-        assert!(confirmed.lately(), "the newest counts");
+        assert!(confirmed.is_recent(), "the newest counts");
         config.election_timeout_ms_max = 0;
         config.staleness_probe_ms = 0;
-        let brief = Confirmed::new(&config);
+        let brief = LastQuorum::new(&config);
         brief.note(now);
-        assert!(!brief.lately());
+        assert!(!brief.is_recent());
     }
 }

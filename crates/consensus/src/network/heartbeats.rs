@@ -22,10 +22,10 @@ use crate::type_config::{AppendAnswer, AppendResult, TypeConfig};
 
 /// The heartbeats to one member.
 #[derive(Clone, Default)]
-pub(super) struct Heartbeats(Arc<Mutex<Beats>>);
+pub(super) struct Heartbeats(Arc<Mutex<HeartbeatState>>);
 
 #[derive(Default)]
-struct Beats {
+struct HeartbeatState {
     /// When the newest heartbeat was sent, if it is unanswered.
     unanswered: Option<Instant>,
     /// The newest answer that was not passed to openraft yet, and when its heartbeat was sent.
@@ -39,11 +39,14 @@ impl Network {
         let matched = request.prev_log_id;
         let patience = Duration::from_millis(self.peers.config.heartbeat_interval_ms) * 3 / 4;
         let mut own = None;
-        if !self.is_overloaded() && !self.peers.quiet.holds_back(request.vote.leader_id.term) {
-            own = timeout(patience, self.send_aside(request)).await.ok();
+        if !self.is_overloaded() && !self.peers.quiet.is_paused(request.vote.leader_id.term) {
+            own = timeout(patience, self.spawn_heartbeat(request)).await.ok();
         }
         let late = self.heartbeats.0.lock().late.take();
-        match (own, late.filter(|(sent, _)| sent.elapsed() < self.stream_ttl())) {
+        match (
+            own,
+            late.filter(|(sent, _)| sent.elapsed() < self.stream_timeout()),
+        ) {
             (Some(Ok(own)), _) => own,
             (_, Some((_, vote @ Err(AppendError::HigherVote(_))))) => Ok(vote),
             (_, Some(_)) => {
@@ -60,16 +63,16 @@ impl Network {
     fn is_overloaded(&self) -> bool {
         let pause = Duration::from_millis(self.peers.config.election_timeout_ms_max) / 3;
         let unanswered = self.heartbeats.0.lock().unanswered;
-        unanswered.is_some_and(|sent| sent.elapsed() < pause) && !self.peers.is_far(self.target)
+        unanswered.is_some_and(|sent| sent.elapsed() < pause) && !self.peers.is_remote(self.target)
     }
 
     /// Sends a heartbeat in a background task, which continues even if the receiver is dropped.
-    fn send_aside(&self, request: AppendEntriesRequest<TypeConfig>) -> oneshot::Receiver<AppendResult> {
+    fn spawn_heartbeat(&self, request: AppendEntriesRequest<TypeConfig>) -> oneshot::Receiver<AppendResult> {
         let (network, sent) = (self.clone(), Instant::now());
         self.heartbeats.0.lock().unanswered = Some(sent);
         let (answer, answered) = oneshot::channel();
         tokio::spawn(async move {
-            let result = network.append_within(request, network.stream_ttl()).await;
+            let result = network.append_within(request, network.stream_timeout()).await;
             let mut beats = network.heartbeats.0.lock();
             beats.unanswered.take_if(|newest| *newest == sent);
             // A conflict applies only to this heartbeat's log position, so it cannot answer a later

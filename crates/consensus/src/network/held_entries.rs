@@ -45,7 +45,7 @@ impl Network {
                 leader_commit: request.leader_commit,
                 entries: Vec::new(),
             };
-            match self.append_within(question, self.stream_ttl()).await? {
+            match self.append_within(question, self.stream_timeout()).await? {
                 Ok(_) if guess < all => low = guess + 1,
                 Err(AppendError::Conflict { .. }) if guess > 0 => high = guess,
                 answer => {

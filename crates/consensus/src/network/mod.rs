@@ -2,8 +2,8 @@
 //!
 //! Replication uses one bidirectional stream. Requests are sent as the log grows, and answers
 //! arrive in order. The stream has no deadline, but it ends if a request stays unanswered for too
-//! long ([`patience`]). Snapshots have their own limits ([`snapshots`]). Everything else is a call
-//! with a deadline, so that an unresponsive peer never blocks this node.
+//! long ([`stream_timeout`]). Snapshots have their own limits ([`snapshots`]). Everything else is a
+//! call with a deadline, so that an unresponsive peer never blocks this node.
 //!
 //! `peers` has the connections, and what the senders of messages share. Messages from other members
 //! arrive in `group::peer_service`.
@@ -13,17 +13,17 @@ pub(crate) mod commit_notices;
 pub(crate) mod compression;
 pub(crate) mod confirmed;
 pub(crate) mod convert;
+mod election_backoff;
+pub(crate) mod heartbeat_pause;
 mod heartbeats;
 mod held_entries;
-mod patience;
 pub(crate) mod peers;
-pub(crate) mod quiet;
 pub(crate) mod relay;
 pub(crate) mod request_stream;
-mod restraint;
 mod snapshots;
 mod stand_in_replies;
 pub(crate) mod stand_ins;
+mod stream_timeout;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -52,8 +52,8 @@ use crate::config::PeerAddresses;
 use crate::log::store::LogStore;
 use crate::network::compression::Compressible;
 use crate::network::heartbeats::Heartbeats;
-use crate::network::patience::{Slowness, Unanswered};
 use crate::network::peers::{Peers, Purpose};
+use crate::network::stream_timeout::{Slowness, Unanswered};
 use crate::runtime::timeout;
 use crate::snapshot::SnapshotData;
 use crate::trace;
@@ -186,7 +186,7 @@ impl Network {
 
     /// How long a small request of Raft may stay unanswered. This is longer than a call's timeout,
     /// because the answer waits for the peer's disk and CPU.
-    fn stream_ttl(&self) -> Duration {
+    fn stream_timeout(&self) -> Duration {
         Duration::from_millis(
             self.peers
                 .config
@@ -195,9 +195,9 @@ impl Network {
         ) * 2
     }
 
-    fn call_ttl(&self) -> Duration {
-        match self.peers.is_far(self.target) {
-            true => self.stream_ttl(),
+    fn call_timeout(&self) -> Duration {
+        match self.peers.is_remote(self.target) {
+            true => self.stream_timeout(),
             false => Duration::from_millis(self.peers.config.rpc_timeout_ms),
         }
     }
@@ -205,7 +205,7 @@ impl Network {
     /// Sends one request outside the stream.
     async fn append_within(&self, rpc: AppendEntriesRequest<TypeConfig>, ttl: Duration) -> AppendResult {
         let term = rpc.vote.leader_id.term;
-        this_leader_committed(&self.peers, &rpc);
+        note_commit_index(&self.peers, &rpc);
         let request = convert::append_to_wire(rpc, Some(self.header(ttl)));
         let mut client = self.client()?;
         let reply = self
@@ -229,19 +229,19 @@ impl Network {
         let mut client = client.map_err(|status| self.error(&status))?;
         let mut call = Box::pin(client.stream_append(requests));
         loop {
-            if let Ok(answers) = timeout(self.stream_ttl(), &mut call).await {
+            if let Ok(answers) = timeout(self.stream_timeout(), &mut call).await {
                 return answers
                     .map(Response::into_inner)
                     .map_err(|status| self.error(&status));
             }
-            self.unless_late(unanswered)?;
+            self.check_timeout(unanswered)?;
         }
     }
 
     /// Fails if a replication stream has waited too long for an answer. The next stream then gets a
     /// new connection, because this one is dead or has a backlog.
-    fn unless_late(&self, unanswered: &Mutex<Unanswered>) -> Result<(), RpcError> {
-        let Some(limit) = unanswered.lock().give_up_if_late() else {
+    fn check_timeout(&self, unanswered: &Mutex<Unanswered>) -> Result<(), RpcError> {
+        let Some(limit) = unanswered.lock().expired_timeout() else {
             return Ok(());
         };
         reached!("network.replication-unanswered");
@@ -260,13 +260,13 @@ impl Network {
             return Ok(futures::stream::iter([Ok(answer)]).boxed());
         }
         let term = first.vote.leader_id.term;
-        let trace_parent = trace::of_entries(&first.entries);
+        let trace_parent = trace::entries_parent(&first.entries);
         let input = self.peers.commit_notices.delay(&first, input);
         let input = futures::stream::iter([first]).chain(input);
         if let Some(stand_in) = self.peers.stand_ins.of(self.target) {
             return Ok(stand_in_replies::replies(self.peers.clone(), stand_in, input).boxed());
         }
-        let unanswered = Unanswered::new(self.stream_ttl(), self.slowness.clone());
+        let unanswered = Unanswered::new(self.stream_timeout(), self.slowness.clone());
         let unanswered = Arc::new(Mutex::new(unanswered));
         let sent = unanswered.clone();
         let mut header = self.header(Duration::ZERO);
@@ -274,7 +274,7 @@ impl Network {
         let mut header = Some(header);
         let (peers, target) = (self.peers.clone(), self.target);
         let requests = input.map(move |request| {
-            this_leader_committed(&peers, &request);
+            note_commit_index(&peers, &request);
             let request = convert::append_to_wire(request, header.take());
             let compresses = request.header.is_none() && peers.compresses_for(target);
             let request = if compresses { request.compress() } else { request };
@@ -306,7 +306,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         }
         match self.purpose {
             Purpose::Heartbeat => self.heartbeat(rpc).await,
-            _ => self.append_within(rpc, self.stream_ttl()).await,
+            _ => self.append_within(rpc, self.stream_timeout()).await,
         }
     }
 
@@ -349,7 +349,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let ttl = self.stream_ttl();
+        let ttl = self.stream_timeout();
         let request = convert::vote_request_to_wire(&rpc, self.header(ttl));
         let mut client = self.client()?;
         let reply = self.call(RPCTypes::Vote, ttl, client.vote(request)).await?;
@@ -361,10 +361,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let ttl = self.stream_ttl();
+        let ttl = self.stream_timeout();
         let request = convert::vote_request_to_wire(&rpc, self.header(ttl));
         let mut client = self.client()?;
-        let check = || match self.peers.restraint.allows(rpc.vote.leader_id.term) {
+        let check = || match self.peers.restraint.allows_pre_vote(rpc.vote.leader_id.term) {
             true => Ok(()),
             false => Err(self.timed_out(RPCTypes::Vote, ttl)),
         };
@@ -390,7 +390,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         use wire::transfer_leader_reply::Result as Kind;
-        let ttl = self.stream_ttl();
+        let ttl = self.stream_timeout();
         let mut header = self.header(ttl);
         header.trace_parent.clone_from(&self.peers.transferring.lock());
         let request = wire::TransferLeaderRequest {
@@ -424,7 +424,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
 
 /// Records this leader's commit index before the request announces it. The rollback guard learns
 /// that a quorum holds these entries. Reads must include them, because the member may serve them.
-fn this_leader_committed(peers: &Peers, request: &AppendEntriesRequest<TypeConfig>) {
+fn note_commit_index(peers: &Peers, request: &AppendEntriesRequest<TypeConfig>) {
     if let Some(committed) = request.leader_commit {
         peers.announced.fetch_max(committed.index, Ordering::SeqCst);
         peers
@@ -445,13 +445,13 @@ struct Replies {
 impl Replies {
     /// The next answer for openraft, and `self` unless it is the last one.
     async fn next(mut self) -> Option<(AppendResult, Option<Self>)> {
-        let ttl = self.network.stream_ttl();
+        let ttl = self.network.stream_timeout();
         let answer = loop {
             if let Ok(answer) = timeout(ttl, self.answers.message()).await {
                 break answer;
             }
             let is_idle = self.unanswered.lock().is_empty();
-            if !is_idle && let Err(late) = self.network.unless_late(&self.unanswered) {
+            if !is_idle && let Err(late) = self.network.check_timeout(&self.unanswered) {
                 return Some((Err(late), None));
             }
         };

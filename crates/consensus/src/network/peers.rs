@@ -26,9 +26,9 @@ use crate::disk::rollback_guard::RollbackGuard;
 use crate::fatal::FatalSink;
 use crate::network::backoff_reset::BackoffReset;
 use crate::network::commit_notices::CommitNotices;
-use crate::network::confirmed::Confirmed;
-use crate::network::quiet::Quiet;
-use crate::network::restraint::Restraint;
+use crate::network::confirmed::LastQuorum;
+use crate::network::election_backoff::ElectionBackoff;
+use crate::network::heartbeat_pause::HeartbeatPause;
 use crate::network::stand_ins::StandIns;
 use crate::snapshot::deliveries::Deliveries;
 
@@ -36,23 +36,23 @@ use crate::snapshot::deliveries::Deliveries;
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// How long connecting may take. With TLS, that is two round trips, perhaps around the world.
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The keepalive ping timeout on a replication connection.
-const REPLICATION_PONG: Duration = Duration::from_secs(600);
+const PING_TIMEOUT: Duration = Duration::from_secs(600);
 /// The minimum time between two log messages about a member that rejects this node.
-const TELL_OF_REFUSALS: Duration = Duration::from_secs(60);
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The minimum time between two log messages about a member that cannot be sent a snapshot.
-const TELL_OF_SNAPSHOTS: Duration = Duration::from_secs(600);
+const SNAPSHOT_LOG_INTERVAL: Duration = Duration::from_secs(600);
 
 /// When a failure of each member was last logged.
-pub(crate) struct Told {
+pub(crate) struct LogThrottle {
     every: Duration,
     at: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
-impl Told {
+impl LogThrottle {
     fn every(every: Duration) -> Self {
-        Told {
+        LogThrottle {
             every,
             at: Mutex::default(),
         }
@@ -97,9 +97,9 @@ pub(crate) struct Peers {
     /// The W3C trace parent of the request that asked for the current transfer of leadership.
     pub(crate) transferring: Mutex<String>,
     /// When a quorum last confirmed a leader.
-    pub(crate) confirmed: Confirmed,
-    pub(crate) quiet: Quiet,
-    pub(crate) restraint: Restraint,
+    pub(crate) confirmed: LastQuorum,
+    pub(crate) quiet: HeartbeatPause,
+    pub(crate) restraint: ElectionBackoff,
     /// The messages that only tell members of a commit.
     pub(crate) commit_notices: CommitNotices,
     /// The highest log index that this node has told any member is committed.
@@ -123,9 +123,9 @@ pub(crate) struct Peers {
     /// The certificates for new channels.
     tls: Mutex<Option<PeerTls>>,
     /// Limits the log messages about members that reject this node.
-    pub(crate) told_of_refusals: Told,
+    pub(crate) told_of_refusals: LogThrottle,
     /// Limits the log messages about members that cannot be sent a snapshot.
-    pub(crate) told_of_snapshots: Told,
+    pub(crate) told_of_snapshots: LogThrottle,
 }
 
 impl Peers {
@@ -138,9 +138,9 @@ impl Peers {
         fatal: FatalSink,
     ) -> Self {
         Peers {
-            confirmed: Confirmed::new(&config),
-            quiet: Quiet::new(&config),
-            restraint: Restraint::new(&config),
+            confirmed: LastQuorum::new(&config),
+            quiet: HeartbeatPause::new(&config),
+            restraint: ElectionBackoff::new(&config),
             tls: Mutex::new(config.tls.clone()),
             config,
             applied,
@@ -158,8 +158,8 @@ impl Peers {
             caught_up: Mutex::default(),
             relays_failed: Mutex::default(),
             channels: Mutex::new(BTreeMap::new()),
-            told_of_refusals: Told::every(TELL_OF_REFUSALS),
-            told_of_snapshots: Told::every(TELL_OF_SNAPSHOTS),
+            told_of_refusals: LogThrottle::every(REFUSAL_LOG_INTERVAL),
+            told_of_snapshots: LogThrottle::every(SNAPSHOT_LOG_INTERVAL),
         }
     }
 
@@ -187,9 +187,9 @@ impl Peers {
                 .map_or_else(Bytes::new, |directory| Bytes::copy_from_slice(&directory)),
             held: Vec::new(),
             acknowledged: None,
-            founders: self.directories.told(),
+            founders: self.directories.wire_founders(),
         };
-        self.rollback_guard.tell(to, &mut header);
+        self.rollback_guard.fill_header(to, &mut header);
         header
     }
 
@@ -210,7 +210,7 @@ impl Peers {
     }
 
     /// Whether a node is in another region than this one.
-    pub(crate) fn is_far(&self, node: NodeId) -> bool {
+    pub(crate) fn is_remote(&self, node: NodeId) -> bool {
         let locations = self.locations.lock();
         let location = locations.get(&node);
         location.is_some_and(|location| location.is_far_from(&self.config.location))
@@ -218,7 +218,7 @@ impl Peers {
 
     /// Whether entries and rows for a node are compressed.
     pub(crate) fn compresses_for(&self, node: NodeId) -> bool {
-        self.config.compresses_between_regions && self.is_far(node)
+        self.config.compresses_between_regions && self.is_remote(node)
     }
 
     /// Uses other certificates from now on. The next message to each member opens a new connection.
@@ -264,13 +264,13 @@ impl Peers {
             // Pings queue behind the snapshot chunks, and a ping timeout would abort the transfer.
             Purpose::Snapshot => Duration::from_millis(self.config.snapshot_silence_ms_max).max(alive * 2),
             // Pings queue behind the entries. The stream's own timeout detects a dead connection.
-            Purpose::Replication => REPLICATION_PONG,
+            Purpose::Replication => PING_TIMEOUT,
         };
         let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
             .map_err(|error| {
                 Status::invalid_argument(format!("the peer address {address:?} is not valid: {error}"))
             })?
-            .connect_timeout(CONNECT)
+            .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(alive)
             .keep_alive_timeout(pong)
@@ -291,7 +291,7 @@ mod tests {
 
     #[test]
     fn a_refusal_is_told_at_once_and_then_once_a_minute() {
-        let told = Told::every(TELL_OF_REFUSALS);
+        let told = LogThrottle::every(REFUSAL_LOG_INTERVAL);
         let began = Instant::now();
         assert!(told.due(2, began));
         assert!(told.due(3, began), "each member's for itself");

@@ -25,9 +25,9 @@ use crate::status::SnapshotStep;
 use crate::type_config::Vote;
 
 /// How often the sender reports its progress to the leader.
-const REPORT: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the sender may take to apply the entries of the leader's snapshot.
-const CATCH_UP: Duration = Duration::from_secs(10);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Network {
     /// A member that is nearer to the receiver than this leader is, and has caught up.
@@ -77,7 +77,7 @@ impl Network {
                 return Ok(reply);
             } else if report.installing {
                 deliveries.heard(self.target);
-                deliveries.installs(self.target, report.share);
+                deliveries.note_installing(self.target, report.share);
             } else if report.sent_bytes > sent_bytes {
                 deliveries.sent(self.target, report.sent_bytes - sent_bytes, report.share);
                 sent_bytes = report.sent_bytes;
@@ -95,7 +95,7 @@ pub(crate) async fn send_for_leader(
 ) -> Result<BoxStream<'static, Result<wire::RelaySnapshotReply, Status>>, Status> {
     let (peers, receiver) = (&factory.peers, request.receiver);
     let vote = convert::vote_from_wire(request.vote)?;
-    let caught_up = timeout(CATCH_UP, peers.applied.wait(request.last_index_min)).await;
+    let caught_up = timeout(CATCH_UP_TIMEOUT, peers.applied.wait(request.last_index_min)).await;
     caught_up.map_err(|_| Status::unavailable("it has not caught up"))?;
     let snapshot = peers.fatal.unless_failed(raft.get_snapshot()).await;
     let snapshot = snapshot.and_then(Result::ok).flatten();
@@ -114,11 +114,11 @@ pub(crate) async fn send_for_leader(
     };
     let network = factory.network(receiver, addresses, Purpose::Snapshot);
     let transfer = async move { network.deliver(&vote, &snapshot.meta, view).await }.boxed();
-    let state = Some((transfer, Relaying(peers.clone(), receiver)));
+    let state = Some((transfer, RelayGuard(peers.clone(), receiver)));
     let replies = futures::stream::unfold(state, move |state| async move {
         let (mut transfer, relaying) = state?;
-        match timeout(REPORT, &mut transfer).await {
-            Ok(ended) => Some((ended.map(|reply| installed(reply, &vote)), None)),
+        match timeout(REPORT_INTERVAL, &mut transfer).await {
+            Ok(ended) => Some((ended.map(|reply| installed_reply(reply, &vote)), None)),
             Err(_) => Some((Ok(relaying.progress()), Some((transfer, relaying)))),
         }
     });
@@ -127,7 +127,7 @@ pub(crate) async fn send_for_leader(
 
 /// The final reply to the leader. If the receiver's answer was lost, the receiver must have
 /// accepted the leader's vote.
-fn installed(reply: Option<wire::SnapshotReply>, vote: &Vote) -> wire::RelaySnapshotReply {
+fn installed_reply(reply: Option<wire::SnapshotReply>, vote: &Vote) -> wire::RelaySnapshotReply {
     let vote = Some(convert::vote_to_wire(vote));
     wire::RelaySnapshotReply {
         installed: reply.or(Some(wire::SnapshotReply { vote })),
@@ -136,9 +136,9 @@ fn installed(reply: Option<wire::SnapshotReply>, vote: &Vote) -> wire::RelaySnap
 }
 
 /// A transfer to a member. The sender keeps its log for it until this is dropped.
-struct Relaying(Arc<Peers>, NodeId);
+struct RelayGuard(Arc<Peers>, NodeId);
 
-impl Relaying {
+impl RelayGuard {
     fn progress(&self) -> wire::RelaySnapshotReply {
         let status = self.0.deliveries.status(self.1);
         status.map_or_else(Default::default, |status| wire::RelaySnapshotReply {
@@ -150,7 +150,7 @@ impl Relaying {
     }
 }
 
-impl Drop for Relaying {
+impl Drop for RelayGuard {
     fn drop(&mut self) {
         self.0.deliveries.failed(self.1);
     }

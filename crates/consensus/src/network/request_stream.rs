@@ -17,12 +17,12 @@ use tokio::time::Instant;
 use tonic::{Response, Status, Streaming};
 
 /// Maximum number of requests that wait to be sent.
-const OWED_MAX: usize = 64;
+const QUEUED_MAX: usize = 64;
 
 /// A stream of requests `Q` and answers `A`. Any error ends it.
 pub(crate) struct RequestStream<Q, A> {
     questions: mpsc::Sender<Q>,
-    answers: Answers<A>,
+    answers: Responses<A>,
     /// When the unanswered requests were sent. The users of a stream keep this list short: they ask
     /// again only after an answer, or close the stream once it has been
     /// [silent](Self::silent_for) for too long.
@@ -30,9 +30,9 @@ pub(crate) struct RequestStream<Q, A> {
 }
 
 /// The requests, in the order they are sent.
-pub(crate) struct Questions<Q>(mpsc::Receiver<Q>);
+pub(crate) struct Requests<Q>(mpsc::Receiver<Q>);
 
-impl<Q> Stream for Questions<Q> {
+impl<Q> Stream for Requests<Q> {
     type Item = Q;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Q>> {
@@ -40,21 +40,21 @@ impl<Q> Stream for Questions<Q> {
     }
 }
 
-enum Answers<A> {
+enum Responses<A> {
     Opening(BoxFuture<'static, Result<Response<Streaming<A>>, Status>>),
     Open(Box<Streaming<A>>),
 }
 
 impl<Q: Send + 'static, A> RequestStream<Q, A> {
     /// Opens a stream. `call` starts the gRPC call, which runs only while an answer is awaited.
-    pub(crate) fn open<F>(call: impl FnOnce(Questions<Q>) -> F) -> Self
+    pub(crate) fn open<F>(call: impl FnOnce(Requests<Q>) -> F) -> Self
     where
         F: Future<Output = Result<Response<Streaming<A>>, Status>> + Send + 'static,
     {
-        let (questions, asked) = mpsc::channel(OWED_MAX);
+        let (questions, asked) = mpsc::channel(QUEUED_MAX);
         RequestStream {
             questions,
-            answers: Answers::Opening(Box::pin(call(Questions(asked)))),
+            answers: Responses::Opening(Box::pin(call(Requests(asked)))),
             owed: VecDeque::new(),
         }
     }
@@ -77,11 +77,11 @@ impl<Q: Send + 'static, A> RequestStream<Q, A> {
     pub(crate) fn poll_answer(&mut self, context: &mut Context<'_>) -> Poll<Result<A, Status>> {
         loop {
             match &mut self.answers {
-                Answers::Opening(opening) => match ready!(opening.poll_unpin(context)) {
-                    Ok(answers) => self.answers = Answers::Open(Box::new(answers.into_inner())),
+                Responses::Opening(opening) => match ready!(opening.poll_unpin(context)) {
+                    Ok(answers) => self.answers = Responses::Open(Box::new(answers.into_inner())),
                     Err(status) => return Poll::Ready(Err(status)),
                 },
-                Answers::Open(answers) => {
+                Responses::Open(answers) => {
                     let answer = ready!(answers.poll_next_unpin(context));
                     self.owed.pop_front();
                     return Poll::Ready(

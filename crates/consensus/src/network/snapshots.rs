@@ -33,7 +33,7 @@ use crate::snapshot::stream::bytes_of;
 use crate::type_config::{Snapshot, SnapshotMeta, TypeConfig, Vote};
 
 /// How often the progress of a snapshot is checked.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before the next attempt to send the same snapshot.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -70,7 +70,7 @@ impl Network {
             error
         })?;
         reached!("snapshot.sent");
-        self.peers.deliveries.arrived(self.target);
+        self.peers.deliveries.note_installed(self.target);
         self.peers.relays_failed.lock().remove(&self.target);
         let vote = match reply {
             Some(reply) => convert::vote_from_wire(reply.vote).map_err(|status| self.error(&status))?,
@@ -93,7 +93,7 @@ impl Network {
             // Check that the receiver is up before involving another member.
             self.offer(None).await?;
             let last = meta.last_log_id.map_or(0, |id| id.index);
-            self.peers.deliveries.begins(self.target, last);
+            self.peers.deliveries.note_start(self.target, last);
             match self.relay(sender, vote, last).await {
                 Ok(reply) => return Ok(Some(reply)),
                 Err(status) if status.code() == Code::ResourceExhausted => return Err(status),
@@ -109,7 +109,7 @@ impl Network {
     }
 
     /// Sends a snapshot with retries, until the member has installed it or starting over is better.
-    /// `None`: see [`Network::while_it_moves`].
+    /// `None`: see [`Network::await_install`].
     pub(super) async fn deliver(
         &self,
         vote: &Vote,
@@ -125,7 +125,7 @@ impl Network {
             disk_bytes: outgoing.disk_bytes(),
         };
         let mut answer = Ok(self.offer(Some(offer)).await?);
-        self.peers.deliveries.begins(self.target, last);
+        self.peers.deliveries.note_start(self.target, last);
         let began = Instant::now();
         let (mut rows_sent, mut advanced_at) = (0, began);
         loop {
@@ -133,7 +133,7 @@ impl Network {
                 Ok(answer) if answer.applied_next > last && rows_sent > 0 => return Ok(None),
                 Ok(answer) => {
                     let start = start_chunk(self.header(Duration::ZERO), vote, meta, answer.last_row);
-                    let failure = match Box::pin(self.attempt(outgoing.attempt(start), last)).await {
+                    let failure = match Box::pin(self.send_attempt(outgoing.attempt(start), last)).await {
                         Ok(reply) => return Ok(reply),
                         Err(failure) => failure,
                     };
@@ -186,7 +186,11 @@ impl Network {
     }
 
     /// Sends the messages of one attempt, and waits for the answer.
-    async fn attempt(&self, messages: Attempt, last: u64) -> Result<Option<wire::SnapshotReply>, Status> {
+    async fn send_attempt(
+        &self,
+        messages: Attempt,
+        last: u64,
+    ) -> Result<Option<wire::SnapshotReply>, Status> {
         let progress = Arc::new(Mutex::new(SnapshotProgress {
             at: Instant::now(),
             ended: false,
@@ -199,14 +203,14 @@ impl Network {
         };
         let chunks = futures::stream::unfold(sending, SendingSnapshot::next);
         let mut client = self.peers.client(&self.address(), self.purpose)?;
-        self.while_it_moves(&progress, last, client.install_snapshot(chunks))
+        self.await_install(&progress, last, client.install_snapshot(chunks))
             .await
     }
 
     /// Waits for the member's answer to a snapshot whose last log index is `last`. Gives up if the
     /// member accepts no chunk for too long, or later makes no progress installing the snapshot.
     /// `None` means that the answer was lost but the member has installed the snapshot.
-    async fn while_it_moves<T>(
+    async fn await_install<T>(
         &self,
         progress: &Mutex<SnapshotProgress>,
         last: u64,
@@ -216,12 +220,12 @@ impl Network {
         let mut answer = std::pin::pin!(answer);
         let mut broken = None;
         let mut storing_at = None;
-        let mut install = Install::begin();
+        let mut install = InstallProgress::begin();
         loop {
             if broken.is_some() {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             } else {
-                match timeout(LOOK, &mut answer).await {
+                match timeout(POLL_INTERVAL, &mut answer).await {
                     Ok(Ok(response)) => return Ok(Some(response.into_inner())),
                     Ok(Err(status)) => broken = Some(status),
                     Err(_) => {}
@@ -248,10 +252,10 @@ impl Network {
                     if let Some(error) = broken.take_if(|_| !reply.busy) {
                         return Err(error);
                     }
-                    install.heard(&reply);
+                    install.note_reply(&reply);
                     if reply.busy && reply.received_bytes > 0 {
                         let share = reply.installed_bytes as f64 / reply.received_bytes as f64;
-                        self.peers.deliveries.installs(self.target, share);
+                        self.peers.deliveries.note_installing(self.target, share);
                     }
                 }
                 Err(status) if status.code() == Code::FailedPrecondition => return Err(status),
@@ -305,7 +309,7 @@ impl Network {
         &self,
         offer: Option<wire::SnapshotOffer>,
     ) -> Result<wire::SnapshotProgressReply, Status> {
-        let ttl = self.call_ttl();
+        let ttl = self.call_timeout();
         let request = wire::SnapshotProgressRequest {
             header: Some(self.header(ttl)),
             offer,
@@ -402,7 +406,7 @@ impl SendingSnapshot {
 }
 
 /// What a member has reported about installing a snapshot.
-struct Install {
+struct InstallProgress {
     steps: u64,
     /// When the member last made progress.
     since: Instant,
@@ -410,16 +414,16 @@ struct Install {
     is_given_up: bool,
 }
 
-impl Install {
+impl InstallProgress {
     fn begin() -> Self {
-        Install {
+        InstallProgress {
             steps: 0,
             since: Instant::now(),
             is_given_up: false,
         }
     }
 
-    fn heard(&mut self, reply: &wire::SnapshotProgressReply) {
+    fn note_reply(&mut self, reply: &wire::SnapshotProgressReply) {
         self.is_given_up = !reply.busy;
         if self.steps != reply.steps {
             self.steps = reply.steps;

@@ -13,7 +13,7 @@ use crate::network::stand_ins::StandIn;
 use crate::type_config::{AppendResult, TypeConfig};
 
 /// The pause before checking again whether a majority has an entry.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The answers that openraft gets in place of a lost member's. They say that the member has stored
 /// an entry, but only once a majority of the remaining voters has really stored it.
@@ -40,7 +40,7 @@ where
                         let is_stored =
                             || peers.rollback_guard.is_matched_by(stand_in.term, &stand_in.goal, last.index);
                         while !is_stored() {
-                            tokio::time::sleep(LOOK_AGAIN).await;
+                            tokio::time::sleep(POLL_INTERVAL).await;
                         }
                     }
                     Some(last)

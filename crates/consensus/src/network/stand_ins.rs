@@ -29,9 +29,9 @@ impl Default for StandIns {
 
 impl StandIns {
     /// Stands in for the lost members until the result is dropped.
-    pub(crate) fn start(&self, stand_in: StandIn) -> Standing<'_> {
+    pub(crate) fn start(&self, stand_in: StandIn) -> StandInGuard<'_> {
         self.0.send_replace(Some(Arc::new(stand_in)));
-        Standing(self)
+        StandInGuard(self)
     }
 
     /// The stand-in that answers in place of `node`, if there is one.
@@ -41,7 +41,7 @@ impl StandIns {
     }
 
     /// Whether a half-done change is being ended.
-    pub(crate) fn are_there(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         self.0.borrow().is_some()
     }
 
@@ -60,9 +60,9 @@ impl StandIns {
 }
 
 /// Ends the stand-in when it is dropped.
-pub(crate) struct Standing<'a>(&'a StandIns);
+pub(crate) struct StandInGuard<'a>(&'a StandIns);
 
-impl Drop for Standing<'_> {
+impl Drop for StandInGuard<'_> {
     fn drop(&mut self) {
         self.0.0.send_replace(None);
     }

@@ -4,7 +4,7 @@
 //! ReadIndex), and returns an index. The read may look at the state once that index is applied. All
 //! reads that wait when a round begins share it, and later ones wait for the next round, so a round
 //! costs the same for one reader as for a thousand. The next round begins while the answers to the
-//! previous one are still on their way ([`Pace`]).
+//! previous one are still on their way ([`RoundPacer`]).
 //!
 //! [`Barrier`] serves this node's readers. It asks the leader, or confirms that this node leads
 //! ([`OwnRounds`]), and waits until this node has applied the index.
@@ -44,10 +44,10 @@ use crate::metric_definitions::{BARRIER_BATCH_READERS, BARRIER_ROUND_READERS, BA
 use crate::network::convert;
 use crate::network::peers::{Peers, Purpose};
 use crate::network::request_stream::RequestStream;
+use crate::reads::leader_state::LeaderError;
 use crate::reads::own_rounds::OwnRounds;
-use crate::reads::pace::Pace;
-use crate::reads::standing::LeaderError;
-use crate::runtime::{Shared, others_first, stopped, timeout, timeout_at};
+use crate::reads::pace::RoundPacer;
+use crate::runtime::{SharedQueue, stopped, timeout, timeout_at, yield_to_others};
 use crate::status::ReadPoint;
 use crate::trace;
 
@@ -55,9 +55,9 @@ use crate::trace;
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// An attempt may take the remaining time divided by this number, which leaves time for further
 /// attempts.
-const ATTEMPT_SHARE: u32 = 4;
+const TIMEOUT_DIVISOR: u32 = 4;
 /// Maximum number of remembered rounds whose index is not applied yet.
-const POINTS_MAX: usize = 64;
+const ROUNDS_KEPT_MAX: usize = 64;
 
 struct Reader {
     deadline: Instant,
@@ -71,7 +71,7 @@ struct Readers(Vec<Reader>);
 
 impl Readers {
     /// Removes readers that gave up. Returns the latest deadline of the remaining readers, if any.
-    fn wait_until(&mut self) -> Option<Instant> {
+    fn latest_deadline(&mut self) -> Option<Instant> {
         self.0.retain(|reader| !reader.reply.is_closed());
         self.0.iter().map(|reader| reader.deadline).max()
     }
@@ -88,9 +88,9 @@ impl Readers {
 /// once, so answers may be out of order. That can make the state seem older than it is, but never
 /// newer.
 #[derive(Debug, Default)]
-struct Points(VecDeque<(Instant, u64)>);
+struct RoundHistory(VecDeque<(Instant, u64)>);
 
-impl Points {
+impl RoundHistory {
     /// Adds a round. Removes earlier ones with the same or a higher index, because the new round
     /// proves that the state is more recent. If too many rounds wait for their index to be applied,
     /// the second oldest is removed. The oldest is kept, because its index will be applied first.
@@ -99,7 +99,7 @@ impl Points {
         while self.0.back().is_some_and(|(_, last)| *last >= index) {
             self.0.pop_back();
         }
-        if self.0.len() == POINTS_MAX {
+        if self.0.len() == ROUNDS_KEPT_MAX {
             self.0.remove(1);
         }
         self.0.push_back((began, index));
@@ -125,7 +125,7 @@ impl Points {
 pub(crate) struct Barrier {
     queue: mpsc::UnboundedSender<Reader>,
     applied: Arc<Applied>,
-    points: Arc<Mutex<Points>>,
+    points: Arc<Mutex<RoundHistory>>,
     /// How long a reader waits for its index to be applied before it asks for another round.
     ask_again: Duration,
     /// Number of waiting readers.
@@ -137,7 +137,7 @@ pub(crate) struct Barrier {
 impl Barrier {
     pub(crate) fn start(parts: &GroupParts, recovered: &watch::Receiver<bool>) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel();
-        let points: Arc<Mutex<Points>> = Arc::default();
+        let points: Arc<Mutex<RoundHistory>> = Arc::default();
         let peers = &parts.peers;
         let task = Rounds {
             raft: parts.raft.clone(),
@@ -148,7 +148,7 @@ impl Barrier {
             pace: Mutex::default(),
             recovered: recovered.clone(),
             stopping: parts.stopping.clone(),
-            waiting: Shared::new(waiting),
+            waiting: SharedQueue::new(waiting),
             points: points.clone(),
         };
         tokio::spawn(peers.fatal.clone().guard("the read barrier", task.run()));
@@ -162,15 +162,15 @@ impl Barrier {
         }
     }
 
-    /// Passes a barrier; see [`Group::read_barrier`](crate::Group::read_barrier).
+    /// Waits for a read barrier; see [`Group::read_barrier`](crate::Group::read_barrier).
     pub(crate) async fn pass(&self, deadline: Instant) -> Result<ReadPoint, BarrierError> {
-        let _counted = Counted::begin(&self.readers);
-        timeout_at(deadline, self.passed(deadline))
+        let _counted = ReaderGuard::begin(&self.readers);
+        timeout_at(deadline, self.pass_inner(deadline))
             .await
             .unwrap_or(Err(BarrierError::Timeout))
     }
 
-    async fn passed(&self, deadline: Instant) -> Result<ReadPoint, BarrierError> {
+    async fn pass_inner(&self, deadline: Instant) -> Result<ReadPoint, BarrierError> {
         let mut point = self.join(deadline).await?;
         loop {
             if point.index < self.applied.next_index() {
@@ -227,16 +227,16 @@ impl Barrier {
 }
 
 /// Counts a waiting reader until it is dropped.
-struct Counted<'a>(&'a AtomicU64);
+struct ReaderGuard<'a>(&'a AtomicU64);
 
-impl<'a> Counted<'a> {
+impl<'a> ReaderGuard<'a> {
     fn begin(count: &'a AtomicU64) -> Self {
         count.fetch_add(1, Ordering::Relaxed);
-        Counted(count)
+        ReaderGuard(count)
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for ReaderGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -255,11 +255,11 @@ struct Rounds {
     peers: Arc<Peers>,
     /// The streams that no round is using.
     streams: Mutex<Vec<LeaderStream>>,
-    pace: Mutex<Pace>,
+    pace: Mutex<RoundPacer>,
     recovered: watch::Receiver<bool>,
     stopping: watch::Receiver<bool>,
-    waiting: Shared<Reader>,
-    points: Arc<Mutex<Points>>,
+    waiting: SharedQueue<Reader>,
+    points: Arc<Mutex<RoundHistory>>,
 }
 
 impl Rounds {
@@ -286,7 +286,7 @@ impl Rounds {
                     // On a busy node, yield so that more readers can join the round. A lone reader
                     // does not wait.
                     if was_shared || !running.is_empty() {
-                        others_first().await;
+                        yield_to_others().await;
                         readers.extend(self.waiting.take_waiting());
                     }
                     was_shared = readers.len() > 1;
@@ -317,7 +317,7 @@ impl Rounds {
     /// Every attempt begins after all its readers have arrived, so the first success serves all.
     async fn round(&self, readers: &mut Readers) -> Result<ReadPoint, BarrierError> {
         let mut why = String::from("the time for the read was over before a round could begin");
-        let Some(deadline) = readers.wait_until() else {
+        let Some(deadline) = readers.latest_deadline() else {
             return Err(BarrierError::NoLeader { why });
         };
         let count = readers.0.len() as f64;
@@ -337,7 +337,7 @@ impl Rounds {
         }
         loop {
             // The deadline of a reader that gave up must not prolong this round.
-            let Some(deadline) = readers.wait_until() else {
+            let Some(deadline) = readers.latest_deadline() else {
                 return Err(BarrierError::NoLeader { why });
             };
             let began = Instant::now();
@@ -378,11 +378,11 @@ impl Rounds {
             (leader, node)
         };
         let remaining = deadline.saturating_duration_since(Instant::now());
-        let ttl = match leader.is_some_and(|leader| self.peers.is_far(leader)) {
+        let ttl = match leader.is_some_and(|leader| self.peers.is_remote(leader)) {
             // A round trip to a distant leader may leave no time for a retry, so the attempt gets a
             // longer timeout.
             true => remaining.min(Duration::from_millis(self.peers.config.election_timeout_ms_max) * 2),
-            false => attempt_ttl(remaining, &self.peers.config),
+            false => attempt_timeout(remaining, &self.peers.config),
         };
         match (leader, address) {
             (Some(id), _) if id == self.peers.config.node_id => match timeout(ttl, self.rounds.run()).await {
@@ -401,10 +401,10 @@ impl Rounds {
             // A leader that is cut off may answer late or never. So this stops waiting when another
             // leader is elected, and the next attempt asks that leader.
             (Some(id), Some(addresses)) => {
-                let succeeded = succeeded(self.raft.clone(), id);
+                let succeeded = wait_leader_change(self.raft.clone(), id);
                 tokio::select! {
                     biased;
-                    answer = self.ask(id, addresses.peer, ttl, trace_parent) => answer,
+                    answer = self.ask_leader(id, addresses.peer, ttl, trace_parent) => answer,
                     () = succeeded => Err(format!("another node replaced node {id} as the leader")),
                 }
             }
@@ -415,9 +415,10 @@ impl Rounds {
         }
     }
 
-    /// Asks the leader. The request includes the term of this node's vote, read after all of these
-    /// reads began, so that the leader can count this node as a voter that confirms it.
-    async fn ask(
+    /// Asks the leader for a read index. The request includes the term of this node's vote, read
+    /// after all of these reads began, so that the leader can count this node as a voter that
+    /// confirms it.
+    async fn ask_leader(
         &self,
         leader: NodeId,
         address: String,
@@ -488,7 +489,7 @@ impl Rounds {
 }
 
 /// Waits until a node other than `leader` leads.
-async fn succeeded(raft: Raft, leader: NodeId) {
+async fn wait_leader_change(raft: Raft, leader: NodeId) {
     let mut receiver = raft.metrics();
     loop {
         let now = receiver.borrow_and_update().current_leader;
@@ -504,10 +505,10 @@ async fn succeeded(raft: Raft, leader: NodeId) {
 
 /// Timeout of one attempt. It is long enough for an answer, but leaves time to ask the next leader
 /// if this one has just failed.
-fn attempt_ttl(remaining: Duration, config: &ConsensusConfig) -> Duration {
+fn attempt_timeout(remaining: Duration, config: &ConsensusConfig) -> Duration {
     let least = Duration::from_millis(config.heartbeat_interval_ms * 2);
     let most = Duration::from_millis(config.election_timeout_ms_max);
-    (remaining / ATTEMPT_SHARE).max(least).min(most).min(remaining)
+    (remaining / TIMEOUT_DIVISOR).max(least).min(most).min(remaining)
 }
 
 #[cfg(test)]
@@ -520,7 +521,7 @@ mod tests {
     /// A node's barrier whose rounds return these indexes in turn.
     fn answering(indexes: Vec<u64>) -> (Barrier, Arc<Applied>, watch::Sender<bool>) {
         let (queue, mut waiting) = mpsc::unbounded_channel::<Reader>();
-        let applied = Applied::nothing();
+        let applied = Applied::empty();
         let reached = applied.clone();
         tokio::spawn(async move {
             let first = indexes.first().copied();
@@ -532,7 +533,7 @@ mod tests {
             // one already is.
             let _last = waiting.recv().await;
             if let Some(first) = first.filter(|first| reached.next_index() <= *first) {
-                reached.reach(first);
+                reached.advance_to(first);
             }
             std::future::pending::<()>().await;
         });
@@ -559,7 +560,7 @@ mod tests {
     #[tokio::test]
     async fn an_index_that_is_never_committed_is_not_waited_for() {
         let (barrier, applied, _stop) = answering(vec![301, 202]);
-        applied.reach(202);
+        applied.advance_to(202);
         assert_eq!(barrier.pass(in_a_minute()).await, Ok(at(202)));
     }
 
@@ -584,9 +585,9 @@ mod tests {
         let (patient, gives_up) = reader(60);
         let (other, _waits) = reader(2);
         let mut readers = Readers(vec![patient, other]);
-        assert_eq!(readers.wait_until(), Some(now + Duration::from_secs(60)));
+        assert_eq!(readers.latest_deadline(), Some(now + Duration::from_secs(60)));
         drop(gives_up);
-        assert_eq!(readers.wait_until(), Some(now + Duration::from_secs(2)));
+        assert_eq!(readers.latest_deadline(), Some(now + Duration::from_secs(2)));
         assert_eq!(readers.0.len(), 1);
     }
 
@@ -594,20 +595,20 @@ mod tests {
     fn staleness_stays_known_however_many_rounds_an_apply_is_behind() {
         let began = |number: u64| Instant::now() + Duration::from_secs(number);
         let first = began(0);
-        let mut points = Points::default();
+        let mut points = RoundHistory::default();
         points.note(first, 5, 0);
         assert_eq!(points.newest_applied(5), None, "it is not applied");
         for number in 1..=1_000 {
             points.note(began(number), 5 + number, 6);
             assert_eq!(points.newest_applied(6), Some(first), "round {number}");
         }
-        assert_eq!(points.0.len(), POINTS_MAX);
+        assert_eq!(points.0.len(), ROUNDS_KEPT_MAX);
         let newest = points.newest_applied(1_006).unwrap();
         assert!(newest > began(900), "what is applied is forgotten");
         assert_eq!(points.0.len(), 1);
 
         // An index that is never committed does not block later ones.
-        let mut points = Points::default();
+        let mut points = RoundHistory::default();
         points.note(first, 301, 202);
         for number in 1..=100 {
             points.note(began(number), 202, 202);
@@ -615,7 +616,7 @@ mod tests {
         assert!(points.newest_applied(203).unwrap() > began(90));
 
         // Nothing is applied for a long time. The first index will be the first to be applied.
-        let mut points = Points::default();
+        let mut points = RoundHistory::default();
         for number in 0..1_000 {
             points.note(if number == 0 { first } else { began(number) }, number, 0);
         }
@@ -625,7 +626,7 @@ mod tests {
     #[test]
     fn an_attempt_leaves_time_for_the_next_leader() {
         let config = ConsensusConfig::new(ClusterId(Uuid::nil()), 1);
-        let ttl = |ms| attempt_ttl(Duration::from_millis(ms), &config).as_millis();
+        let ttl = |ms| attempt_timeout(Duration::from_millis(ms), &config).as_millis();
         assert_eq!(ttl(30_000), 1_000);
         assert_eq!(ttl(1_200), 300);
         assert_eq!(ttl(400), 200);

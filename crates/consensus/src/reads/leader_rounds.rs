@@ -30,8 +30,8 @@ use crate::config::PeerAddresses;
 use crate::group_parts::GroupParts;
 use crate::network::peers::{Peers, Purpose};
 use crate::network::request_stream::RequestStream;
-use crate::reads::standing::{Core, LeaderError, Standing};
-use crate::runtime::{Shared, stopped, timeout};
+use crate::reads::leader_state::{LeaderError, LeaderState, RaftAccess};
+use crate::runtime::{SharedQueue, stopped, timeout};
 use crate::type_config::{LogId, StoredMembership};
 
 /// Number of rounds that run at once. With one, all readers would wait for the same answer, be
@@ -40,14 +40,14 @@ use crate::type_config::{LogId, StoredMembership};
 pub(crate) const ROUNDS_AT_ONCE: usize = 2;
 
 /// How long the leader waits for the voters it asked first before it asks the others too.
-const PATIENCE: Duration = Duration::from_millis(10);
+const HEDGE_DELAY: Duration = Duration::from_millis(10);
 
 type LeaderReply = oneshot::Sender<Result<LogId, LeaderError>>;
 
 /// The term of the vote of a follower that asks for a read index. The follower looks up this term
 /// after its reads have begun. So it had not voted in a later term when they began.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Vouched {
+pub(crate) struct FollowerVote {
     pub(crate) node: NodeId,
     pub(crate) term: u64,
 }
@@ -56,15 +56,15 @@ pub(crate) struct Vouched {
 #[derive(Clone)]
 pub(crate) struct LeaderRounds {
     queue: mpsc::UnboundedSender<LeaderReply>,
-    core: Core,
+    core: RaftAccess,
 }
 
 impl LeaderRounds {
     pub(crate) fn start(parts: &GroupParts) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel::<LeaderReply>();
         let peers = &parts.peers;
-        let core = Core::of(parts);
-        let waiting = Shared::new(waiting);
+        let core = RaftAccess::of(parts);
+        let waiting = SharedQueue::new(waiting);
         for _ in 0..ROUNDS_AT_ONCE {
             let rounds = Rounds::new(core.clone(), peers.clone());
             let serves = rounds.serve(waiting.clone(), parts.stopping.clone());
@@ -83,8 +83,8 @@ impl LeaderRounds {
 
     /// Like [`join`](Self::join), for a follower that sends the term of its vote. If this vote
     /// confirms the leader, and the two nodes are a quorum, no other voter is asked.
-    pub(crate) async fn join_vouching(&self, vouched: Vouched) -> Result<LogId, LeaderError> {
-        let standing = self.core.standing().await?;
+    pub(crate) async fn join_with_vote(&self, vouched: FollowerVote) -> Result<LogId, LeaderError> {
+        let standing = self.core.leader_state().await?;
         if standing.is_confirmed_by(vouched.term) && standing.is_quorum(&[self.core.node, vouched.node]) {
             reached!("barrier.vouched-for");
             return Ok(standing.read);
@@ -95,7 +95,7 @@ impl LeaderRounds {
 
 /// Runs one round at a time, with its own streams.
 pub(super) struct Rounds {
-    core: Core,
+    core: RaftAccess,
     peers: Arc<Peers>,
     /// The number of the last round.
     number: u64,
@@ -106,7 +106,7 @@ pub(super) struct Rounds {
 }
 
 impl Rounds {
-    pub(super) fn new(core: Core, peers: Arc<Peers>) -> Self {
+    pub(super) fn new(core: RaftAccess, peers: Arc<Peers>) -> Self {
         Rounds {
             core,
             peers,
@@ -117,7 +117,7 @@ impl Rounds {
     }
 
     /// Runs one round after another, each for all readers that wait when it begins.
-    async fn serve(mut self, waiting: Shared<LeaderReply>, stopping: watch::Receiver<bool>) {
+    async fn serve(mut self, waiting: SharedQueue<LeaderReply>, stopping: watch::Receiver<bool>) {
         let mut stopped = std::pin::pin!(stopped(stopping));
         loop {
             let readers = tokio::select! {
@@ -148,7 +148,7 @@ impl Rounds {
 
     /// Runs one round. Returns the index that reads which began before this call must wait for.
     async fn run(&mut self) -> Result<LogId, LeaderError> {
-        let standing = self.core.standing().await;
+        let standing = self.core.leader_state().await;
         if let Err(LeaderError::NotLeader(_)) = standing {
             self.membership = None;
             self.voters.clear();
@@ -158,9 +158,9 @@ impl Rounds {
     }
 
     /// Waits until a quorum confirms that no later leader was elected before this call.
-    pub(super) async fn confirm(&mut self, standing: &Standing) -> Result<(), LeaderError> {
+    pub(super) async fn confirm(&mut self, standing: &LeaderState) -> Result<(), LeaderError> {
         self.number += 1;
-        self.meet(&standing.membership);
+        self.update_voters(&standing.membership);
 
         let ends = Instant::now() + Duration::from_millis(self.peers.config.election_timeout_ms_max);
         let mut confirmed = vec![self.core.node];
@@ -178,7 +178,7 @@ impl Rounds {
                 reached!("barrier.no-quorum");
                 return Err(LeaderError::Failed("no quorum confirmed this leader".into()));
             }
-            let answer = timeout(PATIENCE, answer(&mut self.voters, self.number)).await;
+            let answer = timeout(HEDGE_DELAY, next_answer(&mut self.voters, self.number)).await;
             let waited = answer.is_err();
             match answer {
                 Ok((voter, Ok(term))) if standing.is_confirmed_by(term) => {
@@ -208,7 +208,7 @@ impl Rounds {
                     reached!("barrier.voters-slow");
                     // If this leader has been deposed, the voters' answers are useless.
                     if !self.core.seems_to_lead(standing.term) {
-                        self.core.standing().await?;
+                        self.core.leader_state().await?;
                     }
                 }
             }
@@ -225,7 +225,7 @@ impl Rounds {
     }
 
     /// Sets `voters` to the voters of `membership`, and keeps the streams that are open to them.
-    fn meet(&mut self, membership: &Arc<StoredMembership>) {
+    fn update_voters(&mut self, membership: &Arc<StoredMembership>) {
         if self
             .membership
             .as_ref()
@@ -254,11 +254,11 @@ impl Rounds {
     }
 }
 
-/// Another voter.
+/// A voter other than this node, which the leader asks for confirmation.
 struct Voter {
     id: NodeId,
     addresses: PeerAddresses,
-    /// The last round in which it was asked.
+    /// The last round in which the voter was asked.
     asked_in: u64,
     /// The stream to the voter, if it is open.
     stream: Option<RequestStream<wire::ConfirmLeaderRequest, wire::ConfirmLeaderReply>>,
@@ -315,7 +315,7 @@ impl Voter {
 }
 
 /// The next answer in this round, and the position of the voter that gave it.
-async fn answer(voters: &mut [Voter], round: u64) -> (usize, Result<u64, Status>) {
+async fn next_answer(voters: &mut [Voter], round: u64) -> (usize, Result<u64, Status>) {
     poll_fn(|context| {
         for (at, voter) in voters.iter_mut().enumerate() {
             if let Poll::Ready(answer) = voter.poll_answer(context, round) {

@@ -6,6 +6,6 @@
 
 pub(crate) mod barrier;
 pub(crate) mod leader_rounds;
+pub(crate) mod leader_state;
 mod own_rounds;
 mod pace;
-pub(crate) mod standing;

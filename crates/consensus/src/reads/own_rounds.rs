@@ -1,8 +1,8 @@
 //! The leader's quorum rounds for its own readers.
 //!
 //! Passing work to another task may wake a thread, which adds latency for a lone reader. So the
-//! barrier's task runs these rounds itself, and most rounds reuse the last [`Standing`] instead of
-//! asking Raft's task. It is still valid if this node has neither voted in a later term nor
+//! barrier's task runs these rounds itself, and most rounds reuse the last [`LeaderState`] instead
+//! of asking Raft's task. It is still valid if this node has neither voted in a later term nor
 //! appended a membership. Only the commit index may have advanced. But a client can have seen an
 //! entry only if this node has applied it or announced its commit to another member, and both
 //! indexes are tracked here before any client can see the entry.
@@ -21,26 +21,26 @@ use crate::group_parts::GroupParts;
 use crate::log::store::LogStore;
 use crate::network::peers::Peers;
 use crate::reads::leader_rounds::{ROUNDS_AT_ONCE, Rounds};
-use crate::reads::standing::{Core, LeaderError, Standing};
+use crate::reads::leader_state::{LeaderError, LeaderState, RaftAccess};
 use crate::status::ReadPoint;
 
 /// Raft's task is asked again after this long, so that a node whose Raft has stopped does not seem
 /// to lead. No read relies on this time.
-const ASK_AGAIN: Duration = Duration::from_millis(50);
+const STATE_CACHE_TTL: Duration = Duration::from_millis(50);
 
 pub(super) struct OwnRounds {
-    core: Core,
+    core: RaftAccess,
     log: LogStore,
     peers: Arc<Peers>,
     /// The idle round runners. If a round is cancelled, its runner is dropped too, so no later
     /// round receives its answers.
     idle: Mutex<Vec<Rounds>>,
-    last: Mutex<Option<Known>>,
+    last: Mutex<Option<CachedState>>,
 }
 
 /// A cached answer from Raft's task.
-struct Known {
-    standing: Standing,
+struct CachedState {
+    standing: LeaderState,
     /// [`LogStore::memberships`] before Raft was asked.
     memberships: u64,
     asked: Instant,
@@ -49,7 +49,7 @@ struct Known {
 impl OwnRounds {
     pub(super) fn new(parts: &GroupParts) -> Self {
         OwnRounds {
-            core: Core::of(parts),
+            core: RaftAccess::of(parts),
             log: parts.log.clone(),
             peers: parts.peers.clone(),
             idle: Mutex::default(),
@@ -60,7 +60,7 @@ impl OwnRounds {
     /// Runs one round. Returns the point that local reads which began before this call must wait
     /// for.
     pub(super) async fn run(&self) -> Result<ReadPoint, LeaderError> {
-        let standing = self.standing().await?;
+        let standing = self.leader_state().await?;
         let announced = match planted!("announced-commit-overlooked") {
             true => 0,
             false => self.peers.announced.load(Ordering::SeqCst),
@@ -80,19 +80,19 @@ impl OwnRounds {
 
     /// The term and the voters as of some time after this call began. The commit index may be
     /// older.
-    async fn standing(&self) -> Result<Standing, LeaderError> {
+    async fn leader_state(&self) -> Result<LeaderState, LeaderError> {
         let (term, memberships, asked) = (self.log.voted_term(), self.log.memberships(), Instant::now());
-        let holds = |known: &&Known| {
+        let holds = |known: &&CachedState| {
             known.standing.is_settled
                 && (known.standing.term, known.memberships) == (term, memberships)
-                && asked < known.asked + ASK_AGAIN
+                && asked < known.asked + STATE_CACHE_TTL
         };
         if let Some(known) = self.last.lock().as_ref().filter(holds) {
             reached!("barrier.standing-known");
             return Ok(known.standing.clone());
         }
-        let standing = self.core.standing().await?;
-        *self.last.lock() = Some(Known {
+        let standing = self.core.leader_state().await?;
+        *self.last.lock() = Some(CachedState {
             standing: standing.clone(),
             memberships,
             asked,

@@ -10,18 +10,18 @@ use std::time::Duration;
 use crate::reads::leader_rounds::ROUNDS_AT_ONCE;
 
 /// The interval between the rounds of a member that is far from the leader.
-const SPACING: Duration = Duration::from_millis(10);
+const ROUND_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum number of rounds in progress. It is enough for any distance on Earth.
 const ROUNDS_MAX: usize = 48;
 
 /// Paces a member's read rounds by its measured round-trip time to the leader.
 #[derive(Debug, Default, Clone, Copy)]
-pub(super) struct Pace {
+pub(super) struct RoundPacer {
     /// The round-trip times of the last rounds, newest first.
     round_trips: [Duration; 3],
 }
 
-impl Pace {
+impl RoundPacer {
     /// Notes how long a round took. Zero: this node leads.
     pub(super) fn note(&mut self, round_trip: Duration) {
         self.round_trips.rotate_right(1);
@@ -44,7 +44,7 @@ impl Pace {
 
     /// The minimum interval between the starts of two rounds. `None`: the leader is near.
     pub(super) fn spacing(&self) -> Option<Duration> {
-        (self.round_trip() > SPACING * ROUNDS_AT_ONCE as u32).then_some(SPACING)
+        (self.round_trip() > ROUND_INTERVAL * ROUNDS_AT_ONCE as u32).then_some(ROUND_INTERVAL)
     }
 }
 
@@ -55,7 +55,7 @@ mod tests {
     #[test]
     fn only_a_far_member_has_many_rounds() {
         let after = |round_trips_ms: [u64; 3]| {
-            let mut pace = Pace::default();
+            let mut pace = RoundPacer::default();
             round_trips_ms
                 .map(Duration::from_millis)
                 .into_iter()
@@ -63,7 +63,7 @@ mod tests {
             (pace.rounds(), pace.spacing())
         };
         assert_eq!(after([1, 900, 900]), (2, None));
-        assert_eq!(after([155, 170, 400]), (17, Some(SPACING)));
-        assert_eq!(after([5_000; 3]), (ROUNDS_MAX, Some(SPACING)));
+        assert_eq!(after([155, 170, 400]), (17, Some(ROUND_INTERVAL)));
+        assert_eq!(after([5_000; 3]), (ROUNDS_MAX, Some(ROUND_INTERVAL)));
     }
 }

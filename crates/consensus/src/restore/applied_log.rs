@@ -183,8 +183,8 @@ mod tests {
         let large = EncodedCommand(Bytes::from(vec![0; READ_BYTES]));
         let entry = |index| LogEntry::new(log_id(1, index), Payload::Normal(large.clone()));
         log.append((0..6).map(entry), IOFlushed::noop()).await.unwrap();
-        let applied = Applied::nothing();
-        applied.reach(5);
+        let applied = Applied::empty();
+        applied.advance_to(5);
         let reader = AppliedLog::new(log, applied);
         let asked = 2 * READ_BYTES;
         for from in [0, 1, 2] {
@@ -201,11 +201,11 @@ mod tests {
         let mut log = LogStore::open(engine, writer, ShardId(0), 1 << 20).unwrap();
         let entry = |index| LogEntry::new(log_id(1 + index / 4, index), Payload::Blank);
         log.append((0..10).map(entry), IOFlushed::noop()).await.unwrap();
-        let applied = Applied::nothing();
+        let applied = Applied::empty();
         let reader = AppliedLog::new(log.clone(), applied.clone());
         assert!(reader.read(0, 1_000).await.unwrap().is_none());
 
-        applied.reach(7);
+        applied.advance_to(7);
         let shape = |part: &LogPart| (part.previous_term(), part.first(), part.last().index);
         assert_eq!(shape(&reader.read(0, 1_000).await.unwrap().unwrap()), (0, 0, 7));
         let mut part = reader.read(4, 1_000).await.unwrap().unwrap();

@@ -35,10 +35,10 @@ pub struct Bookmark {
     #[prost(bytes = "bytes", tag = "3")]
     last_row: Bytes,
     #[prost(message, required, tag = "4")]
-    of_rows: Hashing,
+    of_rows: ResumableHash,
     /// The running hash of the chunk checksums, as sent in a snapshot's end message.
     #[prost(message, required, tag = "5")]
-    pub(super) of_checksums: Hashing,
+    pub(super) of_checksums: ResumableHash,
 }
 
 impl std::fmt::Debug for Bookmark {
@@ -108,7 +108,7 @@ pub(super) fn named_row(name: &Bytes) -> Option<(Family, Bytes)> {
 /// A running BLAKE3 hash whose state can be stored.
 #[derive(Clone, Message)]
 #[prost(skip_debug)]
-pub(super) struct Hashing {
+pub(super) struct ResumableHash {
     /// The number of blocks that are hashed.
     #[prost(uint64, tag = "1")]
     blocks: u64,
@@ -121,7 +121,7 @@ pub(super) struct Hashing {
     rest: Vec<u8>,
 }
 
-impl Hashing {
+impl ResumableHash {
     pub(super) fn add(&mut self, mut input: &[u8]) {
         while !input.is_empty() {
             if self.rest.len() == BLOCK_BYTES {
@@ -173,10 +173,10 @@ mod tests {
         let input: Vec<u8> = (0..9 * BLOCK_BYTES).map(|at| (at % 251) as u8).collect();
         let lengths = (0..9).flat_map(|blocks| [0, 1, 1_025].map(|more| blocks * BLOCK_BYTES + more));
         for length in lengths {
-            let mut hashing = Hashing::default();
+            let mut hashing = ResumableHash::default();
             for part in input[..length].chunks(20_000) {
                 hashing.add(part);
-                hashing = Hashing::decode(&hashing.encode_to_vec()[..]).unwrap();
+                hashing = ResumableHash::decode(&hashing.encode_to_vec()[..]).unwrap();
                 assert!(hashing.is_valid());
             }
             assert_eq!(blake3::hash(&input[..length]), hashing.hash(), "{length}");

@@ -11,7 +11,8 @@
 //!    ([`crate::restore::new_cluster`]).
 //!
 //! A retry with the same backup resumes where it was interrupted: at the last staged table, at the
-//! [`Mark`] of step 3, or at the last applied entry. A retry with another backup starts over.
+//! [`RestoreMark`] of step 3, or at the last applied entry. A retry with another backup starts
+//! over.
 //!
 //! The new cluster's log continues after the last index of the state, because the keys of change
 //! events contain log indexes.
@@ -28,22 +29,22 @@ use holdfast_types::{ClusterId, Family, NodeId, RowKind, ShardId};
 use prost::Message;
 use uuid::Uuid;
 
-use crate::apply::applied::Stored;
+use crate::apply::applied::StoredState;
 use crate::disk::codec::{self, Identity};
-use crate::disk::identity::UNFINISHED;
+use crate::disk::identity::FORMAT_UNFINISHED;
 use crate::disk::keys;
 use crate::restore::amend::{self, Amending};
 use crate::restore::bookmark::{Bookmark, RowsSummary, named_row, row_name};
 use crate::restore::new_cluster::NewCluster;
-use crate::restore::state_export::{Content, DamagedChunk, rows_of};
+use crate::restore::state_export::{ChunkContent, DamagedChunk, rows_of};
 use crate::snapshot::staging::{self, NoRoom, Stager};
-use crate::snapshot::stream::Checks;
-use crate::snapshot::{Progress, Walk};
+use crate::snapshot::stream::ChunkChecks;
+use crate::snapshot::{Progress, RowWalk};
 use crate::status::LogPosition;
 use crate::type_config::{StoredMembership, log_id};
 
 /// Progress is stored whenever the verified bytes have grown by `1 / MARK_EVERY`.
-const MARK_EVERY: u64 = 100;
+const CHECKPOINT_DIVISOR: u64 = 100;
 
 /// Why a state was not restored. The directory can be used for another attempt, except if it
 /// belongs to a node.
@@ -54,7 +55,7 @@ pub enum RestoreError {
     InUse {
         /// The node.
         node: NodeId,
-        /// Its cluster.
+        /// That node's cluster.
         cluster: ClusterId,
     },
     /// The directory holds the unfinished work of another command, such as a load.
@@ -81,7 +82,7 @@ pub enum RestoreError {
         "the state needs feature level {level}, and this release supports levels up to {FEATURE_LEVEL}; use a newer release"
     )]
     FeatureLevel {
-        /// The level.
+        /// The feature level that the backup needs.
         level: u32,
     },
     /// The state cannot be read after it was restored.
@@ -96,7 +97,7 @@ pub enum RestoreError {
 /// verified.
 #[derive(Message)]
 #[prost(skip_debug)]
-pub(super) struct Mark {
+pub(super) struct RestoreMark {
     /// Names the backup.
     #[prost(string, tag = "1")]
     source: String,
@@ -115,16 +116,16 @@ pub(super) struct Mark {
     pub(super) load: Vec<u8>,
 }
 
-impl Mark {
+impl RestoreMark {
     pub(super) fn read(engine: &dyn Engine, shard: ShardId) -> Result<Option<Self>, EngineError> {
-        let stored = engine.view().get(Family::RaftMeta, &Mark::key(shard))?;
-        Ok(stored.and_then(|stored| Mark::decode(stored).ok()))
+        let stored = engine.view().get(Family::RaftMeta, &RestoreMark::key(shard))?;
+        Ok(stored.and_then(|stored| RestoreMark::decode(stored).ok()))
     }
 
     pub(super) fn of_load(load: Vec<u8>) -> Self {
-        Mark {
+        RestoreMark {
             load,
-            ..Mark::default()
+            ..RestoreMark::default()
         }
     }
 
@@ -140,7 +141,7 @@ impl Mark {
         engine.write(batch).map(drop)
     }
 
-    /// Makes the next attempt start again.
+    /// Deletes the progress row, so that the next restore attempt starts from the beginning.
     async fn remove(engine: &dyn Engine, shard: ShardId) -> Result<(), EngineError> {
         let mut batch = Batch::default();
         batch.delete(Family::RaftMeta, Self::key(shard));
@@ -165,7 +166,7 @@ pub enum Needed {
 pub struct Restoration {
     engine: Arc<dyn Engine>,
     shard: ShardId,
-    mark: Mark,
+    mark: RestoreMark,
     /// `None`: an earlier attempt has loaded all rows.
     loading: Option<Box<Loading>>,
 }
@@ -174,7 +175,7 @@ struct Loading {
     stager: Stager,
     /// The last row that an earlier attempt has staged.
     after: Option<(Family, Bytes)>,
-    checks: Checks,
+    checks: ChunkChecks,
     has_ended: bool,
 }
 
@@ -191,8 +192,8 @@ impl Restoration {
         source: &str,
         disk_bytes: u64,
     ) -> Result<Self, RestoreError> {
-        refuse_a_node(&*engine)?;
-        let mark = Mark::read(&*engine, shard)?;
+        check_unused(&*engine)?;
+        let mark = RestoreMark::read(&*engine, shard)?;
         if mark.as_ref().is_some_and(|mark| !mark.load.is_empty()) {
             return Err(RestoreError::Unfinished("load"));
         }
@@ -202,9 +203,9 @@ impl Restoration {
                 (mark, None)
             }
             None => {
-                let mark = Mark {
+                let mark = RestoreMark {
                     source: source.to_owned(),
-                    ..Mark::default()
+                    ..RestoreMark::default()
                 };
                 let loading = Loading::begin(&engine, shard, source, disk_bytes).await?;
                 (mark, Some(Box::new(loading)))
@@ -235,8 +236,8 @@ impl Restoration {
         if loading.has_ended {
             return Err(DamagedChunk::after_the_end().into());
         }
-        match Content::of(chunk)? {
-            Content::Rows(chunk) => {
+        match ChunkContent::of(chunk)? {
+            ChunkContent::Rows(chunk) => {
                 let family = loading.checks.rows(&chunk).map_err(DamagedChunk::from)?;
                 let mut rows = rows_of(chunk);
                 if let Some((last_family, last_key)) = &loading.after {
@@ -244,7 +245,7 @@ impl Restoration {
                 }
                 loading.stager.add(family, rows).await?;
             }
-            Content::End(end) => {
+            ChunkContent::End(end) => {
                 // The end message has a digest of all chunks. If some were skipped, only the row
                 // count can be compared, which `finish` does.
                 if loading.after.is_none() {
@@ -273,7 +274,7 @@ impl Restoration {
         if !self.mark.is_equal {
             let found = self.read_back().await?;
             if found.rows != self.mark.rows || found != *expected {
-                Mark::remove(&*engine, shard).await?;
+                RestoreMark::remove(&*engine, shard).await?;
                 return Err(RestoreError::Differs {
                     expected: expected.rows,
                     found: found.rows,
@@ -283,13 +284,13 @@ impl Restoration {
             self.mark.store(&*engine, shard)?;
         }
         let view = engine.view();
-        let state = Stored::state(&*view, shard).map_err(RestoreError::Unreadable)?;
+        let state = StoredState::state(&*view, shard).map_err(RestoreError::Unreadable)?;
         if state.feature_level > FEATURE_LEVEL {
             return Err(RestoreError::FeatureLevel {
                 level: state.feature_level,
             });
         }
-        let stored = Stored::load(&*view, shard).map_err(RestoreError::Unreadable)?;
+        let stored = StoredState::load(&*view, shard).map_err(RestoreError::Unreadable)?;
         Ok(Restored {
             engine,
             shard,
@@ -302,13 +303,13 @@ impl Restoration {
     async fn read_back(&mut self) -> Result<RowsSummary, EngineError> {
         let mut bookmark = Bookmark::from_stored(&self.mark.read_back).unwrap_or_default();
         let mut walk = match named_row(bookmark.last_row()) {
-            Some((family, key)) => Walk::after(self.engine.view(), self.shard, family, key),
-            None => Walk::new(self.engine.view(), self.shard),
+            Some((family, key)) => RowWalk::after(self.engine.view(), self.shard, family, key),
+            None => RowWalk::new(self.engine.view(), self.shard),
         };
         let mut marked_bytes = bookmark.bytes();
         while let Some((family, rows)) = walk.next_chunk()? {
             bookmark.add(family, &rows);
-            if bookmark.bytes() - marked_bytes > marked_bytes / MARK_EVERY {
+            if bookmark.bytes() - marked_bytes > marked_bytes / CHECKPOINT_DIVISOR {
                 marked_bytes = bookmark.bytes();
                 self.mark.read_back = bookmark.stored();
                 self.mark.store(&*self.engine, self.shard)?;
@@ -327,8 +328,8 @@ impl Loading {
         source: &str,
         disk_bytes: u64,
     ) -> Result<Self, RestoreError> {
-        engine.write(unfinished())?;
-        Mark::remove(&**engine, shard).await?;
+        engine.write(unfinished_batch())?;
+        RestoreMark::remove(&**engine, shard).await?;
         // The rows of another backup may take the space that this one needs.
         for family in Family::STATE {
             engine.staging().clear(family).await?;
@@ -338,7 +339,7 @@ impl Loading {
         Ok(Loading {
             after: stager.last_row(),
             stager,
-            checks: Checks::default(),
+            checks: ChunkChecks::default(),
             has_ended: false,
         })
     }
@@ -366,13 +367,13 @@ impl Restored {
 
     /// Discards this state, so that the next attempt loads the backup again.
     pub async fn forget(self) -> Result<(), RestoreError> {
-        Ok(Mark::remove(&*self.engine, self.shard).await?)
+        Ok(RestoreMark::remove(&*self.engine, self.shard).await?)
     }
 
     /// Allows further changes to the state, whose last entry is at `position`. A retry then starts
     /// over, because it may need different changes.
     pub async fn amend(&self, position: LogPosition) -> Result<Amending, RestoreError> {
-        Mark::remove(&*self.engine, self.shard).await?;
+        RestoreMark::remove(&*self.engine, self.shard).await?;
         let machine = amend::machine(self.engine.clone(), self.shard, Some(position));
         Ok(Amending {
             engine: self.engine.clone(),
@@ -387,12 +388,12 @@ impl Restored {
 
     /// Bootstraps a new single-member cluster in this directory. `position` is the last log entry
     /// that the state includes.
-    pub async fn found(self, cluster: &NewCluster, position: LogPosition) -> Result<(), EngineError> {
+    pub async fn bootstrap(self, cluster: &NewCluster, position: LogPosition) -> Result<(), EngineError> {
         let last = log_id(position.term, position.index);
         let membership = StoredMembership::new(Some(last), cluster.membership());
         let mut batch = Batch::default();
         cluster.take_over(&mut batch, self.shard, position.term + 1);
-        batch.delete(Family::RaftMeta, Mark::key(self.shard));
+        batch.delete(Family::RaftMeta, RestoreMark::key(self.shard));
         // The old cluster's node IDs may be reused in the new cluster.
         let (from, to) = member::range();
         batch.delete_range(Family::Meta, from, to);
@@ -411,12 +412,12 @@ impl Restored {
 }
 
 /// The batch that marks the directory as unfinished, so that no node starts with it.
-pub(super) fn unfinished() -> Batch {
+pub(super) fn unfinished_batch() -> Batch {
     let unfinished = Identity {
         cluster_id: [0; 16],
         node_id: 0,
         directory: [0; 16],
-        format: UNFINISHED,
+        format: FORMAT_UNFINISHED,
     };
     let mut batch = Batch::default();
     batch.put(Family::RaftMeta, keys::identity(), codec::encode(&unfinished));
@@ -424,13 +425,13 @@ pub(super) fn unfinished() -> Batch {
 }
 
 /// Returns an error if the directory belongs to a node.
-pub(super) fn refuse_a_node(engine: &dyn Engine) -> Result<(), RestoreError> {
+pub(super) fn check_unused(engine: &dyn Engine) -> Result<(), RestoreError> {
     let Some(stored) = engine.view().get(Family::RaftMeta, &keys::identity())? else {
         return Ok(());
     };
     let identity: Identity =
         codec::decode(&stored).map_err(|error| RestoreError::Unreadable(io::Error::other(error)))?;
-    if identity.format == UNFINISHED {
+    if identity.format == FORMAT_UNFINISHED {
         return Ok(());
     }
     Err(RestoreError::InUse {
@@ -455,7 +456,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_of_the_mark_stays_the_same() {
-        let mark = Mark {
+        let mark = RestoreMark {
             source: "s".into(),
             rows: 7,
             read_back: vec![8],
@@ -480,8 +481,11 @@ mod tests {
 
         // The check lets other tasks run after each chunk. Each attempt ends after five of them.
         let checked = || {
-            let mark = disk.written().get(Family::RaftMeta, &Mark::key(SHARD)).unwrap()?;
-            let bookmark = Bookmark::from_stored(&Mark::decode(mark).unwrap().read_back)?;
+            let mark = disk
+                .written()
+                .get(Family::RaftMeta, &RestoreMark::key(SHARD))
+                .unwrap()?;
+            let bookmark = Bookmark::from_stored(&RestoreMark::decode(mark).unwrap().read_back)?;
             Some(bookmark.summary().rows)
         };
         for rows in [5, 10] {
@@ -500,7 +504,7 @@ mod tests {
 
     /// Adds the state in this engine, and returns its summary.
     async fn add_all(from: &dyn Engine, restoration: &mut Restoration) -> RowsSummary {
-        let mut chunks = Chunks::without_start(Walk::new(from.view(), SHARD));
+        let mut chunks = Chunks::without_start(RowWalk::new(from.view(), SHARD));
         let mut checks = StateChecks::default();
         while let Some(part) = chunks.next_chunk().unwrap() {
             let chunk = wire::SnapshotChunk {

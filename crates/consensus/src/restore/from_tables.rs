@@ -4,61 +4,61 @@ use std::sync::Arc;
 
 use holdfast_machine::{State, layout};
 use holdfast_storage::engine::{Batch, Engine, EngineError};
-use holdfast_storage::schema::founding;
+use holdfast_storage::schema::bootstrap;
 use holdfast_types::{Family, ShardId};
 use prost::Message;
 
 use crate::disk::keys;
-use crate::restore::from_backup::{Mark, RestoreError, Restored, refuse_a_node, unfinished};
+use crate::restore::from_backup::{RestoreError, RestoreMark, Restored, check_unused, unfinished_batch};
 use crate::restore::new_cluster::NewCluster;
 use crate::status::LogPosition;
 
 /// The log position of the loaded state. No log contains this entry, so new members get a snapshot.
-const LOADED: LogPosition = LogPosition {
+const LOADED_POSITION: LogPosition = LogPosition {
     term: 1,
-    index: founding::LOADED_INDEX,
+    index: bootstrap::LOADED_INDEX,
 };
 
 /// A directory that belongs to no cluster yet.
-pub struct Unfounded {
+pub struct LoadTarget {
     engine: Arc<dyn Engine>,
     shard: ShardId,
 }
 
-impl Unfounded {
+impl LoadTarget {
     /// Opens the directory, and returns the progress that an interrupted load has
     /// [stored](Self::note).
     ///
     /// # Errors
     /// If the directory belongs to a node, or has an unfinished restore.
     pub fn open(engine: Arc<dyn Engine>, shard: ShardId) -> Result<(Self, Option<Vec<u8>>), RestoreError> {
-        refuse_a_node(&*engine)?;
-        let noted = Mark::read(&*engine, shard)?
+        check_unused(&*engine)?;
+        let noted = RestoreMark::read(&*engine, shard)?
             .map(|mark| mark.load)
             .filter(|load| !load.is_empty());
         if noted.is_none() && engine.view().get(Family::RaftMeta, &keys::identity())?.is_some() {
             return Err(RestoreError::Unfinished("restore"));
         }
-        Ok((Unfounded { engine, shard }, noted))
+        Ok((LoadTarget { engine, shard }, noted))
     }
 
     /// Makes the progress of the load durable, with all earlier writes. From then on, no node
     /// starts with the directory.
     pub async fn note(&self, progress: Vec<u8>) -> Result<(), EngineError> {
-        let mut batch = unfinished();
+        let mut batch = unfinished_batch();
         batch.put(
             Family::RaftMeta,
-            Mark::key(self.shard),
-            Mark::of_load(progress).encode_to_vec(),
+            RestoreMark::key(self.shard),
+            RestoreMark::of_load(progress).encode_to_vec(),
         );
         self.engine.write(batch)?;
         self.engine.sync().await.map(drop)
     }
 
     /// Bootstraps a new single-member cluster in this directory.
-    pub async fn found(&self, mut state: State, cluster: &NewCluster) -> Result<(), EngineError> {
+    pub async fn bootstrap(&self, mut state: State, cluster: &NewCluster) -> Result<(), EngineError> {
         // The rows have no events, so the change log must not look complete.
-        state.change_floor = LOADED.index + 1;
+        state.change_floor = LOADED_POSITION.index + 1;
         let mut batch = Batch::default();
         batch.put(Family::Meta, layout::state_key(self.shard), state.encode());
         self.engine.write(batch)?;
@@ -68,6 +68,6 @@ impl Unfounded {
             state,
             replayed: None,
         };
-        loaded.found(cluster, LOADED).await
+        loaded.bootstrap(cluster, LOADED_POSITION).await
     }
 }

@@ -25,7 +25,7 @@ use holdfast_types::{ClusterId, Family, Millis, NodeId, ShardEpoch, ShardId};
 use openraft::entry::RaftEntry;
 use uuid::Uuid;
 
-use crate::apply::applied::Stored;
+use crate::apply::applied::StoredState;
 use crate::config::PeerAddresses;
 use crate::disk::codec::{self, Identity};
 use crate::disk::identity::FORMAT;
@@ -82,7 +82,7 @@ impl Survivor {
                 "its restore was not completed, or a newer release wrote it",
             ));
         }
-        let log = Log::read(&*view, shard)?;
+        let log = LogTail::read(&*view, shard)?;
         let guard = RollbackGuard::open(engine.clone(), shard).map_err(io::Error::other)?;
         let others = log.membership.nodes().filter(|(id, _)| **id != identity.node_id);
         let others = others.map(|(id, addresses)| FormerMember {
@@ -116,18 +116,18 @@ pub fn stored_entries(
 
 /// Bootstraps a new single-member cluster from the directory of a stopped node. Use it on a copy,
 /// because the node can never return to its old cluster.
-pub async fn found_from_survivor(
+pub async fn bootstrap_from_survivor(
     engine: &dyn Engine,
     shard: ShardId,
     cluster: &NewCluster,
 ) -> io::Result<()> {
-    let batch = takeover(&*engine.view(), shard, cluster)?;
+    let batch = takeover_batch(&*engine.view(), shard, cluster)?;
     engine.write(batch).map_err(io::Error::other)?;
     engine.sync().await.map(drop).map_err(io::Error::other)
 }
 
-fn takeover(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> io::Result<Batch> {
-    let log = Log::read(view, shard)?;
+fn takeover_batch(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> io::Result<Batch> {
+    let log = LogTail::read(view, shard)?;
     let vote = view
         .get(Family::RaftMeta, &keys::vote(shard))
         .map_err(io::Error::other)?;
@@ -162,7 +162,7 @@ fn takeover(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> io::Result
 }
 
 /// The end of a log.
-struct Log {
+struct LogTail {
     applied: LogId,
     last: LogId,
     time: Millis,
@@ -173,12 +173,12 @@ struct Log {
     node_ids: BTreeSet<Bytes>,
 }
 
-impl Log {
+impl LogTail {
     fn read(view: &dyn View, shard: ShardId) -> io::Result<Self> {
-        let stored = Stored::load(view, shard)?;
+        let stored = StoredState::load(view, shard)?;
         let applied = stored.last.filter(|last| last.leader_id.term > 0);
         let applied = applied.ok_or_else(|| io::Error::other("its node has never joined a cluster"))?;
-        let mut log = Log {
+        let mut log = LogTail {
             applied,
             last: applied,
             time: stored.state.stamp.millis(),

@@ -28,11 +28,11 @@ use crate::status::LogPosition;
 use crate::type_config::{LogEntry, Payload};
 
 /// Maximum size of the entries after the target that are executed to reach the next digest.
-const AFTERWARDS_BYTES_MAX: usize = 256 << 20;
+const LOOKAHEAD_BYTES_MAX: usize = 256 << 20;
 
 /// The target of a point-in-time recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Moment {
+pub enum PointInTime {
     /// After this log entry.
     Index(u64),
     /// After the last entry whose time on the log clock is not later than this.
@@ -50,7 +50,7 @@ pub enum ReplayError {
     /// The cluster's data directories were restored from older copies. Then the cluster wrote other
     /// entries under the same indexes.
     #[error(
-        "after log entry {index}, the archived log has entries of another history; only moments until then can be restored"
+        "after log entry {index}, the archived log has entries of another history; only points in time until then can be restored"
     )]
     OtherHistory {
         /// The last entry before those of the other history.
@@ -62,7 +62,7 @@ pub enum ReplayError {
     /// The state is not the one that the cluster had.
     #[error("after log entry {index}, the restored state differs from the state that the cluster had")]
     Differs {
-        /// The entry.
+        /// The log index after which the digests differ.
         index: u64,
     },
     /// The disk failed or is full.
@@ -74,7 +74,7 @@ pub enum ReplayError {
 pub struct Replay {
     restored: Restored,
     machine: StateMachine,
-    until: Moment,
+    until: PointInTime,
     /// The last entry that was read.
     last: LogPosition,
     /// The state and the position at the target, once it is reached.
@@ -101,12 +101,12 @@ pub struct Replayed {
 impl Replay {
     /// Begins a replay on the state of a backup. `position` is the last log entry that the backup
     /// includes. An [earlier replay](Restored::replayed) must not have passed the target.
-    pub fn begin(restored: Restored, position: LogPosition, until: Moment) -> Result<Self, ReplayError> {
+    pub fn begin(restored: Restored, position: LogPosition, until: PointInTime) -> Result<Self, ReplayError> {
         let (engine, shard) = (restored.engine.clone(), restored.shard);
         let compared = position.index;
         let position = restored.replayed.unwrap_or(position);
         let machine = amend::machine(engine, shard, Some(position)).map_err(ReplayError::NotApplied)?;
-        let is_reached = until == Moment::Index(position.index);
+        let is_reached = until == PointInTime::Index(position.index);
         Ok(Replay {
             reached: is_reached.then(|| (restored.state.clone(), position)),
             restored,
@@ -129,13 +129,13 @@ impl Replay {
         digest: Option<[u8; 16]>,
     ) -> Result<(), ReplayError> {
         let end = stored.last().and_then(|last| entry::decode(last).ok());
-        let mut entries = self.following(previous_term, stored)?;
+        let mut entries = self.decode_next(previous_term, stored)?;
         // Ignore the digest of a file that ends before the current state.
         let is_new = |index| index == self.last.index && index > self.compared;
         let digest = digest.filter(|_| end.is_some_and(|end| is_new(end.log_id.index)));
         if self.reached.is_none() {
-            let later = self.apply_until_moment(entries).await?;
-            let is_last = self.until == Moment::Index(self.last_applied().index);
+            let later = self.apply_until_target(entries).await?;
+            let is_last = self.until == PointInTime::Index(self.last_applied().index);
             if is_last || !later.is_empty() {
                 self.reached = Some((self.machine.state().clone(), self.last_applied()));
             }
@@ -147,7 +147,7 @@ impl Replay {
         self.afterwards_bytes += sizes.sum::<usize>();
         self.afterwards.extend(entries);
         match digest {
-            Some(digest) => self.compare(digest),
+            Some(digest) => self.compare_digest(digest),
             None => Ok(()),
         }
     }
@@ -155,14 +155,14 @@ impl Replay {
     /// Whether no more entries are needed: the target is reached, and either its state is verified
     /// or the next digest is too far away.
     pub fn is_done(&self) -> bool {
-        let is_enough = self.is_proven() || self.afterwards_bytes > AFTERWARDS_BYTES_MAX;
+        let is_enough = self.is_proven() || self.afterwards_bytes > LOOKAHEAD_BYTES_MAX;
         self.reached.is_some() && is_enough
     }
 
     /// The state at the target, or after the last entry if the archive ended earlier.
     pub fn finish(self) -> Replayed {
         let is_proven = self.is_proven();
-        let is_complete = self.reached.is_some() || self.until == Moment::Newest;
+        let is_complete = self.reached.is_some() || self.until == PointInTime::Newest;
         let now = (self.machine.state().clone(), self.last_applied());
         let (state, position) = self.reached.unwrap_or(now);
         Replayed {
@@ -188,7 +188,7 @@ impl Replay {
     }
 
     /// Decodes the entries that come next, and checks that they continue the same log.
-    fn following(&mut self, previous_term: u64, stored: Vec<Bytes>) -> Result<Vec<LogEntry>, ReplayError> {
+    fn decode_next(&mut self, previous_term: u64, stored: Vec<Bytes>) -> Result<Vec<LogEntry>, ReplayError> {
         let mut term = previous_term;
         let mut entries = Vec::with_capacity(stored.len());
         for bytes in stored {
@@ -214,16 +214,16 @@ impl Replay {
     }
 
     /// Applies the entries up to the target, and returns the rest.
-    async fn apply_until_moment(&mut self, mut entries: Vec<LogEntry>) -> Result<Vec<LogEntry>, ReplayError> {
+    async fn apply_until_target(&mut self, mut entries: Vec<LogEntry>) -> Result<Vec<LogEntry>, ReplayError> {
         let later = match self.until {
-            Moment::Newest => Vec::new(),
-            Moment::Index(index) => {
+            PointInTime::Newest => Vec::new(),
+            PointInTime::Index(index) => {
                 entries.split_off(entries.partition_point(|entry| entry.log_id.index <= index))
             }
-            Moment::Time(time) => entries.split_off(self.surely_until(time, &entries)?),
+            PointInTime::Time(time) => entries.split_off(self.count_until(time, &entries)?),
         };
         self.apply(entries).await?;
-        let Moment::Time(time) = self.until else {
+        let PointInTime::Time(time) = self.until else {
             return Ok(later);
         };
         let mut later = later.into_iter();
@@ -242,7 +242,7 @@ impl Replay {
     /// How many of the entries are certainly at or before `time`. The log clock after a sequenced
     /// command depends on whether the command takes effect, which is known only once it is applied.
     /// So the latest possible time is assumed.
-    fn surely_until(&self, time: Millis, entries: &[LogEntry]) -> Result<usize, ReplayError> {
+    fn count_until(&self, time: Millis, entries: &[LogEntry]) -> Result<usize, ReplayError> {
         let mut latest = self.machine.state().stamp;
         for (at, entry) in entries.iter().enumerate() {
             if let Some(command) = command_of(entry)? {
@@ -265,7 +265,7 @@ impl Replay {
     }
 
     /// Compares the digest of the state after the last entry.
-    fn compare(&mut self, digest: [u8; 16]) -> Result<(), ReplayError> {
+    fn compare_digest(&mut self, digest: [u8; 16]) -> Result<(), ReplayError> {
         let found = if self.afterwards.is_empty() {
             self.machine.state().digest
         } else {

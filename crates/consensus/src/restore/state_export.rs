@@ -20,11 +20,11 @@ use holdfast_wire::internal::snapshot_chunk::Part;
 use prost::Message;
 use tonic::Status;
 
-use crate::apply::applied::Stored;
+use crate::apply::applied::StoredState;
 use crate::disk::keys;
 use crate::restore::bookmark::{Bookmark, RowsSummary, named_row, row_name};
-use crate::snapshot::Walk;
-use crate::snapshot::stream::{Checks, Chunks};
+use crate::snapshot::RowWalk;
+use crate::snapshot::stream::{ChunkChecks, Chunks};
 use crate::status::LogPosition;
 
 /// The state of a shard at one log index, as a stream.
@@ -45,13 +45,13 @@ impl StateExport {
         if installing.map_err(io::Error::other)?.is_some() {
             return Ok(None);
         }
-        let stored = Stored::load(&*view, shard)?;
+        let stored = StoredState::load(&*view, shard)?;
         let wrapped = holdfast_storage::schema::keys::read(&*view).map_err(io::Error::other)?;
         Ok(stored.last.map(|last| StateExport {
             root_key: wrapped.value.root_key(),
             position: LogPosition::of(&last),
             state: stored.state,
-            chunks: Chunks::without_start(Walk::new(view.clone(), shard)),
+            chunks: Chunks::without_start(RowWalk::new(view.clone(), shard)),
             view,
             shard,
         }))
@@ -62,7 +62,7 @@ impl StateExport {
     pub fn after(mut self, last_row: &Bytes) -> Option<Self> {
         if !last_row.is_empty() {
             let (family, key) = named_row(last_row)?;
-            self.chunks = Chunks::without_start(Walk::after(self.view.clone(), self.shard, family, key));
+            self.chunks = Chunks::without_start(RowWalk::after(self.view.clone(), self.shard, family, key));
         }
         Some(self)
     }
@@ -106,17 +106,17 @@ fn encode(part: Part) -> Bytes {
 }
 
 /// The decoded content of an export chunk.
-pub(super) enum Content {
+pub(super) enum ChunkContent {
     Rows(wire::SnapshotRows),
     End(wire::SnapshotEnd),
 }
 
-impl Content {
+impl ChunkContent {
     pub(super) fn of(chunk: Bytes) -> Result<Self, DamagedChunk> {
         let chunk = wire::SnapshotChunk::decode(chunk).map_err(|error| DamagedChunk(error.to_string()))?;
         match chunk.part {
-            Some(Part::Rows(rows)) => Ok(Content::Rows(rows)),
-            Some(Part::End(end)) => Ok(Content::End(end)),
+            Some(Part::Rows(rows)) => Ok(ChunkContent::Rows(rows)),
+            Some(Part::End(end)) => Ok(ChunkContent::End(end)),
             Some(Part::Start(_)) | None => Err(DamagedChunk("it has an unknown kind of chunk".into())),
         }
     }
@@ -129,10 +129,10 @@ pub fn first_row(chunk: Bytes) -> Result<Option<Bytes>, DamagedChunk> {
 
 /// The rows of a chunk, in order. `None`: this is the end chunk.
 pub fn chunk_rows(chunk: Bytes) -> Result<Option<(Family, Vec<Row>)>, DamagedChunk> {
-    let Content::Rows(chunk) = Content::of(chunk)? else {
+    let ChunkContent::Rows(chunk) = ChunkContent::of(chunk)? else {
         return Ok(None);
     };
-    let family = Checks::default().rows(&chunk)?;
+    let family = ChunkChecks::default().rows(&chunk)?;
     Ok(Some((family, rows_of(chunk))))
 }
 
@@ -165,7 +165,7 @@ impl From<Status> for DamagedChunk {
 #[derive(Default)]
 pub struct StateChecks {
     /// Boxed, because the checks are large and would inflate the futures that hold them.
-    checks: Box<Checks>,
+    checks: Box<ChunkChecks>,
     bookmark: Bookmark,
     has_ended: bool,
 }
@@ -174,7 +174,7 @@ impl StateChecks {
     /// The checks for an export that resumes [after](StateExport::after) this bookmark.
     pub fn after(bookmark: Bookmark) -> Self {
         StateChecks {
-            checks: Box::new(Checks::after(0, named_row(bookmark.last_row()))),
+            checks: Box::new(ChunkChecks::after(0, named_row(bookmark.last_row()))),
             bookmark,
             has_ended: false,
         }
@@ -189,14 +189,14 @@ impl StateChecks {
         if self.has_ended {
             return Err(DamagedChunk::after_the_end());
         }
-        match Content::of(chunk)? {
-            Content::Rows(chunk) => {
+        match ChunkContent::of(chunk)? {
+            ChunkContent::Rows(chunk) => {
                 let family = self.checks.rows(&chunk)?;
                 self.bookmark.of_checksums.add(&chunk.checksum.to_be_bytes());
                 self.bookmark.add(family, &rows_of(chunk));
                 Ok(Some(&self.bookmark))
             }
-            Content::End(end) => {
+            ChunkContent::End(end) => {
                 self.checks.end(&end)?;
                 self.has_ended = true;
                 Ok(None)
@@ -204,7 +204,7 @@ impl StateChecks {
         }
     }
 
-    /// The summary of all rows, and the chunk that ends them. Both include the rows before the
+    /// The summary of all rows, and the end chunk. Both include the rows before the
     /// bookmark.
     ///
     /// # Errors

@@ -50,7 +50,7 @@ struct Delivery {
 
 impl Deliveries {
     /// Notes that a snapshot up to the log index `last` is being sent to `node`.
-    pub(crate) fn begins(&self, node: NodeId, last: u64) {
+    pub(crate) fn note_start(&self, node: NodeId, last: u64) {
         let now = Instant::now();
         let delivery = Delivery {
             last,
@@ -74,11 +74,11 @@ impl Deliveries {
             delivery.step = SnapshotStep::Sending;
             delivery.sent_bytes += bytes;
             delivery.share = share;
-            tell(node, delivery);
+            publish_gauges(node, delivery);
         }
     }
 
-    /// Notes that the member answered a question about its progress.
+    /// Notes that the member answered a progress request.
     pub(crate) fn heard(&self, node: NodeId) {
         if let Some(delivery) = self.lock().get_mut(&node) {
             delivery.heard_at = Instant::now();
@@ -86,25 +86,25 @@ impl Deliveries {
     }
 
     /// Notes that the member has received everything and has installed this fraction of it.
-    pub(crate) fn installs(&self, node: NodeId, share: f64) {
+    pub(crate) fn note_installing(&self, node: NodeId, share: f64) {
         if let Some(delivery) = self.lock().get_mut(&node) {
             if delivery.step == SnapshotStep::Sending {
                 delivery.step = SnapshotStep::Installing;
                 delivery.since = Instant::now();
             }
             delivery.share = share;
-            tell(node, delivery);
+            publish_gauges(node, delivery);
         }
     }
 
     /// Notes that the member has installed the snapshot.
-    pub(crate) fn arrived(&self, node: NodeId) {
+    pub(crate) fn note_installed(&self, node: NodeId) {
         if let Some(delivery) = self.lock().get_mut(&node) {
             reached!("snapshot.arrived");
             delivery.installed = true;
             delivery.heard_at = Instant::now();
             delivery.share = 1.0;
-            tell(node, delivery);
+            publish_gauges(node, delivery);
             metrics::counter!(RAFT_SNAPSHOTS_SENT_TOTAL).increment(1);
             tracing::info!(
                 node,
@@ -174,7 +174,7 @@ impl Deliveries {
             step: delivery.step,
             sent_bytes: delivery.sent_bytes,
             share: delivery.share,
-            left_ms: left(now.duration_since(delivery.since), delivery.share)
+            left_ms: time_left(now.duration_since(delivery.since), delivery.share)
                 .map(|left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX)),
         })
     }
@@ -184,7 +184,7 @@ impl Deliveries {
     }
 }
 
-fn tell(node: NodeId, delivery: &Delivery) {
+fn publish_gauges(node: NodeId, delivery: &Delivery) {
     let node = node.to_string();
     metrics::gauge!(RAFT_SNAPSHOT_SENT_BYTES, "member" => node.clone()).set(delivery.sent_bytes as f64);
     let step = match delivery.step {
@@ -195,7 +195,7 @@ fn tell(node: NodeId, delivery: &Delivery) {
 }
 
 /// The remaining time of a step, from its duration so far and the fraction that is done.
-fn left(took: Duration, share: f64) -> Option<Duration> {
+fn time_left(took: Duration, share: f64) -> Option<Duration> {
     if took < ESTIMATE_AFTER || share < 0.01 {
         return None;
     }
@@ -207,15 +207,15 @@ fn left(took: Duration, share: f64) -> Option<Duration> {
 mod tests {
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(600);
+    const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
     #[test]
     fn the_log_behind_a_snapshot_is_needed_until_the_member_has_caught_up() {
         let deliveries = Deliveries::default();
-        deliveries.begins(4, 700);
-        let needed = |matched| deliveries.needed(|_| matched, 5_000, PATIENCE);
+        deliveries.note_start(4, 700);
+        let needed = |matched| deliveries.needed(|_| matched, 5_000, IDLE_TIMEOUT);
         assert_eq!(needed(None), BTreeMap::from([(4, 700)]));
-        deliveries.arrived(4);
+        deliveries.note_installed(4);
         assert_eq!(
             needed(Some(0)),
             BTreeMap::from([(4, 700)]),
@@ -225,14 +225,14 @@ mod tests {
         assert_eq!(needed(Some(4_000)), BTreeMap::from([(4, 4_000)]));
         assert_eq!(needed(Some(5_000)), BTreeMap::new());
 
-        for (matched, patience) in [(None, PATIENCE), (Some(800), Duration::ZERO)] {
-            deliveries.begins(4, 700);
-            deliveries.arrived(4);
+        for (matched, patience) in [(None, IDLE_TIMEOUT), (Some(800), Duration::ZERO)] {
+            deliveries.note_start(4, 700);
+            deliveries.note_installed(4);
             let needed = deliveries.needed(|_| matched, 5_000, patience);
             assert_eq!(needed, BTreeMap::new(), "it was removed, or is stuck");
         }
 
-        deliveries.begins(4, 900);
+        deliveries.note_start(4, 900);
         assert!(deliveries.failed(4));
         assert!(!deliveries.failed(4), "no other transfer has begun");
         assert_eq!(needed(None), BTreeMap::new());
@@ -241,17 +241,17 @@ mod tests {
     #[test]
     fn what_is_left_follows_from_what_is_done() {
         let seconds = Duration::from_secs;
-        assert_eq!(left(seconds(60), 0.25), Some(seconds(180)));
-        assert_eq!(left(seconds(60), 1.0), Some(seconds(0)));
-        assert_eq!(left(seconds(1), 0.5), None, "too early to tell");
-        assert_eq!(left(seconds(60), 0.0), None);
+        assert_eq!(time_left(seconds(60), 0.25), Some(seconds(180)));
+        assert_eq!(time_left(seconds(60), 1.0), Some(seconds(0)));
+        assert_eq!(time_left(seconds(1), 0.5), None, "too early to tell");
+        assert_eq!(time_left(seconds(60), 0.0), None);
     }
 
     #[test]
     fn a_delivery_tells_how_far_it_is() {
         let deliveries = Deliveries::default();
         assert_eq!(deliveries.status(4), None);
-        deliveries.begins(4, 700);
+        deliveries.note_start(4, 700);
         deliveries.sent(4, 1_000, 0.25);
         deliveries.sent(4, 1_000, 0.5);
         let status = deliveries.status(4).unwrap();
@@ -259,25 +259,25 @@ mod tests {
             (status.step, status.sent_bytes, status.share),
             (SnapshotStep::Sending, 2_000, 0.5)
         );
-        deliveries.installs(4, 0.1);
+        deliveries.note_installing(4, 0.1);
         let status = deliveries.status(4).unwrap();
         assert_eq!(
             (status.step, status.sent_bytes, status.share),
             (SnapshotStep::Installing, 2_000, 0.1)
         );
-        deliveries.arrived(4);
+        deliveries.note_installed(4);
         assert_eq!(deliveries.status(4), None);
     }
 
     #[test]
     fn a_member_that_falls_silent_is_not_receiving_a_snapshot() {
         let deliveries = Deliveries::default();
-        deliveries.begins(4, 700);
+        deliveries.note_start(4, 700);
         deliveries.sent(4, 1_000, 1.0);
         let later = Instant::now() + SILENCE_MAX;
         assert_eq!(deliveries.status_at(4, later), None);
         assert_eq!(
-            deliveries.needed(|_| None, 0, PATIENCE),
+            deliveries.needed(|_| None, 0, IDLE_TIMEOUT),
             BTreeMap::from([(4, 700)]),
             "it may complete the installation after a restart"
         );

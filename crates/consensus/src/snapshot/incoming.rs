@@ -22,15 +22,15 @@ use tonic::Status;
 use crate::disk::codec::{self, TableNote};
 use crate::runtime::timeout;
 use crate::snapshot::staging::{Stager, check_room};
-use crate::snapshot::stream::{Checks, bytes_of, place_to_wire};
+use crate::snapshot::stream::{ChunkChecks, bytes_of, place_to_wire};
 use crate::snapshot::{Progress, SnapshotData};
 
 /// If the sender of a snapshot or of entries to rehearse sends nothing for this long, the receiver
 /// gives up.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(20);
 
-/// The lock on the staged tables. It holds the transfer that they belong to, if that is known.
-pub(crate) type Turn = OwnedMutexGuard<Option<Stager>>;
+/// The lock on the staged tables. It holds the stager that writes them, if there is one.
+pub(crate) type StagerGuard = OwnedMutexGuard<Option<Stager>>;
 
 /// The snapshot that this node is receiving or installing.
 pub(crate) struct Incoming {
@@ -57,7 +57,7 @@ impl Incoming {
         self.stager.try_lock().is_err()
     }
 
-    fn take_turn(&self) -> Result<Turn, Status> {
+    fn lock_stager(&self) -> Result<StagerGuard, Status> {
         self.stager.clone().try_lock_owned().map_err(|_| {
             reached!("snapshot.second-refused");
             Status::aborted("another snapshot is being received; try again")
@@ -65,15 +65,18 @@ impl Incoming {
     }
 
     /// Prepares for a snapshot, and returns the last row that this node has of it.
-    pub(crate) async fn offered(&self, offer: wire::SnapshotOffer) -> Result<Option<wire::RowPlace>, Status> {
+    pub(crate) async fn accept_offer(
+        &self,
+        offer: wire::SnapshotOffer,
+    ) -> Result<Option<wire::RowPlace>, Status> {
         let source = source(offer.term, offer.last_index);
-        let mut turn = self.take_turn()?;
+        let mut turn = self.lock_stager()?;
         let room = check_room(&*self.engine, offer.disk_bytes)
             .await
-            .map_err(not_staged)?;
+            .map_err(staging_status)?;
         if room.is_err() || turn.as_ref().is_none_or(|stager| stager.source() != source) {
             turn = self
-                .prepare(turn, source, Begin::Offered(offer.disk_bytes))
+                .prepare(turn, source, StartMode::Offered(offer.disk_bytes))
                 .await?;
         }
         Ok(turn.as_ref().and_then(Stager::last_row).map(place_to_wire))
@@ -81,22 +84,27 @@ impl Incoming {
 
     /// Replaces the staged transfer with one from `source`. This runs in its own task, because it
     /// may take longer than the leader waits, and must finish before another transfer begins.
-    async fn prepare(&self, mut turn: Turn, source: String, begin: Begin) -> Result<Turn, Status> {
+    async fn prepare(
+        &self,
+        mut turn: StagerGuard,
+        source: String,
+        begin: StartMode,
+    ) -> Result<StagerGuard, Status> {
         self.may_have_tables.store(true, Ordering::Relaxed);
         let engine = self.engine.clone();
         let preparing = tokio::spawn(async move {
-            end_load(&mut turn).await.map_err(not_staged)?;
+            end_load(&mut turn).await.map_err(staging_status)?;
             match begin {
-                Begin::Offered(disk_bytes) => {
-                    if let Err(no_room) = check_room(&*engine, disk_bytes).await.map_err(not_staged)? {
+                StartMode::Offered(disk_bytes) => {
+                    if let Err(no_room) = check_room(&*engine, disk_bytes).await.map_err(staging_status)? {
                         // An earlier attempt must not keep the disk full.
-                        engine.staging().discard(0).await.map_err(not_staged)?;
+                        engine.staging().discard(0).await.map_err(staging_status)?;
                         return Err(Status::resource_exhausted(no_room.to_string()));
                     }
                 }
-                Begin::Anew => engine.staging().discard(0).await.map_err(not_staged)?,
+                StartMode::Anew => engine.staging().discard(0).await.map_err(staging_status)?,
             }
-            *turn = Some(Stager::resume(engine, &source).await.map_err(not_staged)?);
+            *turn = Some(Stager::resume(engine, &source).await.map_err(staging_status)?);
             Ok(turn)
         });
         let prepared = preparing.await;
@@ -114,22 +122,22 @@ impl Incoming {
         let fits = |stager: &Stager| {
             stager.source() == source && stager.last_row().map(place_to_wire) == start.after
         };
-        let mut turn = self.take_turn()?;
+        let mut turn = self.lock_stager()?;
         self.progress.begin();
         if start.after.is_none() && !turn.as_ref().is_some_and(fits) {
-            turn = self.prepare(turn, source.clone(), Begin::Anew).await?;
+            turn = self.prepare(turn, source.clone(), StartMode::Anew).await?;
         }
         let Some(stager) = turn.as_mut().filter(|stager| fits(stager)) else {
             return Err(Status::aborted("the snapshot does not continue where it stopped"));
         };
-        let mut checks = Checks::after(stager.rows(), stager.last_row());
+        let mut checks = ChunkChecks::after(stager.rows(), stager.last_row());
         loop {
             match next_part(&mut chunks).await? {
                 Some(Part::Rows(chunk)) => {
                     let family = checks.rows(&chunk)?;
                     let bytes = bytes_of(&chunk);
                     let rows = chunk.rows.into_iter().map(|row| (row.key, row.value));
-                    stager.add(family, rows.collect()).await.map_err(not_staged)?;
+                    stager.add(family, rows.collect()).await.map_err(staging_status)?;
                     self.progress.received(bytes);
                     crash_point!("snapshot.chunk-staged").await;
                 }
@@ -137,7 +145,7 @@ impl Incoming {
                     if !planted!("resumed-transfer-with-a-hole") {
                         checks.end(&end)?;
                     }
-                    let tables = stager.finish().await.map_err(not_staged)?;
+                    let tables = stager.finish().await.map_err(staging_status)?;
                     crash_point!("snapshot.received").await;
                     return Ok(SnapshotData::Incoming { turn, tables });
                 }
@@ -184,7 +192,7 @@ impl Incoming {
 }
 
 /// How staging a snapshot begins.
-enum Begin {
+enum StartMode {
     /// Resume from the tables already staged, if the disk has room for a state of this many bytes.
     Offered(u64),
     /// Discard the staged tables, and start at the first row.
@@ -192,7 +200,7 @@ enum Begin {
 }
 
 /// Drops the current stager, after waiting for its table writes.
-async fn end_load(turn: &mut Turn) -> Result<(), EngineError> {
+async fn end_load(turn: &mut StagerGuard) -> Result<(), EngineError> {
     match turn.take() {
         Some(mut stager) => stager.wait_until_writing(0).await,
         None => Ok(()),
@@ -211,7 +219,7 @@ fn last_index_of(source: &str) -> Option<u64> {
 }
 
 /// The engine has reported the failure, so the node is stopping.
-fn not_staged(error: EngineError) -> Status {
+fn staging_status(error: EngineError) -> Status {
     Status::unavailable(format!("staging a snapshot failed: {error}"))
 }
 
@@ -280,9 +288,9 @@ mod tests {
             last_index: 70,
             disk_bytes: 2 << 20,
         };
-        assert!(incoming.offered(offer()).await.unwrap().is_some());
+        assert!(incoming.accept_offer(offer()).await.unwrap().is_some());
         disk.configure(|faults| faults.capacity_bytes = Some(1 << 20));
-        let refused = incoming.offered(offer()).await.unwrap_err();
+        let refused = incoming.accept_offer(offer()).await.unwrap_err();
         assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
         assert_eq!(engine.staging().staged().await.unwrap(), []);
     }

@@ -21,7 +21,7 @@ use holdfast_types::{Family, ShardId};
 
 use crate::disk::codec::{self, Installing, InstallingTables};
 use crate::disk::keys;
-use crate::log::writer::writes_flow;
+use crate::log::writer::wait_for_stall_end;
 use crate::snapshot::Progress;
 use crate::snapshot::staging::{self, Stager};
 
@@ -35,7 +35,7 @@ pub(crate) async fn mark(
     crash_point!("install.staged").await;
     let mut batch = Batch::default();
     batch.put(Family::RaftMeta, keys::installing(shard), codec::encode(mark));
-    writes_flow(engine).await;
+    wait_for_stall_end(engine).await;
     engine.write(batch)?;
     crash_point!("install.mark-not-synced").await;
     engine.sync().await?;
@@ -95,7 +95,7 @@ async fn install(
     staging::ingest(engine, &tables, progress).await?;
     crash_point!("install.ingested").await;
 
-    writes_flow(engine).await;
+    wait_for_stall_end(engine).await;
     engine.write(done)?;
     crash_point!("install.done-not-synced").await;
     engine.sync().await?;

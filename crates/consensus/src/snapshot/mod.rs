@@ -7,7 +7,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `turns` | decides when a snapshot is taken |
+//! | `schedule` | decides when a snapshot is taken |
 //! | `stream` | the chunks and their checks |
 //! | `outgoing`, `deliveries` | read the chunks for a member, and track its progress |
 //! | `incoming`, `staging` | write the chunks to staged tables, and resume after a crash |
@@ -17,9 +17,9 @@ pub(crate) mod deliveries;
 pub(crate) mod incoming;
 pub(crate) mod install;
 pub(crate) mod outgoing;
+pub(crate) mod schedule;
 pub(crate) mod staging;
 pub(crate) mod stream;
-pub(crate) mod turns;
 
 use std::io;
 use std::ops::Bound;
@@ -50,7 +50,10 @@ pub(crate) enum SnapshotData {
     Outgoing(Box<dyn View>),
     /// Rows that are all in this many staged tables. No other snapshot can be staged while this is
     /// held.
-    Incoming { turn: incoming::Turn, tables: u64 },
+    Incoming {
+        turn: incoming::StagerGuard,
+        tables: u64,
+    },
 }
 
 /// Progress of the snapshot that this node is receiving or installing. The leader asks for it.
@@ -128,13 +131,13 @@ self_cell! {
 
 /// Reads a view's rows in chunks, family by family. Each chunk takes about the same time. So a
 /// caller that paces itself by that time sends evenly, and not in bursts that take all cores.
-pub(crate) struct Walk {
+pub(crate) struct RowWalk {
     view: Arc<dyn View>,
     shard: ShardId,
     families: std::vec::IntoIter<Family>,
     current: Option<(Family, Bound<Bytes>)>,
     /// The open scan at `current`, and how many more chunks it may yield. The lock only makes
-    /// `Walk` `Sync`.
+    /// `RowWalk` `Sync`.
     scan: Mutex<Option<(Scan, usize)>>,
     sizes: Sizes,
 }
@@ -147,11 +150,11 @@ struct Sizes {
     ends: Option<(Family, Bytes, Bytes)>,
 }
 
-impl Walk {
+impl RowWalk {
     pub(crate) fn new(view: impl Into<Arc<dyn View>>, shard: ShardId) -> Self {
         let mut families = Family::STATE.to_vec().into_iter();
         let current = families.next().map(|family| (family, Bound::Unbounded));
-        Walk {
+        RowWalk {
             view: view.into(),
             shard,
             families,
@@ -165,14 +168,14 @@ impl Walk {
     /// as in the first walk.
     pub(crate) fn after(view: impl Into<Arc<dyn View>>, shard: ShardId, family: Family, key: Bytes) -> Self {
         let later = Family::STATE.into_iter().filter(|other| *other > family);
-        Walk {
+        RowWalk {
             families: later.collect::<Vec<_>>().into_iter(),
             current: Some((family, Bound::Excluded(key))),
-            ..Walk::new(view, shard)
+            ..RowWalk::new(view, shard)
         }
     }
 
-    /// Sets the sizes of the families, for [`Walk::share`].
+    /// Sets the sizes of the families, for [`RowWalk::share`].
     pub(crate) fn with_sizes(mut self, families: Vec<(Family, u64)>) -> Self {
         self.sizes.families = families;
         self
@@ -206,7 +209,7 @@ impl Walk {
                     self.sizes.ends = Some((*family, end(Direction::Forward), end(Direction::Backward)));
                 }
                 let ends = self.sizes.ends.as_ref();
-                ends.map_or(0.0, |(_, first, last)| place_between(first, last, key))
+                ends.map_or(0.0, |(_, first, last)| key_fraction(first, last, key))
             }
             Bound::Unbounded => 0.0,
         };
@@ -255,7 +258,7 @@ impl Walk {
 
 /// The position of `key` between two other keys, from 0 to 1, computed from the first bytes in
 /// which these two differ.
-fn place_between(first: &[u8], last: &[u8], key: &[u8]) -> f64 {
+fn key_fraction(first: &[u8], last: &[u8], key: &[u8]) -> f64 {
     let common = first.iter().zip(last).take_while(|(a, b)| a == b).count();
     let number = |key: &[u8]| {
         let bytes = (common..common + 6).map(|at| f64::from(key.get(at).copied().unwrap_or(0)));
@@ -291,7 +294,7 @@ mod tests {
         batch.put(Family::Meta, keys::membership(SHARD), vec![1]);
         engine.write(batch).unwrap();
 
-        let mut walk = Walk::new(engine.view(), SHARD).with_sizes(engine.usage().unwrap().families);
+        let mut walk = RowWalk::new(engine.view(), SHARD).with_sizes(engine.usage().unwrap().families);
         let mut seen = Vec::new();
         let mut share = walk.share();
         assert_eq!(share, 0.0);
@@ -319,7 +322,7 @@ mod tests {
         engine.write(batch).unwrap();
 
         let pauses = std::cell::Cell::new(0);
-        let chunk = Walk::new(engine.view(), SHARD).next_chunk_with(&|| pauses.set(pauses.get() + 1));
+        let chunk = RowWalk::new(engine.view(), SHARD).next_chunk_with(&|| pauses.set(pauses.get() + 1));
         assert_eq!(
             (chunk.unwrap().unwrap().1.len(), pauses.get()),
             (3 * PAUSE_ROWS, 3)
@@ -336,7 +339,7 @@ mod tests {
         }
         engine.write(batch).unwrap();
 
-        let mut walk = Walk::new(engine.view(), SHARD);
+        let mut walk = RowWalk::new(engine.view(), SHARD);
         for key in keys {
             let (family, rows) = walk.next_chunk().unwrap().unwrap();
             assert_eq!((rows.len(), &rows[0].0), (1, &key));
@@ -347,10 +350,10 @@ mod tests {
 
     #[test]
     fn a_key_has_a_place_between_others() {
-        let place = |key: &[u8]| place_between(&[0, 0, 0, 1], &[0, 0, 200, 1], key);
+        let place = |key: &[u8]| key_fraction(&[0, 0, 0, 1], &[0, 0, 200, 1], key);
         assert_eq!(place(&[0, 0, 0, 1]), 0.0);
         assert!((place(&[0, 0, 100, 9, 9]) - 0.5).abs() < 0.01);
         assert_eq!(place(&[0, 0, 200, 1]), 1.0);
-        assert_eq!(place_between(b"only", b"only", b"only"), 1.0);
+        assert_eq!(key_fraction(b"only", b"only", b"only"), 1.0);
     }
 }

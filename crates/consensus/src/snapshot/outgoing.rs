@@ -16,22 +16,22 @@ use holdfast_wire::internal as wire;
 use holdfast_wire::internal::snapshot_chunk::Part;
 use parking_lot::Mutex;
 
-use crate::runtime::aside;
+use crate::runtime::run_blocking;
 use crate::snapshot::stream::{Chunks, place_from_wire};
-use crate::snapshot::{SCAN_CHUNKS, Walk};
+use crate::snapshot::{RowWalk, SCAN_CHUNKS};
 
 /// A snapshot, for all attempts to send it to one member.
 pub(crate) struct Outgoing {
     view: Arc<dyn View>,
     shard: ShardId,
     sizes: Vec<(Family, u64)>,
-    sent: Arc<Mutex<Sent>>,
+    sent: Arc<Mutex<SentRows>>,
 }
 
 /// The rows sent by all attempts so far. Chunk boundaries are the same in every attempt, because an
 /// attempt always resumes at one.
 #[derive(Default)]
-struct Sent {
+struct SentRows {
     rows: u64,
     last: Option<(u32, Bytes)>,
 }
@@ -72,29 +72,31 @@ impl Outgoing {
         let walk = match start.after.clone().and_then(place_from_wire) {
             Some((family, key)) => {
                 reached!("snapshot.resumed");
-                let mut walk = Walk::after(view, self.shard, family, key);
+                let mut walk = RowWalk::after(view, self.shard, family, key);
                 if planted!("resumed-transfer-with-a-hole") {
                     drop(walk.next_chunk());
                 }
                 walk
             }
-            None => Walk::new(view, self.shard),
+            None => RowWalk::new(view, self.shard),
         };
         Attempt {
             ready: VecDeque::from([Part::Start(start)]),
-            reading: Some(read(Chunks::without_start(walk.with_sizes(self.sizes.clone())))),
+            reading: Some(read_chunks(Chunks::without_start(
+                walk.with_sizes(self.sizes.clone()),
+            ))),
             share: None,
             sent: self.sent.clone(),
         }
     }
 }
 
-/// What [`read`] returns: the next chunks, the fraction of all rows read so far, and the reader for
-/// the rest.
-type Read = Result<(Vec<Part>, f64, Chunks), EngineError>;
+/// What [`read_chunks`] returns: the next chunks, the fraction of all rows read so far, and the
+/// reader for the rest.
+type ReadResult = Result<(Vec<Part>, f64, Chunks), EngineError>;
 
-fn read(mut chunks: Chunks) -> BoxFuture<'static, Read> {
-    aside(move || {
+fn read_chunks(mut chunks: Chunks) -> BoxFuture<'static, ReadResult> {
+    run_blocking(move || {
         let parts = std::iter::from_fn(|| chunks.next_chunk().transpose());
         let parts = parts.take(SCAN_CHUNKS).collect::<Result<_, _>>()?;
         Ok((parts, chunks.share(), chunks))
@@ -104,9 +106,9 @@ fn read(mut chunks: Chunks) -> BoxFuture<'static, Read> {
 /// The messages of one attempt.
 pub(crate) struct Attempt {
     ready: VecDeque<Part>,
-    reading: Option<BoxFuture<'static, Read>>,
+    reading: Option<BoxFuture<'static, ReadResult>>,
     share: Option<f64>,
-    sent: Arc<Mutex<Sent>>,
+    sent: Arc<Mutex<SentRows>>,
 }
 
 impl Attempt {
@@ -114,7 +116,7 @@ impl Attempt {
     pub(crate) async fn next(&mut self) -> Result<Option<Part>, EngineError> {
         if let Some(reading) = self.reading.take_if(|_| self.ready.is_empty()) {
             let (parts, share, rest) = reading.await?;
-            self.reading = matches!(parts.last(), Some(Part::Rows(_))).then(|| read(rest));
+            self.reading = matches!(parts.last(), Some(Part::Rows(_))).then(|| read_chunks(rest));
             (self.ready, self.share) = (parts.into(), Some(share));
         }
         let mut part = self.ready.pop_front();
@@ -147,7 +149,7 @@ mod tests {
 
     use super::*;
     use crate::snapshot::CHUNK_BYTES;
-    use crate::snapshot::stream::{Checks, place_to_wire};
+    use crate::snapshot::stream::{ChunkChecks, place_to_wire};
 
     /// Sends a snapshot of 6 chunks with one row each. The first attempt breaks off after 4. The
     /// member has `kept` of them, and says that it has the key `claimed`. Returns the number of
@@ -166,10 +168,10 @@ mod tests {
             after: Some(place_to_wire((Family::Account, vec![claimed].into()))),
             ..Default::default()
         });
-        let (mut checks, mut chunks) = (Checks::default(), 0);
+        let (mut checks, mut chunks) = (ChunkChecks::default(), 0);
         loop {
             match second.next().await.unwrap().unwrap() {
-                Part::Start(start) if start.after.is_some() => checks = Checks::after(kept, None),
+                Part::Start(start) if start.after.is_some() => checks = ChunkChecks::after(kept, None),
                 Part::Start(_) => {}
                 Part::Rows(rows) => chunks += checks.rows(&rows).map(|_| 1).unwrap(),
                 Part::End(end) => return checks.end(&end).ok().map(|()| chunks),

@@ -232,7 +232,7 @@ mod tests {
     use holdfast_types::ShardId;
 
     use super::*;
-    use crate::snapshot::Walk;
+    use crate::snapshot::RowWalk;
 
     /// Enough rows for a dozen tables.
     fn state() -> Vec<(Family, Row)> {
@@ -268,7 +268,7 @@ mod tests {
             disk.crash();
             kept.insert(load(Arc::new(disk.open().unwrap()), "one").await.unwrap());
 
-            let mut walk = Walk::new(disk.written(), ShardId(0));
+            let mut walk = RowWalk::new(disk.written(), ShardId(0));
             let chunks = std::iter::from_fn(|| walk.next_chunk().unwrap());
             let rows = chunks.flat_map(|(family, rows)| rows.into_iter().map(move |row| (family, row)));
             assert!(rows.eq(state()), "seed {seed}");

@@ -10,7 +10,7 @@ use holdfast_wire::internal as wire;
 use holdfast_wire::internal::snapshot_chunk::Part;
 use tonic::Status;
 
-use crate::snapshot::Walk;
+use crate::snapshot::RowWalk;
 
 /// The number and the digest of the rows sent or received so far.
 #[derive(Default)]
@@ -36,7 +36,7 @@ impl Summary {
 
 /// The chunks of a snapshot to send.
 pub(crate) struct Chunks {
-    walk: Walk,
+    walk: RowWalk,
     summary: Summary,
     ended: bool,
 }
@@ -44,7 +44,7 @@ pub(crate) struct Chunks {
 impl Chunks {
     /// The chunks for the rows of a walk, followed by the end message. No start message is
     /// produced.
-    pub(crate) fn without_start(walk: Walk) -> Self {
+    pub(crate) fn without_start(walk: RowWalk) -> Self {
         Chunks {
             walk,
             summary: Summary::default(),
@@ -89,19 +89,19 @@ impl Chunks {
 
 /// Checks the chunks of a snapshot as they arrive.
 #[derive(Default)]
-pub(crate) struct Checks {
+pub(crate) struct ChunkChecks {
     summary: Summary,
     last: Option<(Family, Bytes)>,
 }
 
-impl Checks {
+impl ChunkChecks {
     /// The checks for a resumed snapshot, of which `rows` rows up to `last` have already arrived.
     pub(crate) fn after(rows: u64, last: Option<(Family, Bytes)>) -> Self {
         let summary = Summary {
             rows,
             ..Summary::default()
         };
-        Checks { summary, last }
+        ChunkChecks { summary, last }
     }
 
     /// Checks a chunk of rows, and returns their family.
@@ -156,15 +156,15 @@ pub(crate) fn bytes_of(chunk: &wire::SnapshotRows) -> u64 {
 /// The checksum of one chunk: CRC-32 over keys and values, each preceded by its length.
 fn checksum<'r>(rows: impl IntoIterator<Item = (&'r Bytes, &'r Bytes)>) -> u32 {
     // Rows are buffered, because the checksum is many times faster on long input.
-    const COLLECT_BYTES: usize = 16 << 10;
+    const BUFFER_BYTES: usize = 16 << 10;
     let mut hasher = crc32fast::Hasher::new();
-    let mut collected = Vec::with_capacity(2 * COLLECT_BYTES);
+    let mut collected = Vec::with_capacity(2 * BUFFER_BYTES);
     for (key, value) in rows {
         for field in [key, value] {
             collected.extend_from_slice(&(field.len() as u32).to_be_bytes());
             collected.extend_from_slice(field);
         }
-        if collected.len() >= COLLECT_BYTES {
+        if collected.len() >= BUFFER_BYTES {
             hasher.update(&collected);
             collected.clear();
         }
@@ -189,7 +189,7 @@ mod tests {
         batch.put(Family::Claim, &b"key"[..], &b"value"[..]);
         engine.write(batch).unwrap();
 
-        let walk = Walk::new(engine.view(), ShardId(0));
+        let walk = RowWalk::new(engine.view(), ShardId(0));
         let mut chunks = Chunks::without_start(walk);
         let mut parts = Vec::new();
         while let Some(part) = chunks.next_chunk().unwrap() {
@@ -199,7 +199,7 @@ mod tests {
             panic!("{parts:?}");
         };
 
-        let mut checks = Checks::default();
+        let mut checks = ChunkChecks::default();
         assert_eq!(checks.rows(accounts).unwrap(), Family::Account);
         assert!(checks.end(end).is_err());
         assert_eq!(checks.rows(claims).unwrap(), Family::Claim);

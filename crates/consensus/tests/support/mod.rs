@@ -68,10 +68,10 @@ pub(crate) struct Node {
     pub(crate) disk: FaultyDisk,
     pub(crate) addresses: PeerAddresses,
     address: SocketAddr,
-    running: Option<Running>,
+    running: Option<RunningNode>,
 }
 
-struct Running {
+struct RunningNode {
     group: Group,
     fatal: FatalSink,
     engine: Arc<dyn Engine>,
@@ -129,7 +129,7 @@ impl Node {
                 .await
                 .unwrap();
         });
-        self.running = Some(Running {
+        self.running = Some(RunningNode {
             group,
             fatal,
             engine,
@@ -181,8 +181,8 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Founds a cluster of three.
-    pub(crate) async fn found(adjust: fn(&mut ConsensusConfig)) -> Self {
+    /// Bootstraps a cluster of three nodes.
+    pub(crate) async fn bootstrap(adjust: fn(&mut ConsensusConfig)) -> Self {
         let mut cluster = Cluster {
             nodes: (1..=3).map(|id| (id, Node::new(id))).collect(),
             adjust,
@@ -196,7 +196,7 @@ impl Cluster {
             .map(|(id, node)| (*id, node.joining_addresses()))
             .collect();
         for node in cluster.nodes.values() {
-            // All nodes may found the cluster with the same members. Nodes that are late get an
+            // All nodes may bootstrap the cluster with the same members. Nodes that are late get an
             // error, which does not matter.
             drop(node.group().initialize(members.clone()).await);
         }

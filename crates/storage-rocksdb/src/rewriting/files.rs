@@ -22,7 +22,7 @@ use crate::set_aside::SetAside;
 use crate::wal::Batches;
 
 /// The file names in a directory. Empty if the directory does not exist.
-fn names(directory: &Path) -> Result<BTreeSet<String>, EngineError> {
+fn file_names(directory: &Path) -> Result<BTreeSet<String>, EngineError> {
     let list = || -> io::Result<BTreeSet<String>> {
         let entries = fs::read_dir(directory)?;
         let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
@@ -40,21 +40,23 @@ fn unless_missing<T>(path: &Path, result: io::Result<T>) -> Result<Option<T>, En
 }
 
 /// The numbers of the files whose names have this form.
-fn numbers(names: &BTreeSet<String>, prefix: &str, suffix: &str) -> BTreeSet<u64> {
+fn file_numbers(names: &BTreeSet<String>, prefix: &str, suffix: &str) -> BTreeSet<u64> {
     let number = |name: &String| name.strip_prefix(prefix)?.strip_suffix(suffix)?.parse().ok();
     names.iter().filter_map(number).collect()
 }
 
-/// A number above those of all tables, blob files and logs.
+/// A file number above those of all tables, blob files and logs.
 pub(super) fn next_number(core: &Core) -> Result<u64, EngineError> {
-    let names = names(&core.layout.db())?;
-    let all = [".sst", ".blob", ".log"].map(|suffix| numbers(&names, "", suffix));
+    let names = file_names(&core.layout.db())?;
+    let all = [".sst", ".blob", ".log"].map(|suffix| file_numbers(&names, "", suffix));
     Ok(all.iter().flatten().max().map_or(0, |number| number + 1))
 }
 
 /// The number of the newest manifest of a store; 0 without one.
 pub(super) fn newest_manifest(store: &Path) -> Result<u64, EngineError> {
-    Ok(numbers(&names(store)?, "MANIFEST-", "").pop_last().unwrap_or(0))
+    Ok(file_numbers(&file_names(store)?, "MANIFEST-", "")
+        .pop_last()
+        .unwrap_or(0))
 }
 
 /// The write-ahead log files that are known to have no bytes from before the erasure compaction. A
@@ -67,21 +69,22 @@ pub(super) struct CleanLogs {
 impl CleanLogs {
     /// Whether all logs are clean. Logs numbered `first` or higher were started during the erasure
     /// compaction.
-    pub(super) fn are_all(&mut self, core: &Core, first: u64) -> Result<bool, EngineError> {
+    pub(super) fn are_all_clean(&mut self, core: &Core, first: u64) -> Result<bool, EngineError> {
         let store = core.layout.db();
-        let logs = numbers(&names(&store)?, "", ".log");
+        let logs = file_numbers(&file_names(&store)?, "", ".log");
         let mut are_all = true;
         for number in &logs {
             let path = store.join(format!("{number:06}.log"));
-            let is_clean = *number >= first && unless_missing(&path, self.has(&path, *number))? == Some(true);
+            let is_clean =
+                *number >= first && unless_missing(&path, self.is_clean(&path, *number))? == Some(true);
             are_all &= is_clean;
         }
         // A listing can miss a log that is being renamed.
-        Ok(are_all && logs == numbers(&names(&store)?, "", ".log"))
+        Ok(are_all && logs == file_numbers(&file_names(&store)?, "", ".log"))
     }
 
     /// Whether the file is known to be clean, or contains only the batches of this log.
-    fn has(&mut self, path: &Path, number: u64) -> io::Result<bool> {
+    fn is_clean(&mut self, path: &Path, number: u64) -> io::Result<bool> {
         let file = File::open(path)?;
         let metadata = file.metadata()?;
         if self.inodes.contains(&metadata.ino()) {
@@ -104,7 +107,7 @@ impl CleanLogs {
 /// A kept view whose copy of the manifest has a number below this one.
 pub(super) fn kept_view_before(core: &Core, manifest: u64) -> Result<Option<String>, EngineError> {
     core.kept.while_unchanged(|root| {
-        for name in names(root)? {
+        for name in file_names(root)? {
             let view = root.join(&name);
             if view.is_dir() && newest_manifest(&view)? < manifest {
                 return Ok(Some(name));
@@ -119,7 +122,7 @@ pub(super) fn kept_view_before(core: &Core, manifest: u64) -> Result<Option<Stri
 pub(super) fn leftover(core: &Core, first_clean_manifest: u64) -> Result<Option<Obstacle>, EngineError> {
     let layout = &core.layout;
     let set_aside = SetAside::of(layout.root());
-    if !names(&layout.staged())?.is_empty() || !names(&layout.ingest())?.is_empty() {
+    if !file_names(&layout.staged())?.is_empty() || !file_names(&layout.ingest())?.is_empty() {
         return Ok(Some(Obstacle::StagedTables));
     }
     if set_aside.has_rows() {
@@ -131,7 +134,7 @@ pub(super) fn leftover(core: &Core, first_clean_manifest: u64) -> Result<Option<
     looked.map_err(|error| rocks_error(OPERATION, &error))?;
 
     let store = layout.db();
-    let names = names(&store)?;
+    let names = file_names(&store)?;
     let live = diagnosis::live_files(&core.db).map_err(|error| rocks_error(OPERATION, &error))?;
     let others = names
         .iter()
@@ -141,7 +144,7 @@ pub(super) fn leftover(core: &Core, first_clean_manifest: u64) -> Result<Option<
     let forms = [("", ".sst"), ("", ".blob"), ("MANIFEST-", "")];
     let mut obsolete = forms
         .iter()
-        .flat_map(|(prefix, suffix)| numbers(&others, prefix, suffix));
+        .flat_map(|(prefix, suffix)| file_numbers(&others, prefix, suffix));
     if obsolete.any(|number| number < first_clean_manifest) {
         return Ok(Some(Obstacle::ObsoleteFiles));
     }

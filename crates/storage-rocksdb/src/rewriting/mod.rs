@@ -49,26 +49,26 @@ static PADDING: [u8; 64 << 10] = [0xff; _];
 /// wait between them.
 const ROUNDS_MAX: u32 = 32;
 /// The free space that every step leaves for other writers.
-const SPARE_BYTES: u64 = 16 << 20;
+const HEADROOM_BYTES: u64 = 16 << 20;
 
 /// Tracks the running compaction steps. Dropping this value interrupts them, so that shutdown does
 /// not wait for a compaction.
-pub(crate) struct Steps {
+pub(crate) struct RunningSteps {
     core: Arc<Core>,
     /// Set when the engine closes. Each running step holds a clone.
     is_closing: Arc<AtomicBool>,
 }
 
-impl Steps {
+impl RunningSteps {
     pub(crate) fn of(core: &Arc<Core>) -> Self {
-        Steps {
+        RunningSteps {
             core: core.clone(),
             is_closing: Arc::default(),
         }
     }
 }
 
-impl Drop for Steps {
+impl Drop for RunningSteps {
     fn drop(&mut self) {
         if Arc::strong_count(&self.is_closing) > 1 {
             self.is_closing.store(true, Ordering::SeqCst);
@@ -82,7 +82,7 @@ struct RocksRewrite {
     /// The sequence number at which the erasure compaction began.
     began: u64,
     /// Shared with the step in flight, which continues if its caller is cancelled.
-    work: Arc<Mutex<Work>>,
+    work: Arc<Mutex<RewriteState>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,7 +95,7 @@ enum Stage {
     Done,
 }
 
-struct Work {
+struct RewriteState {
     stage: Stage,
     began: u64,
     /// Files from this number on were written after the earlier views were closed.
@@ -115,7 +115,7 @@ impl Rewriting for RocksEngine {
     fn begin(&self) -> Result<Box<dyn Rewrite>, EngineError> {
         self.core.failure_state.check()?;
         let began = self.core.db.latest_sequence_number();
-        let work = Work {
+        let work = RewriteState {
             stage: Stage::Settling,
             began,
             first_settled: u64::MAX,
@@ -138,7 +138,7 @@ impl Rewriting for RocksEngine {
 impl RocksRewrite {
     async fn with_work<T: Send + 'static>(
         &self,
-        act: fn(&mut Work, &Core) -> Result<T, EngineError>,
+        act: fn(&mut RewriteState, &Core) -> Result<T, EngineError>,
     ) -> Result<T, EngineError> {
         let work = self.work.clone();
         blocking(&self.core, OPERATION, move |core| {
@@ -165,7 +165,7 @@ impl Rewrite for RocksRewrite {
     }
 
     async fn rewrite_some(&mut self) -> Result<Option<Progress>, EngineError> {
-        self.with_work(Work::step).await
+        self.with_work(RewriteState::step).await
     }
 
     async fn earlier_kept_view(&self) -> Result<Option<String>, EngineError> {
@@ -179,12 +179,12 @@ impl Rewrite for RocksRewrite {
     }
 }
 
-impl Work {
+impl RewriteState {
     /// Takes a step of the first stage that has something left to do.
     fn step(&mut self, core: &Core) -> Result<Option<Progress>, EngineError> {
         loop {
             self.stage = match self.stage {
-                Stage::Settling => return self.settle(core).map(Some),
+                Stage::Settling => return self.await_compactions(core).map(Some),
                 Stage::Tables => {
                     let (began, first_settled) = (self.began, self.first_settled);
                     let is_stale = |table: &Table| table.may_have_dead_rows(began, first_settled);
@@ -203,7 +203,7 @@ impl Work {
                     self.done_bytes = self.total_bytes;
                     Stage::Logs
                 }
-                Stage::Logs if self.logs.are_all(core, self.first_settled)? => {
+                Stage::Logs if self.logs.are_all_clean(core, self.first_settled)? => {
                     self.first_clean_manifest = files::newest_manifest(&core.layout.db())? + 1;
                     Stage::Manifest
                 }
@@ -212,7 +212,7 @@ impl Work {
                 {
                     Stage::Done
                 }
-                Stage::Logs | Stage::Manifest => return self.round(core).map(Some),
+                Stage::Logs | Stage::Manifest => return self.rotate_logs(core).map(Some),
                 Stage::Done => return Ok(None),
             };
         }
@@ -227,14 +227,14 @@ impl Work {
 
     /// Flushes, and waits for the running compactions to end, because they still preserve rows for
     /// views that were open when they began.
-    fn settle(&mut self, core: &Core) -> Result<Progress, EngineError> {
-        if let Some(obstacle) = lack_of_room(core, 0)? {
+    fn await_compactions(&mut self, core: &Core) -> Result<Progress, EngineError> {
+        if let Some(obstacle) = space_obstacle(core, 0)? {
             return Ok(Progress::Waiting(obstacle));
         }
         // The snapshot keeps the padding's tombstone in a table. Without it there would be nothing
         // to compact, and RocksDB would skip the compaction.
         let _before_padding = core.db.snapshot();
-        pad(core)?;
+        flush_padding(core)?;
         tables::compact(core, Family::RaftMeta, &PADDING, &PADDING, true);
         self.first_settled = files::next_number(core)?;
         for family in Family::ALL {
@@ -258,7 +258,7 @@ impl Work {
             let Some(table) = first_stale(family)? else {
                 continue;
             };
-            if let Some(obstacle) = lack_of_room(core, self.step_bytes_max(core, family)?)? {
+            if let Some(obstacle) = space_obstacle(core, self.step_bytes_max(core, family)?)? {
                 return Ok(Some(Progress::Waiting(obstacle)));
             }
             // Try a single-key range first: it compacts about one table per level, and needs no
@@ -266,7 +266,7 @@ impl Work {
             for last_key in [&table.first_key, &table.last_key] {
                 let compact = || tables::compact(core, family, &table.first_key, last_key, false);
                 match (self.stage, family) {
-                    (Stage::Blobs, Family::RaftLog) => tables::moving_blobs(core, family, compact)?,
+                    (Stage::Blobs, Family::RaftLog) => tables::with_blob_gc(core, family, compact)?,
                     _ => compact(),
                 }
                 if self.is_closing.load(Ordering::SeqCst) {
@@ -314,15 +314,15 @@ impl Work {
     }
 
     /// Makes RocksDB start a new log, and pads the manifest.
-    fn round(&mut self, core: &Core) -> Result<Progress, EngineError> {
+    fn rotate_logs(&mut self, core: &Core) -> Result<Progress, EngineError> {
         // During a checkpoint, RocksDB neither recycles nor deletes logs.
         if usage::database_property(core, properties::IS_FILE_DELETIONS_ENABLED) == 0 {
             return Ok(Progress::Waiting(Obstacle::ObsoleteFiles));
         }
-        if let Some(obstacle) = lack_of_room(core, 0)? {
+        if let Some(obstacle) = space_obstacle(core, 0)? {
             return Ok(Progress::Waiting(obstacle));
         }
-        pad(core)?;
+        flush_padding(core)?;
         // Otherwise the new manifest would begin with the padding of all rounds.
         tables::compact(core, Family::RaftMeta, &PADDING, &PADDING, false);
         self.rounds += 1;
@@ -341,16 +341,16 @@ fn delete_padding(core: &Core) -> Result<(), EngineError> {
 }
 
 /// Flushes all families, even if they were empty.
-fn pad(core: &Core) -> Result<(), EngineError> {
+fn flush_padding(core: &Core) -> Result<(), EngineError> {
     delete_padding(core)?;
     bulk_operations::flush(core).map(drop)
 }
 
 /// The obstacle, if the disk has no room for a flush plus `bytes`.
-fn lack_of_room(core: &Core, bytes: u64) -> Result<Option<Obstacle>, EngineError> {
+fn space_obstacle(core: &Core, bytes: u64) -> Result<Option<Obstacle>, EngineError> {
     let usage = usage::record(core)?;
     let stored: u64 = usage.families.iter().map(|(_, bytes)| bytes).sum();
-    let needed = bytes + stored.saturating_sub(usage.disk_bytes) + SPARE_BYTES;
+    let needed = bytes + stored.saturating_sub(usage.disk_bytes) + HEADROOM_BYTES;
     let Some(left) = usage.disk_free_bytes.unwrap_or(u64::MAX).checked_sub(needed) else {
         return Ok(Some(Obstacle::NoRoom));
     };

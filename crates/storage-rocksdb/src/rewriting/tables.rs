@@ -112,7 +112,7 @@ pub(super) fn compact(core: &Core, family: Family, first: &[u8], last: &[u8], al
 
 /// Runs `work` with blob garbage collection on, so that its compactions copy live blobs to new
 /// files. The option is not reloaded at startup, so a crash resets it.
-pub(super) fn moving_blobs(core: &Core, family: Family, work: impl FnOnce()) -> Result<(), EngineError> {
+pub(super) fn with_blob_gc(core: &Core, family: Family, work: impl FnOnce()) -> Result<(), EngineError> {
     let collect = |is_on| {
         let options = [
             ("enable_blob_garbage_collection", is_on),

@@ -1,4 +1,4 @@
-//! Passes over real files. The contract suite has the duties that both engines share.
+//! Erasure compaction on real files. The contract suite has the tests that both engines share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -68,7 +68,7 @@ fn all_rows(engine: &RocksEngine) -> BTreeMap<Family, Vec<Row>> {
 
 /// Writes rows over many flushes, each of which also has doomed rows. Returns the texts in those,
 /// and the batch that removes them.
-fn plant(engine: &RocksEngine, random: &mut SplitMix64) -> (Vec<String>, Batch) {
+fn write_doomed_rows(engine: &RocksEngine, random: &mut SplitMix64) -> (Vec<String>, Batch) {
     let (mut texts, mut removal) = (Vec::new(), Batch::default());
     for round in 0..20 {
         bulk_operations::flush(&engine.core).unwrap();
@@ -100,7 +100,7 @@ fn plant(engine: &RocksEngine, random: &mut SplitMix64) -> (Vec<String>, Batch) 
 async fn planted_texts_leave_every_file() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open_tiny(directory.path());
-    let (texts, removal) = plant(&engine, &mut SplitMix64::new(1));
+    let (texts, removal) = write_doomed_rows(&engine, &mut SplitMix64::new(1));
     let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
     fs::write(directory.path().join("db/LOG.old.1"), texts[0]).unwrap();
     let view = engine.view();
@@ -163,7 +163,7 @@ fn write_until(engine: &RocksEngine, is_over: &AtomicBool) -> usize {
 async fn a_step_rewrites_only_a_part_and_a_second_pass_no_table() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open_tiny(directory.path());
-    let (_, removal) = plant(&engine, &mut SplitMix64::new(3));
+    let (_, removal) = write_doomed_rows(&engine, &mut SplitMix64::new(3));
     engine.write(removal).unwrap();
     let mut pass = Pass::begin(engine.clone()).unwrap();
     let mut shares = BTreeSet::new();

@@ -2,11 +2,11 @@
 //!
 //! A child runs with `faulty_libc.c` preloaded. That library kills the child, or fails one of its
 //! calls, at a chosen place. It also records what each sync made durable, so the parent can check
-//! what a power failure at that moment would have left: [`Stored::lose_power`].
+//! what a power failure at that moment would have left: [`TestedStore::lose_power`].
 //!
 //! Many failures depend on microseconds and may not happen again with the same seed. So a failed
 //! test prints what was done to the store and what RocksDB logged about each copy, and keeps all
-//! files (see the `Drop` of [`Stored`]).
+//! files (see the `Drop` of [`TestedStore`]).
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,7 +48,7 @@ impl FaultyLibc {
 
 /// What a child has reported.
 #[derive(Debug, Default, Clone)]
-pub(crate) struct Reported {
+pub(crate) struct ChildReport {
     /// How many batches the child found; `None` until the store is open.
     pub(crate) found: Option<u64>,
     pub(crate) written: u64,
@@ -65,8 +65,8 @@ pub(crate) struct Reported {
     pub(crate) lies: Vec<String>,
 }
 
-impl Reported {
-    fn hear(&mut self, line: &str) {
+impl ChildReport {
+    fn parse_line(&mut self, line: &str) {
         let (what, rest) = line.split_once(' ').unwrap_or((line, ""));
         let number = || rest.parse::<u64>().unwrap();
         match what {
@@ -96,7 +96,7 @@ impl Reported {
 }
 
 /// A store, and what the parent knows about it.
-pub(crate) struct Stored {
+pub(crate) struct TestedStore {
     root: tempfile::TempDir,
     /// Batches that every later copy of the store (*image*) must contain.
     safe: Model,
@@ -108,15 +108,15 @@ pub(crate) struct Stored {
     story: RefCell<Vec<String>>,
 }
 
-impl Drop for Stored {
+impl Drop for TestedStore {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.tell();
+            self.print_history();
         }
     }
 }
 
-impl Stored {
+impl TestedStore {
     /// A new, empty directory on disk.
     pub(crate) fn on_disk() -> Self {
         Self::new(tempfile::tempdir().unwrap())
@@ -146,7 +146,7 @@ impl Stored {
 
     /// Prints what was done to the store, and keeps its directory and the copy that failed the
     /// check, in their present state.
-    fn tell(&self) {
+    fn print_history(&self) {
         eprintln!("the store that failed:");
         for line in self.story.borrow().iter() {
             eprintln!("  {line}");
@@ -211,7 +211,7 @@ impl Stored {
         self.spawn_test("child", command)
     }
 
-    /// Like [`Stored::spawn`], with another test in `load`.
+    /// Like [`TestedStore::spawn`], with another test in `load`.
     pub(crate) fn spawn_test(&self, test: &str, mut command: Command) -> Child {
         command
             .args(["--exact", &format!("support::load::{test}"), "--nocapture"])
@@ -223,20 +223,20 @@ impl Stored {
     }
 
     /// Waits for a child to end, and reads what it reported.
-    pub(crate) fn wait(&mut self, child: Child) -> (ExitStatus, Reported) {
+    pub(crate) fn wait(&mut self, child: Child) -> (ExitStatus, ChildReport) {
         self.listen(child, |_, _| {})
     }
 
-    /// Like [`Stored::wait`], and calls `then` after each line.
+    /// Like [`TestedStore::wait`], and calls `then` after each line.
     pub(crate) fn listen(
         &mut self,
         mut child: Child,
-        mut then: impl FnMut(&mut Child, &Reported),
-    ) -> (ExitStatus, Reported) {
-        let mut reported = Reported::default();
+        mut then: impl FnMut(&mut Child, &ChildReport),
+    ) -> (ExitStatus, ChildReport) {
+        let mut reported = ChildReport::default();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         for line in lines {
-            reported.hear(&line.unwrap());
+            reported.parse_line(&line.unwrap());
             then(&mut child, &reported);
         }
         let status = child.wait().unwrap();
@@ -332,7 +332,7 @@ impl Stored {
             let mut words = line.splitn(4, ' ');
             let mut number = || words.next().unwrap().parse::<u64>().unwrap();
             let (inode, position, size) = (number(), number(), number());
-            // A pass syncs logs through descriptors of its own, whose position is 0.
+            // Erasure compaction syncs logs through descriptors of its own, whose position is 0.
             let durable = by_path.entry(PathBuf::from(words.next().unwrap())).or_default();
             *durable = position.max(*durable);
             by_inode.insert(inode, size);
@@ -368,7 +368,7 @@ impl Stored {
 
     /// Checks the checkpoints that this child created. One that returned must open. One that opens
     /// must contain everything written before it began.
-    pub(crate) fn check_checkpoints(&self, reported: &Reported) {
+    pub(crate) fn check_checkpoints(&self, reported: &ChildReport) {
         let copies = load::copies(&self.directory());
         for entry in fs::read_dir(&copies).into_iter().flatten() {
             let path = entry.unwrap().path();

@@ -39,19 +39,19 @@ use super::{key, log_file, open};
 pub(crate) const DIRECTORY: &str = "HOLDFAST_TEST_DIRECTORY";
 
 /// A child's exit code after its engine has failed.
-pub(crate) const FATAL: i32 = 70;
+pub(crate) const FATAL_EXIT_CODE: i32 = 70;
 
 /// Families that batches write to, and families that only ingests write to.
-const BATCHED: [Family; 4] = [Family::Account, Family::Claim, Family::RaftLog, Family::RaftMeta];
-const INGESTED: [Family; 2] = [Family::Search, Family::Audit];
+const BATCHED_FAMILIES: [Family; 4] = [Family::Account, Family::Claim, Family::RaftLog, Family::RaftMeta];
+const INGESTED_FAMILIES: [Family; 2] = [Family::Search, Family::Audit];
 
 /// The row that contains the number of batches, and how many rows an ingest adds to each family.
-const COUNT: &[u8] = b"count";
+const COUNT_KEY: &[u8] = b"count";
 const INGESTED_ROWS: u64 = 40;
 
 /// A child that is not killed ends after this many batches. That takes much longer than any test
 /// waits.
-const BATCHES: u64 = 100_000;
+const BATCHES_MAX: u64 = 100_000;
 
 /// The store below a child's directory.
 pub(crate) fn data(root: &Path) -> PathBuf {
@@ -67,7 +67,7 @@ pub(crate) fn copies(root: &Path) -> PathBuf {
 pub(crate) fn batch(n: u64) -> Batch {
     let mut random = SplitMix64::new(n);
     let mut batch = Batch::default();
-    batch.put(Family::RaftMeta, COUNT, key(n));
+    batch.put(Family::RaftMeta, COUNT_KEY, key(n));
     // Some batches span blocks of the log.
     let len = if n.is_multiple_of(17) {
         70_000
@@ -95,7 +95,7 @@ fn noise(random: &mut SplitMix64, len: u64) -> Bytes {
 /// The rows that generation `g` ingests into each of its families.
 fn generation_rows(g: u64) -> Vec<(Family, Vec<Row>)> {
     let rows = || (0..INGESTED_ROWS).map(|n| (key(n), key(g))).collect();
-    INGESTED.map(|family| (family, rows())).to_vec()
+    INGESTED_FAMILIES.map(|family| (family, rows())).to_vec()
 }
 
 /// What the batched families contain after a number of batches.
@@ -144,7 +144,7 @@ pub(crate) fn batches(engine: &RocksEngine, base: &Model) -> u64 {
     let mut model = base.clone();
     model.advance(n);
     let mut rows = BTreeMap::new();
-    for family in BATCHED {
+    for family in BATCHED_FAMILIES {
         rows.extend(
             scan(&*view, family)
                 .into_iter()
@@ -162,7 +162,7 @@ pub(crate) fn batches(engine: &RocksEngine, base: &Model) -> u64 {
 /// generation or none.
 pub(crate) fn generations(engine: &RocksEngine) -> Vec<u64> {
     let view = engine.view();
-    INGESTED
+    INGESTED_FAMILIES
         .map(|family| {
             let rows = scan(&*view, family);
             let g = rows.first().map_or(0, |(_, value)| number(value));
@@ -174,7 +174,7 @@ pub(crate) fn generations(engine: &RocksEngine) -> Vec<u64> {
 }
 
 fn count(view: &dyn View) -> u64 {
-    let count = view.get(Family::RaftMeta, COUNT).unwrap();
+    let count = view.get(Family::RaftMeta, COUNT_KEY).unwrap();
     count.map_or(0, |count| number(&count))
 }
 
@@ -189,7 +189,7 @@ fn scan(view: &dyn View, family: Family) -> Vec<Row> {
 }
 
 /// Writes a line in a single call, so that a kill cannot leave half of it.
-fn say(line: String) {
+fn report_line(line: String) {
     let mut out = std::io::stdout().lock();
     out.write_all(format!("{line}\n").as_bytes()).unwrap();
     out.flush().unwrap();
@@ -201,7 +201,7 @@ fn say(line: String) {
 fn child() {
     run(async |root| match start(root) {
         Ok((engine, found, generation)) => load(root, engine, found, generation).await,
-        Err(_) => FATAL,
+        Err(_) => FATAL_EXIT_CODE,
     });
 }
 
@@ -214,39 +214,39 @@ fn child_that_ingests() {
             match write_around_ingests(root, &engine, found, generation).await {
                 Ok(()) => 0,
                 Err(error) => {
-                    say(format!("failed {error}"));
-                    FATAL
+                    report_line(format!("failed {error}"));
+                    FATAL_EXIT_CODE
                 }
             }
         }
-        Err(_) => FATAL,
+        Err(_) => FATAL_EXIT_CODE,
     });
 }
 
-/// A child that makes one pass after another, beside its writes.
+/// A child that runs one erasure compaction after another, beside its writes.
 #[test]
 fn child_that_makes_passes() {
     run(async |root| {
         let Ok((engine, found, _)) = start(root) else {
-            return FATAL;
+            return FATAL_EXIT_CODE;
         };
-        let passes = tokio::spawn(make_passes(engine.clone()));
+        let passes = tokio::spawn(run_compactions(engine.clone()));
         let written = AtomicU64::new(found);
         let ended = tokio::select! {
             ended = passes => ended.unwrap(),
-            ended = write_much(&engine, &written) => ended,
+            ended = write_batches(&engine, &written) => ended,
         };
-        say(format!("failed {ended:?}"));
-        FATAL
+        report_line(format!("failed {ended:?}"));
+        FATAL_EXIT_CODE
     });
 }
 
-async fn make_passes(engine: Arc<RocksEngine>) -> Result<(), EngineError> {
+async fn run_compactions(engine: Arc<RocksEngine>) -> Result<(), EngineError> {
     loop {
-        say("begin pass".into());
+        report_line("begin pass".into());
         let mut pass = Pass::begin(engine.clone())?;
         while pass.step().await?.is_some() {}
-        say("end pass".into());
+        report_line("end pass".into());
     }
 }
 
@@ -255,7 +255,7 @@ fn run(body: impl AsyncFnOnce(&Path) -> i32) {
         return;
     };
     // The test harness has printed an unfinished line.
-    say(String::new());
+    report_line(String::new());
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_time()
@@ -266,12 +266,12 @@ fn run(body: impl AsyncFnOnce(&Path) -> i32) {
 
 /// Opens the store. Returns it with its number of batches and its generation.
 fn start(root: &Path) -> Result<(Arc<RocksEngine>, u64, u64), EngineError> {
-    say("begin open".into());
-    let engine = open(&data(root)).inspect_err(|error| say(format!("failed open: {error}")))?;
+    report_line("begin open".into());
+    let engine = open(&data(root)).inspect_err(|error| report_line(format!("failed open: {error}")))?;
     let found = count(&*engine.view());
     let generation = generations(&engine).into_iter().max().unwrap_or(0);
-    say("end open".into());
-    say(format!("found {found}"));
+    report_line("end open".into());
+    report_line(format!("found {found}"));
     Ok((Arc::new(engine), found, generation))
 }
 
@@ -281,22 +281,22 @@ async fn write_around_ingests(
     mut n: u64,
     mut generation: u64,
 ) -> Result<(), EngineError> {
-    let end = n + BATCHES;
+    let end = n + BATCHES_MAX;
     let mut write_and_sync = async |some: u64| {
         for _ in 0..some {
             n += 1;
             engine.write(batch(n))?;
-            say(format!("written {n}"));
+            report_line(format!("written {n}"));
         }
         engine.sync().await?;
-        say(format!("synced {n}"));
+        report_line(format!("synced {n}"));
         Ok::<_, EngineError>(n)
     };
     while write_and_sync(5).await? < end {
         let log = log_file(&data(root));
         generation += 1;
-        say("begin ingest".into());
-        say(format!("ingesting {generation}"));
+        report_line("begin ingest".into());
+        report_line(format!("ingesting {generation}"));
         let ingest = tokio::spawn({
             let engine = engine.clone();
             async move { ingest_rows(&*engine, generation_rows(generation)).await }
@@ -306,8 +306,8 @@ async fn write_around_ingests(
         }
         write_and_sync(5).await?;
         ingest.await.unwrap()?;
-        say("end ingest".into());
-        say(format!("ingested {generation}"));
+        report_line("end ingest".into());
+        report_line(format!("ingested {generation}"));
     }
     Ok(())
 }
@@ -317,33 +317,33 @@ async fn load(root: &Path, engine: Arc<RocksEngine>, found: u64, generation: u64
     let done = Arc::new(AtomicBool::new(false));
     let beside = {
         let (engine, written, done, root) = (engine.clone(), written.clone(), done.clone(), root.to_owned());
-        tokio::spawn(async move { move_much(&engine, &written, &done, &root, generation).await })
+        tokio::spawn(async move { run_bulk_operations(&engine, &written, &done, &root, generation).await })
     };
-    let wrote = write_much(&engine, &written).await;
+    let wrote = write_batches(&engine, &written).await;
     done.store(true, Ordering::SeqCst);
     let moved = beside.await.unwrap();
     for result in [&wrote, &moved] {
         if let Err(error) = result {
-            say(format!("failed {error}"));
+            report_line(format!("failed {error}"));
         }
     }
     if wrote.is_ok() && moved.is_ok() {
         return 0;
     }
-    insist(&engine, written.load(Ordering::SeqCst)).await;
-    FATAL
+    retry_after_failure(&engine, written.load(Ordering::SeqCst)).await;
+    FATAL_EXIT_CODE
 }
 
-async fn write_much(engine: &RocksEngine, written: &AtomicU64) -> Result<(), EngineError> {
+async fn write_batches(engine: &RocksEngine, written: &AtomicU64) -> Result<(), EngineError> {
     let mut n = written.load(Ordering::SeqCst);
-    let end = n + BATCHES;
+    let end = n + BATCHES_MAX;
     let mut random = SplitMix64::new(n);
     let mut write = |some: u64| {
         for _ in 0..some {
             n += 1;
             engine.write(batch(n))?;
             written.store(n, Ordering::SeqCst);
-            say(format!("written {n}"));
+            report_line(format!("written {n}"));
         }
         Ok::<_, EngineError>(n)
     };
@@ -352,14 +352,14 @@ async fn write_much(engine: &RocksEngine, written: &AtomicU64) -> Result<(), Eng
         // More is written while the sync runs, and the sync need not cover it.
         let (synced, more) = tokio::join!(engine.sync(), async { write(random.below(3)) });
         synced?;
-        say(format!("synced {before}"));
+        report_line(format!("synced {before}"));
         if more? >= end {
             return Ok(());
         }
     }
 }
 
-async fn move_much(
+async fn run_bulk_operations(
     engine: &RocksEngine,
     written: &AtomicU64,
     done: &AtomicBool,
@@ -373,43 +373,43 @@ async fn move_much(
     }
     while !done.load(Ordering::SeqCst) {
         let before = written.load(Ordering::SeqCst);
-        say("begin flush".into());
+        report_line("begin flush".into());
         engine.flush().await?;
-        say("end flush".into());
-        say(format!("synced {before}"));
+        report_line("end flush".into());
+        report_line(format!("synced {before}"));
 
         generation += 1;
-        say("begin ingest".into());
-        say(format!("ingesting {generation}"));
+        report_line("begin ingest".into());
+        report_line(format!("ingesting {generation}"));
         ingest_rows(engine, generation_rows(generation)).await?;
-        say("end ingest".into());
-        say(format!("ingested {generation}"));
+        report_line("end ingest".into());
+        report_line(format!("ingested {generation}"));
 
         let name = format!("{}-{generation}", std::process::id());
         let before = written.load(Ordering::SeqCst);
-        say("begin checkpoint".into());
-        say(format!("checkpointing {name} {before}"));
+        report_line("begin checkpoint".into());
+        report_line(format!("checkpointing {name} {before}"));
         engine.checkpoint(&copies(root).join(&name)).await?;
-        say("end checkpoint".into());
-        say(format!("checkpointed {name}"));
+        report_line("end checkpoint".into());
+        report_line(format!("checkpointed {name}"));
 
         let mut doomed = Batch::default();
         doomed.put(Family::Due, key(generation), "");
         engine.write(doomed)?;
-        say("begin clear".into());
+        report_line("begin clear".into());
         engine.staging().clear(Family::Due).await?;
-        say("end clear".into());
+        report_line("end clear".into());
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     Ok(())
 }
 
 /// Calls every operation of a failed engine twice. None may succeed.
-async fn insist(engine: &RocksEngine, written: u64) {
+async fn retry_after_failure(engine: &RocksEngine, written: u64) {
     let answer = |what: &str, result: Result<(), EngineError>| match result {
-        Err(EngineError::Stopped { .. }) => say(format!("refused {what}")),
-        Err(other) => say(format!("LIED {what}: {other}")),
-        Ok(()) => say(format!("LIED {what}: success")),
+        Err(EngineError::Stopped { .. }) => report_line(format!("refused {what}")),
+        Err(other) => report_line(format!("LIED {what}: {other}")),
+        Ok(()) => report_line(format!("LIED {what}: success")),
     };
     for round in 1..=2 {
         answer("sync", engine.sync().await.map(drop));
@@ -417,6 +417,6 @@ async fn insist(engine: &RocksEngine, written: u64) {
         answer("flush", engine.flush().await.map(drop));
         answer("ingest", ingest_rows(engine, generation_rows(1)).await);
         answer("checkpoint", engine.checkpoint(Path::new("/nowhere")).await);
-        answer("read", engine.view().get(Family::RaftMeta, COUNT).map(drop));
+        answer("read", engine.view().get(Family::RaftMeta, COUNT_KEY).map(drop));
     }
 }

@@ -24,13 +24,13 @@ use super::{copy, damage_tables, log_file, memory_directory, open};
 
 /// Passes all calls on, and records how far the log had been written at the last sync.
 #[derive(Debug)]
-struct Watched {
+struct SyncTracker {
     engine: RocksEngine,
     directory: PathBuf,
     synced: Mutex<(PathBuf, u64)>,
 }
 
-impl Watched {
+impl SyncTracker {
     fn open(directory: &Path) -> Result<Arc<Self>, EngineError> {
         let engine = open(directory)?;
         Ok(Arc::new(Self {
@@ -53,7 +53,7 @@ fn log_end(directory: &Path) -> (PathBuf, u64) {
 }
 
 #[async_trait]
-impl Engine for Watched {
+impl Engine for SyncTracker {
     fn write(&self, batch: Batch) -> Result<Seq, EngineError> {
         self.engine.write(batch)
     }
@@ -116,7 +116,7 @@ pub(crate) struct Store {
     root: tempfile::TempDir,
     /// The number of crashes. After each one, the store continues in a new directory.
     generation: u64,
-    engine: Option<Arc<Watched>>,
+    engine: Option<Arc<SyncTracker>>,
     random: SplitMix64,
     checkpoints: AtomicU64,
 }
@@ -133,7 +133,7 @@ impl Factory for Stores {
 
     async fn fresh(&self) -> Store {
         let root = memory_directory();
-        let engine = Watched::open(&root.path().join("0")).unwrap();
+        let engine = SyncTracker::open(&root.path().join("0")).unwrap();
         Store {
             root,
             generation: 0,
@@ -152,7 +152,7 @@ impl Subject for Store {
 
     async fn try_reopen(&mut self) -> Result<(), EngineError> {
         self.engine = None;
-        self.engine = Some(Watched::open(&self.directory())?);
+        self.engine = Some(SyncTracker::open(&self.directory())?);
         Ok(())
     }
 
@@ -187,7 +187,7 @@ impl Subject for Store {
             .unwrap();
         log.set_len(cut).unwrap();
         drop(engine);
-        self.engine = Some(Watched::open(&after).unwrap());
+        self.engine = Some(SyncTracker::open(&after).unwrap());
         true
     }
 

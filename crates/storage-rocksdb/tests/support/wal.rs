@@ -13,7 +13,7 @@ use std::path::Path;
 
 use holdfast_types::SplitMix64;
 
-const BLOCK: usize = 32 * 1024;
+const BLOCK_BYTES: usize = 32 * 1024;
 
 /// The position of one write in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl Log {
         let mut open: Vec<Range<u64>> = Vec::new();
         let mut at = 0;
         loop {
-            let left = BLOCK - at % BLOCK;
+            let left = BLOCK_BYTES - at % BLOCK_BYTES;
             let Some(header) = bytes.get(at..at + 7).filter(|_| left >= 7) else {
                 if left < 7 && at + left <= bytes.len() {
                     at += left;
@@ -89,7 +89,7 @@ impl Log {
     }
 
     /// Whether an offset is within a fragment. The end of a block may be too short for one.
-    pub(crate) fn means_something(&self, at: u64) -> bool {
+    pub(crate) fn is_in_fragment(&self, at: u64) -> bool {
         self.fragments.iter().any(|fragment| fragment.contains(&at))
     }
 }

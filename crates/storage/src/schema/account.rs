@@ -16,7 +16,7 @@ use holdfast_types::{
 use prost::encoding::{self, DecodeContext};
 use prost::{DecodeError, Message};
 
-use super::slotted::{self, Met};
+use super::slotted::{self, ScannedRow};
 use super::{Damaged, PLACEMENT, bytes, identifier_kind, lifecycle, merge, message, row};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
@@ -41,9 +41,9 @@ pub fn slot(realm: &Realm, id: &AccountId) -> Slot {
     thread_local! {
         /// A request needs the keys of many rows of one account, so each thread caches the last
         /// slot.
-        static LAST: RefCell<([u8; 32], String, Slot)> = const { RefCell::new(([0; 32], String::new(), Slot(0))) };
+        static LAST_SLOT: RefCell<([u8; 32], String, Slot)> = const { RefCell::new(([0; 32], String::new(), Slot(0))) };
     }
-    LAST.with_borrow_mut(|(key, known, slot)| {
+    LAST_SLOT.with_borrow_mut(|(key, known, slot)| {
         if known != id.as_str() || *key != realm.slot_key {
             *key = realm.slot_key;
             id.as_str().clone_into(known);
@@ -61,7 +61,7 @@ pub fn key(realm: &Realm, id: &AccountId) -> Bytes {
 /// The key of an account, followed by these parts.
 pub(super) fn key_with(realm: &Realm, id: &AccountId, parts: &[&[u8]]) -> Bytes {
     let (head, id) = (
-        slotted::head(slot(realm, id), realm.number),
+        slotted::key_prefix(slot(realm, id), realm.number),
         id.as_str().as_bytes(),
     );
     let mut key =
@@ -257,12 +257,12 @@ pub(super) fn rows_after<'v>(
 ) -> impl Iterator<Item = Result<(AccountId, Row), EngineError>> + Send + use<'v> {
     let rows = slotted::scan(view, FAMILY, realm.number, after.map(|id| key(realm, id)));
     rows.filter_map(|met| match met {
-        Ok(Met::Own(row)) => Some(
+        Ok(ScannedRow::Own(row)) => Some(
             decode_key(&row.0)
                 .map(|key| (key.id, row))
                 .map_err(EngineError::from),
         ),
-        Ok(Met::Foreign(_)) => None,
+        Ok(ScannedRow::Foreign(_)) => None,
         Err(error) => Some(Err(error)),
     })
 }

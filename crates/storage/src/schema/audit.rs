@@ -11,7 +11,9 @@ use std::ops::Bound;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_machine::Write;
-use holdfast_types::{AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall, Family, Millis, RowKind};
+use holdfast_types::{
+    AuditEntry, AuditGroup, AuditKind, AuditPosition, AuditedCall, Family, Millis, RowKind,
+};
 
 use super::{Damaged, SHARD, bytes, message, row};
 use crate::engine::{Direction, EngineError, Row, View};
@@ -24,10 +26,10 @@ const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 const KEY_LEN: usize = 22;
 /// Number of newest rows to search for the one that was stored last. That row may have an earlier
 /// time than others, because node clocks differ, and some rows are stored late.
-const LAST_STORED: usize = 16;
+const LOOKBACK_ROWS: usize = 16;
 
 /// The key of a row.
-pub fn key(place: AuditPlace) -> Bytes {
+pub fn key(place: AuditPosition) -> Bytes {
     let mut key = BytesMut::with_capacity(KEY_LEN);
     key.put_slice(&PREFIX);
     key.put_u8(place.kind as u8);
@@ -36,11 +38,11 @@ pub fn key(place: AuditPlace) -> Bytes {
     key.freeze()
 }
 
-fn place(key: &[u8]) -> Option<AuditPlace> {
+fn decode_key(key: &[u8]) -> Option<AuditPosition> {
     let (kind, rest) = key.strip_prefix(&PREFIX)?.split_first()?;
     let (time, rest) = rest.split_first_chunk::<8>()?;
     let node: [u8; 8] = rest.try_into().ok()?;
-    Some(AuditPlace {
+    Some(AuditPosition {
         time: Millis(u64::from_be_bytes(*time)),
         node: u64::from_be_bytes(node),
         kind: AuditKind::from_u8(*kind)?,
@@ -51,7 +53,7 @@ fn place(key: &[u8]) -> Option<AuditPlace> {
 ///
 /// # Errors
 /// If a stored row cannot be read.
-pub fn append(view: &dyn View, place: AuditPlace, records: &Bytes) -> Result<Write, EngineError> {
+pub fn append(view: &dyn View, place: AuditPosition, records: &Bytes) -> Result<Write, EngineError> {
     let size = bytes(&proto::AuditRecords {
         bytes_before: bytes_stored(view, place.kind)?,
         ..proto::AuditRecords::default()
@@ -91,14 +93,14 @@ pub fn expired(
 /// The rows of a kind from this position on, newest first.
 pub fn newest_first(
     view: &dyn View,
-    from: AuditPlace,
-) -> impl Iterator<Item = Result<(AuditPlace, Vec<AuditGroup>), EngineError>> + Send {
+    from: AuditPosition,
+) -> impl Iterator<Item = Result<(AuditPosition, Vec<AuditGroup>), EngineError>> + Send {
     let (first, last) = (first_key(from.kind), key(from));
     let (first, last) = (Bound::Included(&first[..]), Bound::Included(&last[..]));
     let rows = view.scan(FAMILY, first, last, Direction::Backward);
     rows.map(|row| {
         let (place, records) = read(&row?)?;
-        Ok((place, groups(place, records)))
+        Ok((place, decode_groups(place, records)))
     })
 }
 
@@ -135,7 +137,7 @@ fn first_key(kind: AuditKind) -> Vec<u8> {
 /// The size of all rows of a kind, including those that were deleted.
 fn bytes_stored(view: &dyn View, kind: AuditKind) -> Result<u64, EngineError> {
     let mut stored: u64 = 0;
-    for row in rows(view, kind, Direction::Backward).take(LAST_STORED) {
+    for row in rows(view, kind, Direction::Backward).take(LOOKBACK_ROWS) {
         let row = row?;
         let (_, Position { bytes_before }) = read(&row)?;
         stored = stored.max(bytes_before + (row.0.len() + row.1.len()) as u64);
@@ -151,8 +153,8 @@ struct Position {
     bytes_before: u64,
 }
 
-fn read<M: prost::Message + Default>((key, value): &Row) -> Result<(AuditPlace, M), Damaged> {
-    let place = place(key).ok_or_else(|| Damaged::new(FAMILY, "its key has the wrong format"))?;
+fn read<M: prost::Message + Default>((key, value): &Row) -> Result<(AuditPosition, M), Damaged> {
+    let place = decode_key(key).ok_or_else(|| Damaged::new(FAMILY, "its key has the wrong format"))?;
     let records = row::open(KIND, key, value, |record| message(FAMILY, record))?;
     Ok((place, records.value))
 }
@@ -199,7 +201,7 @@ pub fn check(records: &Bytes) -> Result<(), Damaged> {
     message::<proto::AuditRecords>(FAMILY, records.clone()).map(drop)
 }
 
-fn groups(place: AuditPlace, records: proto::AuditRecords) -> Vec<AuditGroup> {
+fn decode_groups(place: AuditPosition, records: proto::AuditRecords) -> Vec<AuditGroup> {
     let entry = |entry: proto::AuditEntry| {
         let (request, account) = match place.kind {
             AuditKind::CredentialRead => (String::new(), entry.subject),
@@ -241,8 +243,8 @@ mod tests {
     use crate::memory_store::MemoryStore;
     use crate::schema::arbitrary::hex;
 
-    fn at(time: u64, kind: AuditKind) -> AuditPlace {
-        AuditPlace {
+    fn at(time: u64, kind: AuditKind) -> AuditPosition {
+        AuditPosition {
             time: Millis(time),
             node: 2,
             kind,
@@ -271,7 +273,7 @@ mod tests {
         }]
     }
 
-    fn store(engine: &MemoryStore, place: AuditPlace, records: &Bytes) {
+    fn store(engine: &MemoryStore, place: AuditPosition, records: &Bytes) {
         let Write::Put { key, body, .. } = append(&*engine.view(), place, records).unwrap() else {
             panic!("records are stored")
         };
@@ -292,7 +294,7 @@ mod tests {
     fn golden_bytes() {
         let place = at(258, AuditKind::CredentialRead);
         assert_eq!(hex(&key(place)), "00000000750300000000000001020000000000000002");
-        assert_eq!(super::place(&key(place)), Some(place));
+        assert_eq!(super::decode_key(&key(place)), Some(place));
         assert_eq!(
             hex(&encode(Millis(100), AuditKind::CredentialRead, &records())),
             concat!(
@@ -360,7 +362,7 @@ mod tests {
         let stored = encode(Millis(100), AuditKind::Export, &records());
         for time in 0..20 {
             let behind = at(time, AuditKind::Act);
-            let ahead = AuditPlace {
+            let ahead = AuditPosition {
                 node: 3,
                 ..at(time + 5, AuditKind::Act)
             };
@@ -391,6 +393,6 @@ mod tests {
         let stored = encode(Millis(100), AuditKind::Read, &read);
         assert_eq!(hex(&stored), "0a0e3a08120172220161280742023466");
         let stored = message(FAMILY, stored).unwrap();
-        assert_eq!(groups(at(100, AuditKind::Read), stored), read);
+        assert_eq!(decode_groups(at(100, AuditKind::Read), stored), read);
     }
 }

@@ -56,9 +56,9 @@ pub fn may_be_of_item(key: &[u8]) -> bool {
 /// all calls use the same key. So each thread caches the last one.
 fn hmac_with(secret: &[u8; 32]) -> Hmac<Sha256> {
     thread_local! {
-        static LAST: RefCell<Option<([u8; 32], Hmac<Sha256>)>> = const { RefCell::new(None) };
+        static LAST_HMAC: RefCell<Option<([u8; 32], Hmac<Sha256>)>> = const { RefCell::new(None) };
     }
-    LAST.with_borrow_mut(|last| {
+    LAST_HMAC.with_borrow_mut(|last| {
         last.take_if(|(known, _)| known != secret);
         let (_, hmac) = last.get_or_insert_with(|| {
             let hmac = Hmac::new_from_slice(secret).expect("HMAC takes keys of any length");

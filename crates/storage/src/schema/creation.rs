@@ -85,7 +85,7 @@ impl Creations {
 
     /// The creation record to embed, if the plan creates an account and embedding is allowed. The
     /// separate request record is then not written.
-    pub(super) fn of_plan(&self, view: &RowView, plan: &Plan) -> Option<proto::Creation> {
+    pub(super) fn record_for_plan(&self, view: &RowView, plan: &Plan) -> Option<proto::Creation> {
         let creates = |id: &AccountId| {
             let mut rows = plan.writes.iter().filter_map(|(_, row)| row.as_ref());
             rows.any(|row| matches!(row, Row::Account(new) if new.revision == 1 && new.id == *id))
@@ -105,15 +105,15 @@ impl Creations {
     }
 
     /// The embedded creation record that a changed account keeps.
-    pub(super) fn kept(&self, id: &AccountId) -> Option<proto::Creation> {
+    pub(super) fn kept_record(&self, id: &AccountId) -> Option<proto::Creation> {
         let creation = self.account(id)??.value.creation?;
-        let is_needed = !is_born_before(&creation.request_key, self.floor);
+        let is_needed = !is_created_before(&creation.request_key, self.floor);
         is_needed.then_some(creation)
     }
 }
 
 /// Whether the request id in this key was created before this time.
-fn is_born_before(request_key: &[u8], time: Millis) -> bool {
+fn is_created_before(request_key: &[u8], time: Millis) -> bool {
     let Some(bucket) = request_key.first_chunk::<2>() else {
         return true;
     };

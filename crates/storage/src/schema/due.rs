@@ -44,7 +44,7 @@ impl DueRow {
 /// The key of a deadline.
 pub fn key(realm: &Realm, due: &DueKey) -> Bytes {
     let bucket = account::slot(realm, &due.subject).bucket();
-    let mut key = BytesMut::from(&start(bucket, due.deadline)[..]);
+    let mut key = BytesMut::from(&start_key(bucket, due.deadline)[..]);
     key.put_u32(realm.number.0);
     key.put_slice(due.subject.as_str().as_bytes());
     key.put_slice(suffix(due.action).as_bytes());
@@ -64,7 +64,7 @@ fn suffix(action: DueAction) -> &'static str {
 }
 
 /// The start of a bucket's rows with this deadline or a later one.
-fn start(bucket: Bucket, deadline: Millis) -> Bytes {
+fn start_key(bucket: Bucket, deadline: Millis) -> Bytes {
     let mut key = BytesMut::with_capacity(10);
     key.put_u16(bucket.0);
     key.put_u64(deadline.0);
@@ -139,15 +139,15 @@ pub fn dues_until<'v>(
     let mut rows = Cursor::new(
         view,
         FAMILY,
-        Bound::Included(start(first, Millis(0))),
+        Bound::Included(start_key(first, Millis(0))),
         Bound::Excluded(Bytes::from_static(&session::PREFIX)),
     );
     std::iter::from_fn(move || {
         loop {
-            match step(now, &mut rows) {
-                Ok(Step::Found(row)) => return Some(Ok(row)),
-                Ok(Step::Later) => {}
-                Ok(Step::End) => return None,
+            match scan_step(now, &mut rows) {
+                Ok(ScanStep::Found(row)) => return Some(Ok(row)),
+                Ok(ScanStep::Later) => {}
+                Ok(ScanStep::End) => return None,
                 Err(error) => {
                     rows.finish();
                     return Some(Err(error));
@@ -157,19 +157,19 @@ pub fn dues_until<'v>(
     })
 }
 
-enum Step {
+enum ScanStep {
     Found(DueRow),
     Later,
     End,
 }
 
-fn step(now: Millis, rows: &mut Cursor<'_>) -> Result<Step, EngineError> {
+fn scan_step(now: Millis, rows: &mut Cursor<'_>) -> Result<ScanStep, EngineError> {
     let Some((stored, value)) = rows.next().transpose()? else {
-        return Ok(Step::End);
+        return Ok(ScanStep::End);
     };
     let (bucket, realm, key) = decode_key(&stored)?;
     if key.deadline <= now {
-        return Ok(Step::Found(DueRow {
+        return Ok(ScanStep::Found(DueRow {
             realm,
             bucket,
             key,
@@ -178,10 +178,10 @@ fn step(now: Millis, rows: &mut Cursor<'_>) -> Result<Step, EngineError> {
         }));
     }
     match bucket.0.checked_add(1) {
-        Some(next) => rows.seek(&start(Bucket(next), Millis(0))),
-        None => return Ok(Step::End),
+        Some(next) => rows.seek(&start_key(Bucket(next), Millis(0))),
+        None => return Ok(ScanStep::End),
     }
-    Ok(Step::Later)
+    Ok(ScanStep::Later)
 }
 
 #[cfg(test)]

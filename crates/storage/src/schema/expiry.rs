@@ -21,7 +21,7 @@ const FAMILY: Family = KIND.family();
 pub(super) fn key(realm: &Realm, entry: &ExpiryKey) -> Bytes {
     let ItemPlace { collection, key } = &entry.place;
     [
-        &start(realm, entry.end)[..],
+        &start_key(realm, entry.end)[..],
         collection.as_bytes(),
         b"/",
         key.as_bytes(),
@@ -31,7 +31,7 @@ pub(super) fn key(realm: &Realm, entry: &ExpiryKey) -> Bytes {
 }
 
 /// The start of the entries with this stamp or a later one.
-fn start(realm: &Realm, end: Stamp) -> Bytes {
+fn start_key(realm: &Realm, end: Stamp) -> Bytes {
     let rest = [&KIND.suffix()[..], &end.0.to_be_bytes()].concat();
     credential::key_beside(realm, &AccountId::realm(), &rest)
 }
@@ -60,7 +60,7 @@ pub fn entries<'v>(
     realm: &Realm,
     first: Stamp,
 ) -> impl Iterator<Item = Result<(ExpiryKey, u64), EngineError>> + use<'v> {
-    let [from, to] = [first, Stamp(u64::MAX)].map(|end| start(realm, end));
+    let [from, to] = [first, Stamp(u64::MAX)].map(|end| start_key(realm, end));
     let stamp_at = from.len() - size_of::<u64>();
     Cursor::new(view, FAMILY, Bound::Included(from), Bound::Excluded(to)).map(move |found| {
         let (key, value) = found?;

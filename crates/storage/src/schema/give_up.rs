@@ -44,7 +44,7 @@ const ROWS_MAX: usize = 4_096;
 const WRITES_MAX: usize = 256;
 const BYTES_MAX: u64 = 1024 * 1024;
 
-/// How far the steps have come.
+/// The progress of discarding the secrets.
 #[derive(Debug, Clone, Default)]
 pub struct Progress {
     kind: usize,
@@ -66,7 +66,7 @@ pub fn step(
         keys.value.giving_up = false;
         return Ok(Some((keys.mutation(), Progress::default())));
     };
-    let mut step = Step {
+    let mut step = DiscardStep {
         view,
         state,
         // A delayed step must not delete secrets that were written after the discarding finished.
@@ -85,7 +85,7 @@ pub fn step(
     for (count, found) in (1..).zip(Cursor::new(&**view, kind.family(), from, Bound::Unbounded)) {
         let found = found?;
         if kind.has_key(&found.0) {
-            step.treat(kind, &found)?;
+            step.discard_row(kind, &found)?;
         }
         step.bytes += found.1.len() as u64;
         if count >= ROWS_MAX || step.mutation.writes.len() >= WRITES_MAX || step.bytes >= BYTES_MAX {
@@ -110,7 +110,7 @@ pub fn survivor_of(view: &dyn View, realm: &Realm, id: &AccountId) -> Result<Opt
     Ok(found.and_then(|row| row.value.merge).map(|merge| merge.survivor))
 }
 
-struct Step<'s> {
+struct DiscardStep<'s> {
     view: &'s Arc<dyn View>,
     state: &'s State,
     mutation: Mutation,
@@ -118,15 +118,15 @@ struct Step<'s> {
     bytes: u64,
 }
 
-impl Step<'_> {
-    fn treat(&mut self, kind: RowKind, (key, value): &Row) -> Result<(), EngineError> {
+impl DiscardStep<'_> {
+    fn discard_row(&mut self, kind: RowKind, (key, value): &Row) -> Result<(), EngineError> {
         match kind {
-            RowKind::Credentials => self.change(kind, key, Lost::Credentials)?,
-            RowKind::Consents => self.change(kind, key, Lost::Consents)?,
+            RowKind::Credentials => self.discard_secret(kind, key, Lost::Credentials)?,
+            RowKind::Consents => self.discard_secret(kind, key, Lost::Consents)?,
             RowKind::Inventory => {
                 let inventory = row::open(kind, key, value, item::decode_inventory)?.value;
                 if !inventory.collections.is_empty() || inventory.moving.is_some() {
-                    self.change(kind, key, Lost::Items)?;
+                    self.discard_secret(kind, key, Lost::Items)?;
                 }
             }
             RowKind::Claim => self.free_claim(key, value)?,
@@ -144,7 +144,7 @@ impl Step<'_> {
     }
 
     /// Runs the account rules to discard the secret row with this key.
-    fn change(&mut self, kind: RowKind, key: &Bytes, lost: Lost) -> Result<(), EngineError> {
+    fn discard_secret(&mut self, kind: RowKind, key: &Bytes, lost: Lost) -> Result<(), EngineError> {
         let suffix_bytes = if lost == Lost::Credentials {
             0
         } else {

@@ -28,25 +28,25 @@ const KIND: RowKind = RowKind::Index;
 const FAMILY: Family = KIND.family();
 const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 
-const TEXT: u8 = 1;
-const TIME: u8 = 2;
+const TYPE_TEXT: u8 = 1;
+const TYPE_TIME: u8 = 2;
 /// Sorts after every value.
-const END: u8 = 3;
+const AFTER_VALUES: u8 = 3;
 /// The byte after a text: the text is complete, or was cut.
-const WHOLE: u8 = 0;
-const CUT: u8 = 1;
+const TEXT_COMPLETE: u8 = 0;
+const TEXT_TRUNCATED: u8 = 1;
 /// Sorts after every account id.
 const AFTER_IDS: u8 = 0xff;
 
 /// The key of an index row. [`indexed`] lists the entries of each account.
 pub fn key(realm: RealmNumber, entry: &[u8], account: &AccountId) -> Bytes {
-    let mut key = start(realm, entry);
+    let mut key = start_key(realm, entry);
     key.put_slice(account.as_str().as_bytes());
     key.freeze()
 }
 
 /// The start of a realm's keys whose entry is `entry` or begins with it.
-fn start(realm: RealmNumber, entry: &[u8]) -> BytesMut {
+fn start_key(realm: RealmNumber, entry: &[u8]) -> BytesMut {
     let mut key = BytesMut::with_capacity(PREFIX.len() + 4 + entry.len() + AccountId::MAX_LEN);
     key.put_slice(&PREFIX);
     key.put_u32(realm.0);
@@ -60,12 +60,16 @@ pub(super) fn entry(field: &SearchField, state: AccountState, value: &IndexedVal
     match value {
         IndexedValue::Text(text) => {
             let end = text.floor_char_boundary(INDEXED_TEXT_BYTES_MAX);
-            entry.put_u8(TEXT);
+            entry.put_u8(TYPE_TEXT);
             entry.put_slice(&text.as_bytes()[..end]);
-            entry.put_u8(if end == text.len() { WHOLE } else { CUT });
+            entry.put_u8(if end == text.len() {
+                TEXT_COMPLETE
+            } else {
+                TEXT_TRUNCATED
+            });
         }
         IndexedValue::Time(ms) => {
-            entry.put_u8(TIME);
+            entry.put_u8(TYPE_TIME);
             entry.put_slice(&newest_first(*ms));
         }
     }
@@ -93,10 +97,10 @@ fn newest_first(ms: i64) -> [u8; 8] {
 
 /// The values that a search finds: from the first bytes (inclusive) to the second (exclusive).
 fn range(wanted: &Wanted) -> (Vec<u8>, Vec<u8>) {
-    let text = |text: &str, end: &[u8]| [&[TEXT][..], text.as_bytes(), end].concat();
-    let time = |ms: i64| [&[TIME][..], &newest_first(ms), &[AFTER_IDS]].concat();
+    let text = |text: &str, end: &[u8]| [&[TYPE_TEXT][..], text.as_bytes(), end].concat();
+    let time = |ms: i64| [&[TYPE_TIME][..], &newest_first(ms), &[AFTER_IDS]].concat();
     match wanted {
-        Wanted::All => (vec![TEXT], vec![END]),
+        Wanted::All => (vec![TYPE_TEXT], vec![AFTER_VALUES]),
         Wanted::Prefix(prefix) => {
             let first = text(prefix, &[]);
             let mut end = first.clone();
@@ -107,10 +111,10 @@ fn range(wanted: &Wanted) -> (Vec<u8>, Vec<u8>) {
             }
             (first, end)
         }
-        Wanted::Text(whole) => (text(whole, &[WHOLE]), text(whole, &[CUT])),
+        Wanted::Text(whole) => (text(whole, &[TEXT_COMPLETE]), text(whole, &[TEXT_TRUNCATED])),
         Wanted::Times { from, until } => (
-            until.map_or_else(|| vec![TIME], time),
-            from.map_or_else(|| vec![END], time),
+            until.map_or_else(|| vec![TYPE_TIME], time),
+            from.map_or_else(|| vec![AFTER_VALUES], time),
         ),
     }
 }
@@ -127,7 +131,7 @@ pub struct Found {
 }
 
 /// The index rows of one state, for one form of the search.
-struct Source<'v> {
+struct IndexScan<'v> {
     /// The length of the key before the value.
     value_at: usize,
     /// The entries that the search can find in this state, in any of its forms.
@@ -153,13 +157,13 @@ pub fn find<'v>(
         for state in &search.states {
             let entries = entry_start(&search.field, *state);
             let entry = |value: &[u8]| Bytes::from([&entries[..], value].concat());
-            let key = |value: &[u8]| start(realm, &entry(value)).freeze();
+            let key = |value: &[u8]| start_key(realm, &entry(value)).freeze();
             let from = match after {
                 Some(after) if *after == *from => Bound::Excluded(key(from)),
                 _ => Bound::Included(key(from)),
             };
-            sources.push(Source {
-                value_at: start(realm, &entries).len(),
+            sources.push(IndexScan {
+                value_at: start_key(realm, &entries).len(),
                 wanted: ranges
                     .iter()
                     .map(|(first, end)| entry(first)..entry(end))
@@ -169,7 +173,7 @@ pub fn find<'v>(
         }
     }
     std::iter::from_fn(move || {
-        let found = next(view, realm, &mut sources)?;
+        let found = next_match(view, realm, &mut sources)?;
         if found.is_err() {
             sources.clear();
         }
@@ -178,10 +182,10 @@ pub fn find<'v>(
 }
 
 /// The next row of all states, in the order of values and ids.
-fn next(
+fn next_match(
     view: &dyn View,
     realm: RealmNumber,
-    sources: &mut [Source<'_>],
+    sources: &mut [IndexScan<'_>],
 ) -> Option<Result<Found, EngineError>> {
     let first = sources.iter_mut().enumerate().filter_map(|(at, source)| {
         let position = match source.rows.peek()? {
@@ -200,7 +204,7 @@ fn next(
 fn read(
     view: &dyn View,
     realm: RealmNumber,
-    source: &Source<'_>,
+    source: &IndexScan<'_>,
     key: &Bytes,
     position: Bytes,
 ) -> Result<Found, EngineError> {
@@ -226,11 +230,16 @@ fn read(
 /// The length of the value at the start of these bytes.
 fn value_len(bytes: &[u8]) -> Option<usize> {
     match *bytes.first()? {
-        TEXT => {
+        TYPE_TEXT => {
             let text = &bytes[1..];
-            Some(1 + text.iter().position(|byte| [WHOLE, CUT].contains(byte))? + 1)
+            Some(
+                1 + text
+                    .iter()
+                    .position(|byte| [TEXT_COMPLETE, TEXT_TRUNCATED].contains(byte))?
+                    + 1,
+            )
         }
-        TIME => Some(1 + size_of::<u64>()).filter(|len| *len <= bytes.len()),
+        TYPE_TIME => Some(1 + size_of::<u64>()).filter(|len| *len <= bytes.len()),
         _ => None,
     }
 }
@@ -349,7 +358,7 @@ mod tests {
             let rest = search(&*view, prefix("ann"), &both, Some(&found[at].position));
             assert_eq!(rest, found[at + 1..]);
         }
-        for outside in [&[][..], &[0], &[END]] {
+        for outside in [&[][..], &[0], &[AFTER_VALUES]] {
             let rest = search(&*view, prefix("ann"), &both, Some(outside));
             assert!(rest.len() == 5 || rest.is_empty());
         }
@@ -382,11 +391,11 @@ mod tests {
     fn a_search_ends_at_damage() {
         let engine = MemoryStore::default();
         let mut batch = Batch::default();
-        let bad = start(
+        let bad = start_key(
             REALM,
             &[
                 &entry_start(&SearchField::Email, AccountState::Active)[..],
-                &[TEXT, b'a'],
+                &[TYPE_TEXT, b'a'],
             ]
             .concat(),
         );

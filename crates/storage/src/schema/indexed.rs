@@ -57,7 +57,7 @@ pub fn read(
 /// The changes after which an account has the right index rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Changes {
-    /// Holds while the account has the index rows that were read.
+    /// A guard that holds while the account has the index rows that were read.
     pub guard: Guard,
     /// The rows to write. Empty if the index rows are right already.
     pub writes: Vec<Write>,
@@ -77,7 +77,7 @@ pub fn changes(
         .as_ref()
         .map_or(Expect::Absent, |row| Expect::Stamp(row.stamp));
     let has = stored.map(|row| row.value).unwrap_or_default();
-    let wanted = account.map(|account| wanted(&realm.config.search, account));
+    let wanted = account.map(|account| expected_entries(&realm.config.search, account));
     let wanted = wanted.unwrap_or_default();
     let mut writes = Vec::new();
     if !planted!("index-row-left-behind") {
@@ -101,7 +101,7 @@ pub fn changes(
 }
 
 /// The entries that the account should have. A purged account has none.
-fn wanted(indexes: &SearchIndexes, account: &Account) -> BTreeSet<Bytes> {
+fn expected_entries(indexes: &SearchIndexes, account: &Account) -> BTreeSet<Bytes> {
     let state = account.state();
     if state == AccountState::Deleted {
         return BTreeSet::new();

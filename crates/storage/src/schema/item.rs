@@ -13,7 +13,7 @@ use holdfast_types::{
 
 pub(super) use self::scan::STEP_BYTES_MAX;
 pub use self::scan::{
-    Census, KeyRange, Scanned, Scope, census_step, find_session, inventory, next_move, scan, tidy_step,
+    Census, KeyRange, Scanned, Scope, census_step, cleanup_step, find_session, inventory, next_move, scan,
 };
 use super::{Damaged, account, array, bytes, credential, message, session};
 use crate::proto;

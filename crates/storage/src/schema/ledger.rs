@@ -34,7 +34,7 @@ pub struct Entry {
     pub number: u64,
     /// The stamp of the change that it records.
     pub stamp: Stamp,
-    /// What has happened.
+    /// The erasure that the entry records.
     pub erasure: Erasure,
     /// The realm's number.
     pub realm: RealmNumber,

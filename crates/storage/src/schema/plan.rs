@@ -44,7 +44,7 @@ pub fn encode_changes(view: &RowView, plan: &Plan) -> Result<Mutation, EngineErr
 fn changes(view: &RowView, plan: &Plan, guards: &mut Vec<Guard>) -> Result<Mutation, EngineError> {
     let realm = view.realm();
     let creations = view.creations();
-    let creation = creations.and_then(|creations| creations.of_plan(view, plan));
+    let creation = creations.and_then(|creations| creations.record_for_plan(view, plan));
     let mut writes = Vec::with_capacity(plan.writes.len() + 1);
     for (row, value) in &plan.writes {
         if creation.is_some() && matches!(row, RowKey::Request(_)) {
@@ -52,7 +52,7 @@ fn changes(view: &RowView, plan: &Plan, guards: &mut Vec<Guard>) -> Result<Mutat
         }
         let (_, key) = view.key(row);
         writes.push(match value {
-            Some(value) => row::put(row.kind(), key, encoded(view, row, value, creation.as_ref())),
+            Some(value) => row::put(row.kind(), key, encode_row(view, row, value, creation.as_ref())),
             None => row::delete(row.kind(), key),
         });
         if let RowKey::Claim(identifier) = row {
@@ -60,11 +60,11 @@ fn changes(view: &RowView, plan: &Plan, guards: &mut Vec<Guard>) -> Result<Mutat
             writes.extend(older.map(|key| row::delete(RowKind::Claim, key)));
         }
     }
-    if creates(plan) && !view.is_inhabited()? {
+    if creates_account(plan) && !view.is_inhabited()? {
         writes.push(inhabited::write(realm.number));
     }
     if !realm.config.search.is_unused() {
-        index(view, plan, guards, &mut writes)?;
+        add_index_rows(view, plan, guards, &mut writes)?;
     }
     let events = plan.events.iter();
     Ok(Mutation {
@@ -76,7 +76,7 @@ fn changes(view: &RowView, plan: &Plan, guards: &mut Vec<Guard>) -> Result<Mutat
 }
 
 /// Adds the index rows of every account that the plan writes.
-fn index(
+fn add_index_rows(
     view: &RowView,
     plan: &Plan,
     guards: &mut Vec<Guard>,
@@ -96,7 +96,7 @@ fn index(
 }
 
 /// Whether the plan creates an account. Only new accounts have revision 1.
-fn creates(plan: &Plan) -> bool {
+fn creates_account(plan: &Plan) -> bool {
     plan.writes
         .iter()
         .any(|(_, row)| matches!(row, Some(Row::Account(account)) if account.revision == 1))
@@ -122,7 +122,7 @@ fn guard_claim(
 
 /// Encodes a row, and asserts that it is of the same kind as its key. `creation`: the request that
 /// creates the account, if it becomes a part of its row.
-fn encoded(view: &RowView, name: &RowKey, row: &Row, creation: Option<&proto::Creation>) -> Bytes {
+fn encode_row(view: &RowView, name: &RowKey, row: &Row, creation: Option<&proto::Creation>) -> Bytes {
     let fits = match (name, row) {
         (RowKey::Account(id), Row::Account(account)) => *id == account.id,
         (RowKey::Realm(number), Row::Realm(realm)) => *number == realm.number,
@@ -134,7 +134,7 @@ fn encoded(view: &RowView, name: &RowKey, row: &Row, creation: Option<&proto::Cr
     };
     let creation = match written.revision {
         1 => creation.cloned(),
-        _ => creations.kept(&written.id),
+        _ => creations.kept_record(&written.id),
     };
     account::encode_with(written, creation)
 }
@@ -170,7 +170,7 @@ mod tests {
     }
 
     /// An engine with one realm.
-    fn founded() -> (MemoryStore, State) {
+    fn bootstrapped() -> (MemoryStore, State) {
         let engine = MemoryStore::default();
         let mut state = State::new(ShardId(0));
         let founded = realm::mutation(&arbitrary::realm(1), Expect::Absent);
@@ -179,7 +179,7 @@ mod tests {
     }
 
     /// Encodes a plan on this view and applies it.
-    fn carry_out(engine: &MemoryStore, state: &mut State, view: &RowView, plan: &Plan) -> Reply {
+    fn apply_plan(engine: &MemoryStore, state: &mut State, view: &RowView, plan: &Plan) -> Reply {
         run(engine, state, encode_plan(view, plan).unwrap())
     }
 
@@ -229,7 +229,7 @@ mod tests {
         }
     }
 
-    fn held(verified: bool) -> Claim {
+    fn claim_row(verified: bool) -> Claim {
         Claim {
             owner: AccountId::new("ann").unwrap(),
             state: ClaimState::Held { verified },
@@ -238,7 +238,7 @@ mod tests {
 
     #[test]
     fn what_a_plan_writes_is_read_back() {
-        let (engine, mut state) = founded();
+        let (engine, mut state) = bootstrapped();
         let account = arbitrary::plain_account("ann");
         let request = RequestKey {
             home: account.id.clone(),
@@ -261,7 +261,7 @@ mod tests {
         ];
         let rows = [
             Row::Account(account.clone()),
-            Row::Claim(held(true)),
+            Row::Claim(claim_row(true)),
             Row::Request(record.clone()),
         ];
         let create = plan(
@@ -269,19 +269,19 @@ mod tests {
             names.clone().into_iter().zip(rows.map(Some)).collect(),
         );
         let empty = view(&engine);
-        let reply = carry_out(&engine, &mut state, &empty, &create);
+        let reply = apply_plan(&engine, &mut state, &empty, &create);
         let Reply::Applied { stamp } = reply else {
             panic!("{reply:?}")
         };
         // The second time, the guards detect that the account exists.
-        let again = carry_out(&engine, &mut state, &empty, &create);
+        let again = apply_plan(&engine, &mut state, &empty, &create);
         assert_eq!(again, Reply::GuardFailed { guard: 0 });
 
         let rows = view(&engine);
         let found = rows.account(&account.id).unwrap().unwrap();
         assert_eq!((found.value, found.stamp), (account.clone(), stamp));
         assert!(rows.has_account(&account.id).unwrap());
-        assert_eq!(rows.claim(&identifier()).unwrap().unwrap().value, held(true));
+        assert_eq!(rows.claim(&identifier()).unwrap().unwrap().value, claim_row(true));
         assert_eq!(
             rows.get::<kind::Request>(&request).unwrap().unwrap().value,
             record
@@ -303,7 +303,7 @@ mod tests {
             names.clone().map(|name| (name, Expect::Stamp(stamp))).into(),
             names.map(|name| (name, None)).into(),
         );
-        let deleted = carry_out(&engine, &mut state, &rows, &delete);
+        let deleted = apply_plan(&engine, &mut state, &rows, &delete);
         assert!(matches!(deleted, Reply::Applied { .. }), "{deleted:?}");
         let rows = view(&engine);
         assert_eq!(rows.account(&account.id).unwrap(), None);
@@ -316,7 +316,7 @@ mod tests {
     /// requests of that age are refused.
     #[test]
     fn a_retry_finds_the_account_that_it_created() {
-        let (engine, mut state) = founded();
+        let (engine, mut state) = bootstrapped();
         state.feature_level = holdfast_types::Feature::Sequencer.level();
         let account = arbitrary::plain_account("ann");
         let request = RequestKey {
@@ -347,7 +347,7 @@ mod tests {
             ],
         );
         let empty = view_in(&engine, &state);
-        let reply = carry_out(&engine, &mut state, &empty, &created);
+        let reply = apply_plan(&engine, &mut state, &empty, &created);
         assert!(matches!(reply, Reply::Applied { .. }), "{reply:?}");
         let (family, key) = view(&engine).key(&RowKey::Request(request.clone()));
         assert_eq!(engine.view().get(family, &key).unwrap(), None, "it has no row");
@@ -368,7 +368,7 @@ mod tests {
         let change = |state: &mut State| {
             let rows = view_in(&engine, state);
             assert!(rows.account(&account.id).unwrap().is_some());
-            let reply = carry_out(&engine, state, &rows, &update);
+            let reply = apply_plan(&engine, state, &rows, &update);
             assert!(matches!(reply, Reply::Applied { .. }), "{reply:?}");
         };
         for _ in 0..2 {
@@ -385,16 +385,16 @@ mod tests {
     /// when it is written.
     #[test]
     fn claims_outlive_a_rotation_of_their_key() {
-        let (engine, mut state) = founded();
+        let (engine, mut state) = bootstrapped();
         let name = || RowKey::Claim(identifier());
         let put = |expect, verified| {
             plan(
                 vec![(name(), expect)],
-                vec![(name(), Some(Row::Claim(held(verified))))],
+                vec![(name(), Some(Row::Claim(claim_row(verified))))],
             )
         };
         let under_the_old = view(&engine);
-        let first = carry_out(&engine, &mut state, &under_the_old, &put(Expect::Absent, false));
+        let first = apply_plan(&engine, &mut state, &under_the_old, &put(Expect::Absent, false));
         assert!(matches!(first, Reply::Applied { .. }), "{first:?}");
         let old = claim::key(
             under_the_old.realm(),
@@ -409,19 +409,19 @@ mod tests {
         assert!(matches!(changed, Reply::Applied { .. }), "{changed:?}");
         let rows = view(&engine);
         // `Absent` means absent under every claim key.
-        let refused = carry_out(&engine, &mut state, &rows, &put(Expect::Absent, true));
+        let refused = apply_plan(&engine, &mut state, &rows, &put(Expect::Absent, true));
         assert_eq!(refused, Reply::GuardFailed { guard: 1 });
 
         let stamp = rows.claim(&identifier()).unwrap().unwrap().stamp;
-        let moved = carry_out(&engine, &mut state, &rows, &put(Expect::Stamp(stamp), true));
+        let moved = apply_plan(&engine, &mut state, &rows, &put(Expect::Stamp(stamp), true));
         assert!(matches!(moved, Reply::Applied { .. }), "{moved:?}");
         let rows = view(&engine);
         assert_eq!(engine.view().get(Family::Claim, &old).unwrap(), None);
         let found = rows.claim(&identifier()).unwrap().unwrap();
-        assert_eq!(found.value, held(true));
+        assert_eq!(found.value, claim_row(true));
 
         let delete = plan(vec![(name(), Expect::Stamp(found.stamp))], vec![(name(), None)]);
-        let deleted = carry_out(&engine, &mut state, &rows, &delete);
+        let deleted = apply_plan(&engine, &mut state, &rows, &delete);
         assert!(matches!(deleted, Reply::Applied { .. }), "{deleted:?}");
         assert_eq!(view(&engine).claim(&identifier()).unwrap(), None);
     }
@@ -446,7 +446,7 @@ mod tests {
 
     #[test]
     fn what_was_evaluated_under_other_rules_has_no_effect() {
-        let (engine, mut state) = founded();
+        let (engine, mut state) = bootstrapped();
         let evaluated = view(&engine);
         let before = evaluated.realm_as_read();
         let changed = run(
@@ -455,9 +455,9 @@ mod tests {
             realm::change(before, &other_emails(&before.value)),
         );
         assert!(matches!(changed, Reply::Applied { .. }), "{changed:?}");
-        let late = carry_out(&engine, &mut state, &evaluated, &create("ann"));
+        let late = apply_plan(&engine, &mut state, &evaluated, &create("ann"));
         assert_eq!(late, Reply::GuardFailed { guard: 1 });
-        let again = carry_out(&engine, &mut state, &view(&engine), &create("ann"));
+        let again = apply_plan(&engine, &mut state, &view(&engine), &create("ann"));
         assert!(matches!(again, Reply::Applied { .. }), "{again:?}");
     }
 
@@ -465,12 +465,12 @@ mod tests {
     /// empty realm. The create is applied first.
     #[test]
     fn claims_are_not_renamed_once_there_was_an_account() {
-        let (engine, mut state) = founded();
+        let (engine, mut state) = bootstrapped();
         let evaluated = view(&engine);
         let before = evaluated.realm_as_read();
         // Two concurrent first creates do not conflict.
         for id in ["ann", "bob"] {
-            let created = carry_out(&engine, &mut state, &evaluated, &create(id));
+            let created = apply_plan(&engine, &mut state, &evaluated, &create(id));
             assert!(matches!(created, Reply::Applied { .. }), "{created:?}");
         }
         let renames = realm::change(before, &other_emails(&before.value));

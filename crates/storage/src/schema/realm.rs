@@ -49,7 +49,12 @@ pub fn create(view: &dyn View, realm: &mut Realm) -> Result<Mutation, EngineErro
     let number = last.0 + 1;
     realm.number = RealmNumber(number);
     let record = bytes(&proto::LastRealm { number });
-    let mut mutation = row::put_if(RowKind::LastRealm, Bytes::from_static(&LAST), expect, record);
+    let mut mutation = row::put_if(
+        RowKind::LastRealm,
+        Bytes::from_static(&LAST_REALM_KEY),
+        expect,
+        record,
+    );
     mutation
         .writes
         .push(row::put(KIND, key(realm.number), encode(realm)));
@@ -59,11 +64,11 @@ pub fn create(view: &dyn View, realm: &mut Realm) -> Result<Mutation, EngineErro
     Ok(mutation)
 }
 
-const LAST: [u8; 5] = RowKind::LastRealm.prefix(SHARD);
+const LAST_REALM_KEY: [u8; 5] = RowKind::LastRealm.prefix(SHARD);
 
 /// The number of the newest realm that there has been, and the state of the row that says so.
 pub fn last_number(view: &dyn View) -> Result<(RealmNumber, Expect), EngineError> {
-    let last = row::get(view, RowKind::LastRealm, &LAST, |record| {
+    let last = row::get(view, RowKind::LastRealm, &LAST_REALM_KEY, |record| {
         message::<proto::LastRealm>(FAMILY, record)
     })?;
     // The default realm has the number 1, and no such row.
@@ -236,7 +241,7 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
             deletion_grace_ms: config.deletion_grace_ms,
             request_window_ms: config.request_window_ms,
             max_record_bytes: config.max_record_bytes,
-            unverified: unverified(config.unverified)?,
+            unverified: policy_from_proto(config.unverified)?,
             displace_unverified: config.displace_unverified,
             email_local_part_case_insensitive: config.email_local_part_case_insensitive,
             default_phone_region: config.default_phone_region,
@@ -255,7 +260,7 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
             },
             passkey_counter_may_reset: config.passkey_counter_may_reset,
             username_issuer: config.username_issuer,
-            mirror: config.mirror.map(mirror_of_proto),
+            mirror: config.mirror.map(mirror_from_proto),
             collections: config
                 .collections
                 .into_iter()
@@ -290,7 +295,7 @@ fn mirror_to_proto(mirror: Mirror) -> proto::Mirror {
     }
 }
 
-fn mirror_of_proto(mirror: proto::Mirror) -> Mirror {
+fn mirror_from_proto(mirror: proto::Mirror) -> Mirror {
     Mirror {
         source: mirror.source,
         caller: mirror.caller,
@@ -345,7 +350,7 @@ fn search_from_proto(search: proto::SearchIndexes) -> Result<SearchIndexes, Dama
     })
 }
 
-fn unverified(number: i32) -> Result<UnverifiedPolicy, Damaged> {
+fn policy_from_proto(number: i32) -> Result<UnverifiedPolicy, Damaged> {
     match proto::UnverifiedPolicy::try_from(number) {
         Ok(proto::UnverifiedPolicy::LookupAndHold) => Ok(UnverifiedPolicy::LookupAndHold),
         Ok(proto::UnverifiedPolicy::HoldOnly) => Ok(UnverifiedPolicy::HoldOnly),

@@ -19,36 +19,36 @@ use holdfast_types::{Deletion, Erasure, Family, Feature, Realm, RealmNumber, Rol
 use super::change::ChangeLog;
 use super::cursor::Cursor;
 use super::purged_realm::{self, PurgedRealm};
-use super::slotted::{self, Met};
+use super::slotted::{self, ScannedRow};
 use super::{SHARD, access, account, consumer, ledger, realm};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
 /// A key range in which a realm has rows.
 #[derive(Clone, Copy)]
-enum Region {
+enum KeyRange {
     /// A family whose keys begin with slot and realm.
     Slotted(Family),
     /// A kind whose keys begin with its prefix and the realm.
     Prefixed(RowKind),
 }
 
-const REGIONS: [Region; 15] = [
-    Region::Prefixed(RowKind::SessionDue),
-    Region::Prefixed(RowKind::Index),
-    Region::Prefixed(RowKind::Indexed),
-    Region::Slotted(Family::Credential),
-    Region::Slotted(Family::Activity),
-    Region::Slotted(Family::Claim),
-    Region::Slotted(Family::Account),
-    Region::Prefixed(RowKind::Import),
-    Region::Prefixed(RowKind::Erased),
-    Region::Prefixed(RowKind::Consumer),
-    Region::Prefixed(RowKind::Retaining),
-    Region::Prefixed(RowKind::Sweep),
-    Region::Prefixed(RowKind::Inhabited),
-    Region::Prefixed(RowKind::Usage),
-    Region::Prefixed(RowKind::Realm),
+const KEY_RANGES: [KeyRange; 15] = [
+    KeyRange::Prefixed(RowKind::SessionDue),
+    KeyRange::Prefixed(RowKind::Index),
+    KeyRange::Prefixed(RowKind::Indexed),
+    KeyRange::Slotted(Family::Credential),
+    KeyRange::Slotted(Family::Activity),
+    KeyRange::Slotted(Family::Claim),
+    KeyRange::Slotted(Family::Account),
+    KeyRange::Prefixed(RowKind::Import),
+    KeyRange::Prefixed(RowKind::Erased),
+    KeyRange::Prefixed(RowKind::Consumer),
+    KeyRange::Prefixed(RowKind::Retaining),
+    KeyRange::Prefixed(RowKind::Sweep),
+    KeyRange::Prefixed(RowKind::Inhabited),
+    KeyRange::Prefixed(RowKind::Usage),
+    KeyRange::Prefixed(RowKind::Realm),
 ];
 
 /// The mutation with which the purge begins. From then on, the deletion cannot be undone, and
@@ -92,7 +92,7 @@ pub fn begin(view: &dyn View, realm: &Versioned<Realm>, deletion: Deletion) -> R
     Ok(begin)
 }
 
-/// How far a purge has come.
+/// The progress of a realm's purge.
 #[derive(Clone, Default)]
 pub struct Progress {
     region: usize,
@@ -100,19 +100,19 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// The fraction of slots that is purged, from 0 to 1. The other regions are small.
+    /// The fraction of slots that is purged, from 0 to 1. The other key ranges are small.
     pub fn ratio(&self) -> f64 {
-        let slotted = |regions: &[Region]| {
+        let slotted = |regions: &[KeyRange]| {
             regions
                 .iter()
-                .filter(|region| matches!(region, Region::Slotted(_)))
+                .filter(|region| matches!(region, KeyRange::Slotted(_)))
                 .count() as f64
         };
-        let slot = match (REGIONS.get(self.region), self.after.as_deref()) {
-            (Some(Region::Slotted(_)), Some(&[_, _, high, low, ..])) => u16::from_be_bytes([high, low]),
+        let slot = match (KEY_RANGES.get(self.region), self.after.as_deref()) {
+            (Some(KeyRange::Slotted(_)), Some(&[_, _, high, low, ..])) => u16::from_be_bytes([high, low]),
             _ => 0,
         };
-        (slotted(&REGIONS[..self.region]) + f64::from(slot) / 65_536.0) / slotted(&REGIONS)
+        (slotted(&KEY_RANGES[..self.region]) + f64::from(slot) / 65_536.0) / slotted(&KEY_RANGES)
     }
 }
 
@@ -123,34 +123,38 @@ pub fn step(
     progress: &mut Progress,
 ) -> Result<Option<Mutation>, EngineError> {
     let after = progress.after.take();
-    let remains = remains_of(view, realm)?;
-    let (family, rows): (_, Result<Vec<Met>, _>) = match REGIONS.get(progress.region) {
+    let remains = purged_realm_of(view, realm)?;
+    let (family, rows): (_, Result<Vec<ScannedRow>, _>) = match KEY_RANGES.get(progress.region) {
         None => return Ok(None),
-        Some(Region::Prefixed(RowKind::Consumer)) if remains.is_some() => (Family::Meta, Ok(Vec::new())),
-        Some(&Region::Slotted(family)) => (
+        Some(KeyRange::Prefixed(RowKind::Consumer)) if remains.is_some() => (Family::Meta, Ok(Vec::new())),
+        Some(&KeyRange::Slotted(family)) => (
             family,
             slotted::scan(view, family, realm, after)
                 .take(PURGE_ROWS_MAX)
                 .collect(),
         ),
-        Some(&Region::Prefixed(kind)) => {
+        Some(&KeyRange::Prefixed(kind)) => {
             let first = |realm: u32| Bytes::from([&kind.prefix(SHARD)[..], &realm.to_be_bytes()].concat());
             let from = after.map_or_else(|| Bound::Included(first(realm.0)), Bound::Excluded);
             let rows = Cursor::new(view, kind.family(), from, Bound::Excluded(first(realm.0 + 1)));
             (
                 kind.family(),
-                rows.take(PURGE_ROWS_MAX).map(|row| row.map(Met::Own)).collect(),
+                rows.take(PURGE_ROWS_MAX)
+                    .map(|row| row.map(ScannedRow::Own))
+                    .collect(),
             )
         }
     };
     let rows = rows?;
     match rows.get(PURGE_ROWS_MAX - 1) {
-        Some(Met::Own((key, _)) | Met::Foreign(key)) => progress.after = Some(key.clone()),
+        Some(ScannedRow::Own((key, _)) | ScannedRow::Foreign(key)) => progress.after = Some(key.clone()),
         None => progress.region += 1,
     }
     let mut step = Mutation::default();
     for met in rows {
-        let Met::Own((key, value)) = met else { continue };
+        let ScannedRow::Own((key, value)) = met else {
+            continue;
+        };
         if let Some(remains) = remains.as_ref().filter(|_| family == Family::Account) {
             let account = account::read(account::decode_key(&key)?.id, &key, &value)?;
             step.writes.push(remains.keep(view, &account.value)?);
@@ -161,7 +165,7 @@ pub fn step(
 }
 
 /// `None`: the purge began below feature level 4, or has ended.
-fn remains_of(view: &dyn View, number: RealmNumber) -> Result<Option<PurgedRealm>, EngineError> {
+fn purged_realm_of(view: &dyn View, number: RealmNumber) -> Result<Option<PurgedRealm>, EngineError> {
     let Some(realm) = realm::read(view, number)? else {
         return Ok(None);
     };
@@ -183,9 +187,9 @@ mod tests {
             .iter()
             .filter(|kind| matches!(kind.owner(), Owner::Account | Owner::Realm))
         {
-            let is_purged = REGIONS.iter().any(|region| match region {
-                Region::Slotted(family) => *family == kind.family(),
-                Region::Prefixed(one) => one == kind,
+            let is_purged = KEY_RANGES.iter().any(|region| match region {
+                KeyRange::Slotted(family) => *family == kind.family(),
+                KeyRange::Prefixed(one) => one == kind,
             });
             assert_ne!(is_purged, expiring.contains(kind), "{kind:?}");
         }

@@ -25,7 +25,7 @@ use crate::proto;
 /// A step ends early once it has read this much.
 const BYTES_MAX: usize = 256 * 1024;
 
-/// How far the scan has come.
+/// The progress of the redaction scan.
 #[derive(Clone)]
 pub struct Progress {
     /// The kinds and ranges that are left, the next one last.
@@ -54,13 +54,13 @@ pub fn step(view: &Arc<dyn View>, progress: &mut Progress) -> Result<Option<Muta
     let Some((kind, from, end)) = progress.ranges.pop() else {
         return Ok(None);
     };
-    let (people, mut step, mut read_bytes) = (People::of(view, None)?, Mutation::default(), 0);
+    let (people, mut step, mut read_bytes) = (Redactor::of(view, None)?, Mutation::default(), 0);
     let rows = Cursor::new(&**view, kind.family(), from, Bound::Excluded(end.clone()));
     for (count, found) in (1..).zip(rows) {
         let found = found?;
         let redacted = match kind {
-            RowKind::Change => people.change(&found)?,
-            _ => people.audit(&found)?,
+            RowKind::Change => people.redact_change(&found)?,
+            _ => people.redact_audit(&found)?,
         };
         if let Some(Versioned { value, stamp }) = redacted {
             step.extend(row::replace(kind, found.0.clone(), stamp, value));
@@ -77,7 +77,7 @@ pub fn step(view: &Arc<dyn View>, progress: &mut Progress) -> Result<Option<Muta
 /// Redacts text about erased people from new audit records. A node may store its records long after
 /// the calls, when the scan has already passed. The guard fails if another erasure round begins
 /// first.
-pub fn of_new_records(
+pub fn redact_new_records(
     view: &Arc<dyn View>,
     kind: AuditKind,
     records: &Bytes,
@@ -86,13 +86,13 @@ pub fn of_new_records(
     let (begun, guards) = (stages.value.begun, stages.mutation().guards);
     let mut decoded = message::<proto::AuditRecords>(RowKind::Audit.family(), records.clone())?;
     let changes = begun > 0
-        && People::of(view, Some(begun))?.redact(&mut decoded, kind == AuditKind::CredentialRead)?;
+        && Redactor::of(view, Some(begun))?.redact(&mut decoded, kind == AuditKind::CredentialRead)?;
     Ok((if changes { bytes(&decoded) } else { records.clone() }, guards))
 }
 
 /// Whether any realm rows or items remain that the erasures up to this number must delete.
 pub fn rows_are_left(view: &Arc<dyn View>, number: u64, log_clock: Millis) -> Result<bool, EngineError> {
-    let people = People::of(view, None)?;
+    let people = Redactor::of(view, None)?;
     // A purged realm's row has the stamp of its ledger entry. Later purges must not delay a round.
     let stamp = ledger::entry(&**view, number)?.map(|entry| entry.stamp);
     if people.oldest_purge.is_some_and(|oldest| Some(oldest) <= stamp) {
@@ -114,8 +114,8 @@ pub fn rows_are_left(view: &Arc<dyn View>, number: u64, log_clock: Millis) -> Re
     Ok(false)
 }
 
-/// The realms that are not purged.
-struct People {
+/// Redacts records about erased people. It holds the realms that are not purged.
+struct Redactor {
     realms: BTreeMap<RealmNumber, RowView>,
     /// The start of the oldest realm purge that is still running.
     oldest_purge: Option<Stamp>,
@@ -123,7 +123,7 @@ struct People {
     through: Option<u64>,
 }
 
-impl People {
+impl Redactor {
     fn of(view: &Arc<dyn View>, through: Option<u64>) -> Result<Self, EngineError> {
         let all: Vec<Versioned<Realm>> = realm::all(&**view).collect::<Result<_, _>>()?;
         let (purged, left): (Vec<_>, Vec<_>) = all
@@ -131,7 +131,7 @@ impl People {
             .partition(|realm| realm.value.deletion.is_some_and(|deletion| deletion.purged));
         let rows =
             |realm: Versioned<Realm>| (realm.value.number, RowView::new(view.clone(), Arc::new(realm)));
-        Ok(People {
+        Ok(Redactor {
             realms: left.into_iter().map(rows).collect(),
             oldest_purge: purged.iter().map(|realm| realm.stamp).min(),
             through,
@@ -156,7 +156,7 @@ impl People {
     }
 
     /// The redacted record of a change event, or `None` if it needs no redaction.
-    fn change(&self, (key, value): &Row) -> Result<Option<Versioned<Bytes>>, EngineError> {
+    fn redact_change(&self, (key, value): &Row) -> Result<Option<Versioned<Bytes>>, EngineError> {
         const KIND: RowKind = RowKind::Change;
         let mut found = row::open(KIND, key, value, |record| {
             message::<proto::ChangeEvent>(KIND.family(), record)
@@ -175,7 +175,7 @@ impl People {
     }
 
     /// The redacted record of an audit log row, or `None` if it needs no redaction.
-    fn audit(&self, (key, value): &Row) -> Result<Option<Versioned<Bytes>>, EngineError> {
+    fn redact_audit(&self, (key, value): &Row) -> Result<Option<Versioned<Bytes>>, EngineError> {
         const KIND: RowKind = RowKind::Audit;
         let mut found = row::open(KIND, key, value, |record| {
             message::<proto::AuditRecords>(KIND.family(), record)

@@ -230,7 +230,7 @@ impl RowView {
         self.view.get(family, &key).map(drop)
     }
 
-    /// The rows as they are stored.
+    /// The underlying view, with undecoded rows.
     pub fn stored(&self) -> &dyn View {
         &*self.view
     }
@@ -271,7 +271,7 @@ impl accounts::View for RowView {
         self.account_with(id, self.detail)
     }
 
-    fn standing(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, EngineError> {
+    fn account_header(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, EngineError> {
         self.account_with(id, Detail::Standing)
     }
 

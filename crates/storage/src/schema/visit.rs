@@ -36,18 +36,18 @@ const FAMILIES: [Family; 4] = [
     Family::Claim,
 ];
 /// The time from the end of a visit to the next one.
-const PAUSE_MS: u64 = 7 * 86_400_000;
+const INTERVAL_MS: u64 = 7 * 86_400_000;
 /// A step ends early once it has read this much.
 const BYTES_MAX: usize = 1024 * 1024;
 
-/// How far the visit has come.
+/// Reads the stored progress of the visit.
 pub fn read(view: &dyn View) -> Result<Record<Visit>, EngineError> {
     Record::single(view, RowKind::Visit)
 }
 
 impl Visit {
     /// The progress of a cluster that has no account yet.
-    pub fn of_nothing(key_id: Option<u8>) -> Self {
+    pub fn without_accounts(key_id: Option<u8>) -> Self {
         Visit {
             key_id: key_id.map_or(0, u32::from),
             family: FAMILIES.len() as u32,
@@ -88,7 +88,7 @@ pub fn step(
     let corrections = super::clock::corrections(view)?;
     let has_rested = visit
         .stamp
-        .is_some_and(|stamp| corrections.time_of(stamp).plus(PAUSE_MS) <= log_clock);
+        .is_some_and(|stamp| corrections.time_of(stamp).plus(INTERVAL_MS) <= log_clock);
     let is_unproven = is_resealing && visit.value.resealed_some;
     let is_same_key = visit.value.key_id == key_id || planted!("data-key-dropped-early");
     let adds_requests = Feature::RequestsInLedger.is_in(feature_level) && !visit.value.has_requests;
@@ -115,7 +115,7 @@ pub fn step(
         return Ok(Some((end, None)));
     };
     let realms = realm::all(view).map(|realm| realm.map(|realm| (realm.value.number, realm.value)));
-    let mut step = Step {
+    let mut step = VisitStep {
         view,
         ring,
         log_clock,
@@ -136,7 +136,7 @@ pub fn step(
     Ok(Some((mutation, last)))
 }
 
-struct Step<'s> {
+struct VisitStep<'s> {
     view: &'s dyn View,
     ring: &'s Keyring,
     log_clock: Millis,
@@ -146,7 +146,7 @@ struct Step<'s> {
     erasures: Vec<(RealmNumber, Erasure)>,
 }
 
-impl Step<'_> {
+impl VisitStep<'_> {
     /// Returns the last key, unless the family has no more rows.
     fn visit_rows(&mut self, family: Family, after: Option<Bytes>) -> Result<Option<Bytes>, EngineError> {
         let first = || Bound::Included(slotted::key(Slot(self.visit.slot as u16), RealmNumber(0), b""));
@@ -160,9 +160,9 @@ impl Step<'_> {
         for (count, found) in (1..).zip(rows) {
             let found = found?;
             match family {
-                Family::Account => self.account(&found)?,
-                Family::Claim => self.claim(&found)?,
-                _ => self.secret(family, &found)?,
+                Family::Account => self.visit_account(&found)?,
+                Family::Claim => self.visit_claim(&found)?,
+                _ => self.reseal_secret(family, &found)?,
             }
             read_bytes += found.1.len();
             if count >= VISIT_ROWS_MAX
@@ -183,8 +183,8 @@ impl Step<'_> {
         Ok(None)
     }
 
-    /// The record is written as it is, and the sequencer seals it.
-    fn secret(&mut self, family: Family, (key, value): &Row) -> Result<(), EngineError> {
+    /// Rewrites a secret that needs the newest key. The sequencer seals the record.
+    fn reseal_secret(&mut self, family: Family, (key, value): &Row) -> Result<(), EngineError> {
         let sealed_with = envelope::decode(value)
             .map_err(|error| Damaged::new(family, error.to_string()))?
             .key_id;
@@ -200,7 +200,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    fn claim(&mut self, (key, value): &Row) -> Result<(), EngineError> {
+    fn visit_claim(&mut self, (key, value): &Row) -> Result<(), EngineError> {
         const KIND: RowKind = RowKind::Claim;
         let Versioned { value: claim, stamp } = row::open(KIND, key, value, claim::decode)?;
         if matches!(claim.state, ClaimState::Quarantined { until } if until <= self.log_clock) {
@@ -208,12 +208,12 @@ impl Step<'_> {
                 .guards
                 .push(row::guard(KIND, key.clone(), Expect::Stamp(stamp)));
             self.mutation.writes.push(row::delete(KIND, key.clone()));
-            self.replaced();
+            self.request_compaction();
         }
         Ok(())
     }
 
-    fn account(&mut self, (key, value): &Row) -> Result<(), EngineError> {
+    fn visit_account(&mut self, (key, value): &Row) -> Result<(), EngineError> {
         const KIND: RowKind = RowKind::Account;
         let Versioned { value: header, stamp } = account::read_header(key, value)?;
         let is_purged = header.deletion.is_some_and(|deletion| deletion.purged);
@@ -263,7 +263,7 @@ impl Step<'_> {
             });
             self.mutation
                 .extend(row::replace(KIND, key.clone(), stamp, record));
-            self.replaced();
+            self.request_compaction();
         }
         Ok(())
     }
@@ -306,7 +306,7 @@ impl Step<'_> {
     }
 
     /// Adds a ledger entry that triggers an erasure compaction, at most once per step.
-    fn replaced(&mut self) {
+    fn request_compaction(&mut self) {
         let entry = (RealmNumber(0), Erasure::Replaced);
         if !self.erasures.contains(&entry) {
             self.erasures.push(entry);

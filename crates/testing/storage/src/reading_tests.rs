@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::faulty::{FaultyDisk, FaultyEngine};
 
-const READ: Duration = Duration::from_millis(10);
+const READ_DELAY: Duration = Duration::from_millis(10);
 
 /// A disk on which no row is cached, so each row that exists needs a disk read.
 fn cold_disk(rows: &[(Family, &'static str, &'static str)]) -> (FaultyDisk, FaultyEngine) {
@@ -23,7 +23,7 @@ fn cold_disk(rows: &[(Family, &'static str, &'static str)]) -> (FaultyDisk, Faul
         batch.put(*family, *key, *value);
     }
     engine.write(batch).unwrap();
-    disk.configure(|faults| (faults.cold_percent, faults.read_delay) = (100, READ));
+    disk.configure(|faults| (faults.cold_percent, faults.read_delay) = (100, READ_DELAY));
     (disk, engine)
 }
 
@@ -47,7 +47,7 @@ async fn many_lookups_take_as_long_as_one() {
     complete(&engine.view().into(), &mut readings, look_up)
         .await
         .unwrap();
-    assert_eq!(began.elapsed(), READ * 2);
+    assert_eq!(began.elapsed(), READ_DELAY * 2);
     let found = readings.map(|mut reading| reading.take().unwrap());
     assert_eq!(found, [Some("Bob".into()), None, Some("Ann".into())]);
 }

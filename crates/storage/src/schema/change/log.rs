@@ -9,10 +9,10 @@ use holdfast_types::{AccountId, Family, Millis, OlderChange, RealmNumber, ShardI
 
 use super::{ChangeRow, FAMILY, changes_from, read_row};
 use crate::engine::{Direction, EngineError, Row, View};
-use crate::schema::{Damaged, founding};
+use crate::schema::{Damaged, bootstrap};
 
 /// Number of parts of the log whose size is estimated separately.
-const PARTS: u64 = 64;
+const ESTIMATE_PARTS: u64 = 64;
 /// Minimum number of rows that are read to estimate the size of a part.
 const SAMPLE_ROWS: usize = 16;
 
@@ -70,8 +70,8 @@ impl<'v> ChangeLog<'v> {
         if floor == 0 {
             return Ok(Millis(0));
         }
-        let oldest = match founding::stamp(self.view)? {
-            Some(loaded) if floor == founding::LOADED_INDEX + 1 => loaded,
+        let oldest = match bootstrap::stamp(self.view)? {
+            Some(loaded) if floor == bootstrap::LOADED_INDEX + 1 => loaded,
             _ => self
                 .first_from(floor)?
                 .map_or(self.state.stamp, |place| place.stamp),
@@ -140,7 +140,7 @@ impl<'v> ChangeLog<'v> {
     /// from samples, because reading the whole log would take long.
     pub fn newest_within(&self, bytes_max: u64) -> Result<u64, EngineError> {
         let kept = self.kept();
-        let width = (kept.end - kept.start) / PARTS + 1;
+        let width = (kept.end - kept.start) / ESTIMATE_PARTS + 1;
         let mut bytes = 0;
         let mut end = kept.end;
         while end > kept.start {
@@ -159,7 +159,7 @@ impl<'v> ChangeLog<'v> {
         let (mut count, mut bytes, mut last) = (0, 0, indexes.start);
         for row in self.rows(indexes.clone(), Direction::Forward) {
             let row = row?;
-            let index = place(&row)?.index;
+            let index = decode_place(&row)?.index;
             // Entries are sampled as a whole, because one may have many changes.
             if count >= SAMPLE_ROWS && index != last {
                 let sampled = last - indexes.start + 1;
@@ -201,7 +201,7 @@ impl<'v> ChangeLog<'v> {
                         break;
                     }
                     if matches(&row) {
-                        return Ok(found(row));
+                        return Ok(found_change(row));
                     }
                 }
                 Ok(Found::Expired)
@@ -216,14 +216,14 @@ impl<'v> ChangeLog<'v> {
                 for (read, row) in (1..).zip(rows) {
                     let row = read_row(&row?)?;
                     if matches(&row) {
-                        return Ok(found(row));
+                        return Ok(found_change(row));
                     }
                     if read >= rows_max {
                         last = Some(row);
                         break;
                     }
                 }
-                Ok(last.map_or(Found::Expired, |row| Found::NotYet(before(&row))))
+                Ok(last.map_or(Found::Expired, |row| Found::NotYet(previous_change(&row))))
             }
         }
     }
@@ -242,10 +242,10 @@ impl<'v> ChangeLog<'v> {
 }
 
 fn place_of(row: Result<Row, EngineError>) -> Result<Place, EngineError> {
-    Ok(place(&row?)?)
+    Ok(decode_place(&row?)?)
 }
 
-fn place((key, value): &Row) -> Result<Place, Damaged> {
+fn decode_place((key, value): &Row) -> Result<Place, Damaged> {
     let damaged = |what: String| Damaged::new(FAMILY, what);
     let (_, index, sequence) =
         layout::decode_change_key(key).ok_or_else(|| damaged("its key has the wrong format".into()))?;
@@ -257,17 +257,17 @@ fn place((key, value): &Row) -> Result<Place, Damaged> {
     })
 }
 
-fn found(row: ChangeRow) -> Found {
+fn found_change(row: ChangeRow) -> Found {
     let event = &row.event.value;
     let older = match event.previous {
         Some(stamp) => Some(OlderChange::At(stamp)),
         None if event.revision <= 1 || event.kind == ChangeKind::ItemsChanged => None,
-        None => Some(before(&row)),
+        None => Some(previous_change(&row)),
     };
     Found::Change(Box::new(row), older)
 }
 
-fn before(row: &ChangeRow) -> OlderChange {
+fn previous_change(row: &ChangeRow) -> OlderChange {
     OlderChange::Before {
         index: row.index,
         sequence: row.sequence,

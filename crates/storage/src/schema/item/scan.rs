@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
-use holdfast_accounts::{ItemKey, Tidy, View as _, item_bytes, kind, needs_tidying};
+use holdfast_accounts::{ItemKey, Tidy, View as _, item_bytes, kind, needs_cleanup};
 use holdfast_keys::Keyring;
 use holdfast_markers::sizes::STEP_ITEMS_MAX;
 use holdfast_types::{AccountId, Inventory, Item, ItemPlace, Millis, Moving, Realm, RowKind, SessionId};
 
 use super::{FAMILY, KIND, SUFFIX, decode, decode_inventory, decode_key, inventory_key, key};
 use crate::engine::{Direction, EngineError, View};
-use crate::schema::slotted::{self, Met};
+use crate::schema::slotted::{self, ScannedRow};
 use crate::schema::{RowView, clock, credential, row};
 
 /// Maximum size of the items in one step.
@@ -74,12 +74,12 @@ pub fn scan<'v>(
     let read = move |met| read(view, keys, realm, met);
     let (mut from, mut end, descending) = match scope {
         Scope::Realm => return Box::new(slotted::scan(view, FAMILY, realm.number, after).map(read)),
-        Scope::Accounts => return Box::new(of_accounts(view, realm, after).map(read)),
+        Scope::Accounts => return Box::new(scan_accounts(view, realm, after).map(read)),
         Scope::Account(id) | Scope::AccountBackwards(id) => {
             let prefix = credential::key_beside(realm, id, SUFFIX);
             (
                 prefix.clone(),
-                end_of(&prefix),
+                prefix_end(&prefix),
                 matches!(scope, Scope::AccountBackwards(_)),
             )
         }
@@ -87,9 +87,9 @@ pub fn scan<'v>(
             let [prefix, start, end] = [range.prefix, range.start, range.end]
                 .map(|text| key(realm, &ItemKey::new(id, &ItemPlace::new(collection, text))));
             let end = if range.end.is_empty() {
-                end_of(&prefix)
+                prefix_end(&prefix)
             } else {
-                end.min(end_of(&prefix))
+                end.min(prefix_end(&prefix))
             };
             (prefix.max(start), end, range.descending)
         }
@@ -108,26 +108,31 @@ pub fn scan<'v>(
         Direction::Forward
     };
     let rows = view.scan(FAMILY, Bound::Included(&from), Bound::Excluded(&end), direction);
-    Box::new(rows.map(move |row| read(row.map(Met::Own))))
+    Box::new(rows.map(move |row| read(row.map(ScannedRow::Own))))
 }
 
 /// An upper bound for all keys that consist of `prefix` and a text. It ends in a byte that UTF-8
 /// never uses.
-fn end_of(prefix: &[u8]) -> Bytes {
+fn prefix_end(prefix: &[u8]) -> Bytes {
     [prefix, &[0xff]].concat().into()
 }
 
 /// The rows of all accounts. Skips the realm's own items, which may be far more numerous.
-fn of_accounts<'v>(
+fn scan_accounts<'v>(
     view: &'v dyn View,
     realm: &Realm,
     after: Option<Bytes>,
-) -> impl Iterator<Item = Result<Met, EngineError>> + Send + use<'v> {
+) -> impl Iterator<Item = Result<ScannedRow, EngineError>> + Send + use<'v> {
     let own = credential::key_beside(realm, &AccountId::realm(), b"/");
-    let later = slotted::scan(view, FAMILY, realm.number, after.clone().max(Some(end_of(&own))));
+    let later = slotted::scan(
+        view,
+        FAMILY,
+        realm.number,
+        after.clone().max(Some(prefix_end(&own))),
+    );
     let earlier = slotted::scan(view, FAMILY, realm.number, after);
     earlier
-        .take_while(move |met| !matches!(met, Ok(Met::Own((key, _)) | Met::Foreign(key)) if *key >= own))
+        .take_while(move |met| !matches!(met, Ok(ScannedRow::Own((key, _)) | ScannedRow::Foreign(key)) if *key >= own))
         .chain(later)
 }
 
@@ -135,17 +140,17 @@ fn read(
     view: &dyn View,
     keys: &Keyring,
     realm: &Realm,
-    met: Result<Met, EngineError>,
+    met: Result<ScannedRow, EngineError>,
 ) -> Result<Scanned, EngineError> {
     Ok(match met? {
-        Met::Own((position, value)) if KIND.has_key(&position) => {
+        ScannedRow::Own((position, value)) if KIND.has_key(&position) => {
             let mut row = row::unseal(Some(keys), KIND, (&position, &value), decode)?;
             let key = decode_key(&position)?;
             clock::correct_item(view, realm, &key, row.stamp, &mut row.value)?;
             let item = Some((key, row.value));
             Scanned { position, item }
         }
-        Met::Own((position, _)) | Met::Foreign(position) => Scanned { position, item: None },
+        ScannedRow::Own((position, _)) | ScannedRow::Foreign(position) => Scanned { position, item: None },
     })
 }
 
@@ -199,9 +204,9 @@ pub fn census_step(
 ) -> Result<Option<Bytes>, EngineError> {
     const ROWS_MAX: usize = 2_048;
     let mut read_bytes = 0;
-    for (count, met) in (1..).zip(of_accounts(view, realm, after)) {
+    for (count, met) in (1..).zip(scan_accounts(view, realm, after)) {
         let position = match met? {
-            Met::Own((position, value)) => {
+            ScannedRow::Own((position, value)) => {
                 if RowKind::Inventory.has_key(&position) {
                     let inventory = row::open(RowKind::Inventory, &position, &value, decode_inventory)?.value;
                     for (name, tally) in inventory.collections {
@@ -216,7 +221,7 @@ pub fn census_step(
                 read_bytes += value.len() as u64;
                 position
             }
-            Met::Foreign(position) => position,
+            ScannedRow::Foreign(position) => position,
         };
         if count >= ROWS_MAX || read_bytes >= SCAN_BYTES_MAX {
             return Ok(Some(position));
@@ -237,7 +242,7 @@ pub fn inventory(
 
 /// The scopes that a cleanup reads, in key order. The realm's cleanup reads only deleted
 /// collections.
-fn scopes_of_pass<'a>(owner: &'a AccountId, inventory: &'a Inventory) -> Vec<Scope<'a>> {
+fn cleanup_scopes<'a>(owner: &'a AccountId, inventory: &'a Inventory) -> Vec<Scope<'a>> {
     if !owner.is_realm() {
         return vec![Scope::Account(owner)];
     }
@@ -255,7 +260,7 @@ fn scopes_of_pass<'a>(owner: &'a AccountId, inventory: &'a Inventory) -> Vec<Sco
 }
 
 /// The next step of the cleanup of an account's items. `None`: the account has no inventory.
-pub fn tidy_step(
+pub fn cleanup_step(
     view: &dyn View,
     keys: &Keyring,
     realm: &Realm,
@@ -277,18 +282,18 @@ pub fn tidy_step(
         .as_ref()
         .map(|place| key(realm, &ItemKey::new(account, place)));
     let (mut read_bytes, mut chosen_bytes) = (0, 0);
-    let scopes = scopes_of_pass(account, &inventory).into_iter();
+    let scopes = cleanup_scopes(account, &inventory).into_iter();
     for row in scopes.flat_map(|scope| scan(view, keys, realm, scope, after.clone())) {
         let Some((ItemKey { place, .. }, item)) = row?.item else {
             continue;
         };
         let bytes = item_bytes(&place, &item);
         read_bytes += bytes;
-        if needs_tidying(&inventory, &realm.config, &place, &item, log_clock) {
+        if needs_cleanup(&inventory, &realm.config, &place, &item, log_clock) {
             chosen_bytes += bytes;
             step.places.push(place.clone());
         } else {
-            step.next_expiry = step.next_expiry.into_iter().chain(item.pass_time()).min();
+            step.next_expiry = step.next_expiry.into_iter().chain(item.cleanup_time()).min();
         }
         if step.places.len() >= STEP_ITEMS_MAX
             || chosen_bytes >= STEP_BYTES_MAX
@@ -317,6 +322,6 @@ pub fn next_move(
         Some(_) => account.clone(),
         None => return Ok(None),
     };
-    let step = tidy_step(rows.stored(), keys, rows.realm(), &from, log_clock)?;
+    let step = cleanup_step(rows.stored(), keys, rows.realm(), &from, log_clock)?;
     Ok(step.map(|step| (from, step)))
 }

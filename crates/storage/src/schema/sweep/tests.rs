@@ -108,7 +108,7 @@ impl Replica {
     }
 
     /// Makes the steps of a round, the last one first, and then its end.
-    fn carry_out(&mut self, round: Round) {
+    fn run_round(&mut self, round: Round) {
         for portion in round.portions.iter().rev() {
             let mut rest = &portion[..];
             while !rest.is_empty() {
@@ -122,7 +122,7 @@ impl Replica {
 
     fn sweep(&mut self) {
         while let Some(round) = round(&*self.view(), REALM).unwrap() {
-            self.carry_out(round);
+            self.run_round(round);
         }
     }
 
@@ -138,7 +138,7 @@ impl Replica {
             .count()
     }
 
-    fn found(&self, prefix: &str) -> Vec<String> {
+    fn search_ids(&self, prefix: &str) -> Vec<String> {
         let search = Search {
             field: SearchField::DisplayName,
             states: [AccountState::Active, AccountState::PendingDeletion].into(),
@@ -222,10 +222,10 @@ fn an_index_is_built_while_accounts_change() {
     replica.sweep();
     assert_eq!(replica.realm().value.config.search.ready.len(), 1);
     assert_eq!(replica.realm().value.revision, 1);
-    assert_eq!(replica.found("ann"), ["a", "c", "d"]);
-    assert_eq!(replica.found("b"), ["b"]);
+    assert_eq!(replica.search_ids("ann"), ["a", "c", "d"]);
+    assert_eq!(replica.search_ids("b"), ["b"]);
     replica.store(&named("a", "Bea"));
-    assert_eq!(replica.found("b"), ["a", "b"]);
+    assert_eq!(replica.search_ids("b"), ["a", "b"]);
 }
 
 #[test]
@@ -258,7 +258,7 @@ fn a_dropped_index_leaves_no_rows_and_can_be_declared_again() {
     replica.declare(&["create_time", "display_name"]);
     assert_eq!(replica.realm().value.config.search.ready.len(), 1);
     replica.sweep();
-    assert_eq!(replica.found(""), ["b", "c", "a"]);
+    assert_eq!(replica.search_ids(""), ["b", "c", "a"]);
 
     replica.declare(&[]);
     replica.store(&named("d", "Dan"));
@@ -279,7 +279,7 @@ fn a_sweep_begins_again_when_the_indexes_change() {
     let step = replica.step().unwrap();
     assert_eq!(guarded_accounts(&step), ACCOUNTS_MAX);
     let (first, twin) = (replica.round().unwrap(), replica.round().unwrap());
-    replica.carry_out(first);
+    replica.run_round(first);
     assert!(!replica.apply(twin.end), "another leader has ended this round");
     let outdated = replica.round().unwrap();
     let done = replica.percent();

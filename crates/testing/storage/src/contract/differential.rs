@@ -17,7 +17,7 @@ use bytes::Bytes;
 use holdfast_types::{Family, SplitMix64};
 
 use super::Subject;
-use super::duties::{ingest, scan, write};
+use super::requirements::{ingest, scan, write};
 use holdfast_storage::engine::{Batch, Direction, Engine, Op, Row, View};
 
 /// Enough families to notice if they are mixed up. They include each use that engines treat
@@ -195,7 +195,7 @@ impl History {
                 self.unpin(turn, context);
                 drop(engine);
                 if subject.crash().await {
-                    self.survive(contents(&*subject.engine().view()), context);
+                    self.resume_after_crash(contents(&*subject.engine().view()), context);
                 }
             }
         }
@@ -231,7 +231,7 @@ impl History {
     }
 
     /// Continues from the state that a crash has left.
-    fn survive(&mut self, found: Model, context: &str) {
+    fn resume_after_crash(&mut self, found: Model, context: &str) {
         let known = self.model == found || self.earlier.contains(&found);
         assert!(
             known,

@@ -5,7 +5,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use holdfast_types::Family;
 
 use super::Subject;
-use super::duties::{get, pairs, put, rows, scan, write};
+use super::requirements::{get, pairs, put, rows, scan, write};
 use holdfast_storage::engine::{Batch, Direction, EngineError};
 
 /// A kept view has the same rows after later writes, a restart and a crash.

@@ -1,8 +1,8 @@
 //! The contract suite: tests of everything an engine must do, which run on any engine.
 //!
 //! An engine's crate implements [`Factory`] and [`Subject`], and calls [`run_all`] from a test.
-//! Each requirement in the documentation of [`Engine`] has its own function in [`duties`], so a
-//! failure shows which one was violated. Then [`differential`] compares random histories with a
+//! Each requirement in the documentation of [`Engine`] has its own function in [`requirements`], so
+//! a failure shows which one was violated. Then [`differential`] compares random histories with a
 //! plain map.
 //!
 //! Three requirements on *opening* a store are also tested, although they are not in the trait.
@@ -10,8 +10,8 @@
 //! at open is durable from then on. A store in which a read has found damage does not open again.
 
 pub mod differential;
-pub mod duties;
 pub mod kept;
+pub mod requirements;
 pub mod rewriting;
 pub mod staging;
 #[cfg(test)]
@@ -86,35 +86,35 @@ pub trait Subject: Send + Sync {
 ///
 /// If the engine violates a requirement. The message names it.
 pub async fn run_all<F: Factory>(factory: &F) {
-    duties::a_batch_applies_in_order(factory.fresh().await).await;
-    duties::a_batch_is_visible_as_a_whole(factory.fresh().await).await;
-    duties::families_are_apart(factory.fresh().await).await;
-    duties::sequences_grow(factory.fresh().await).await;
-    duties::views_are_frozen(factory.fresh().await).await;
-    duties::multi_get_keeps_the_order_of_its_keys(factory.fresh().await).await;
-    duties::scans_stay_within_their_bounds(factory.fresh().await).await;
-    duties::keys_sort_as_bytes(factory.fresh().await).await;
-    duties::delete_range_ends_before_its_end(factory.fresh().await).await;
-    duties::ingest_replaces(factory.fresh().await).await;
-    duties::ingest_wins_over_an_earlier_range_delete(factory.fresh().await).await;
+    requirements::a_batch_applies_in_order(factory.fresh().await).await;
+    requirements::a_batch_is_visible_as_a_whole(factory.fresh().await).await;
+    requirements::families_are_apart(factory.fresh().await).await;
+    requirements::sequences_grow(factory.fresh().await).await;
+    requirements::views_are_frozen(factory.fresh().await).await;
+    requirements::multi_get_keeps_the_order_of_its_keys(factory.fresh().await).await;
+    requirements::scans_stay_within_their_bounds(factory.fresh().await).await;
+    requirements::keys_sort_as_bytes(factory.fresh().await).await;
+    requirements::delete_range_ends_before_its_end(factory.fresh().await).await;
+    requirements::ingest_replaces(factory.fresh().await).await;
+    requirements::ingest_wins_over_an_earlier_range_delete(factory.fresh().await).await;
     staging::staged_tables_are_durable_and_unseen(factory.fresh().await).await;
     staging::clearing_spares_earlier_views(factory.fresh().await).await;
     staging::a_flush_may_meet_a_clear(factory.fresh().await).await;
     staging::an_install_can_be_repeated(factory.fresh().await).await;
-    duties::a_restart_keeps_everything(factory.fresh().await).await;
-    duties::a_crash_keeps_what_was_synced(factory.fresh().await).await;
-    duties::a_write_may_come_with_its_sync(factory.fresh().await).await;
-    duties::what_an_open_finds_is_durable(factory.fresh().await).await;
-    duties::a_crash_keeps_what_was_flushed_or_ingested(factory.fresh().await).await;
-    duties::a_crash_keeps_whole_batches(factory).await;
-    duties::syncs_may_overlap(factory.fresh().await).await;
-    duties::a_checkpoint_is_a_store(factory.fresh().await).await;
-    duties::usage_is_reported(factory.fresh().await).await;
-    duties::large_values_survive(factory.fresh().await).await;
-    duties::damage_is_remembered(factory.fresh().await).await;
-    duties::a_check_covers_every_row(factory.fresh().await).await;
-    duties::a_check_finds_damage(factory.fresh().await).await;
-    duties::what_is_condemned_stays_so(factory.fresh().await).await;
+    requirements::a_restart_keeps_everything(factory.fresh().await).await;
+    requirements::a_crash_keeps_what_was_synced(factory.fresh().await).await;
+    requirements::a_write_may_come_with_its_sync(factory.fresh().await).await;
+    requirements::what_an_open_finds_is_durable(factory.fresh().await).await;
+    requirements::a_crash_keeps_what_was_flushed_or_ingested(factory.fresh().await).await;
+    requirements::a_crash_keeps_whole_batches(factory).await;
+    requirements::syncs_may_overlap(factory.fresh().await).await;
+    requirements::a_checkpoint_is_a_store(factory.fresh().await).await;
+    requirements::usage_is_reported(factory.fresh().await).await;
+    requirements::large_values_survive(factory.fresh().await).await;
+    requirements::damage_is_remembered(factory.fresh().await).await;
+    requirements::a_check_covers_every_row(factory.fresh().await).await;
+    requirements::a_check_finds_damage(factory.fresh().await).await;
+    requirements::what_is_condemned_stays_so(factory.fresh().await).await;
     kept::a_kept_view_outlives_the_process(factory.fresh().await).await;
     kept::a_released_view_is_gone(factory.fresh().await).await;
     rewriting::a_pass_removes_what_is_gone(factory.fresh().await).await;

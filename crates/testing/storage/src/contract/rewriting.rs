@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_types::Family;
 
 use super::Subject;
-use super::duties::{get, pairs, put, rows, write};
+use super::requirements::{get, pairs, put, rows, write};
 use super::staging::ingest_rows;
 use holdfast_storage::engine::Batch;
 use holdfast_storage::rewriting::{Obstacle, Pass, Progress};
@@ -30,7 +30,7 @@ pub async fn run(pass: &mut Pass) -> Option<Obstacle> {
             Progress::Waiting(obstacle) => return Some(obstacle),
         }
     }
-    panic!("the pass does not end");
+    panic!("the erasure compaction does not end");
 }
 
 /// An erasure compaction removes a row however it was deleted or replaced, and keeps all others.

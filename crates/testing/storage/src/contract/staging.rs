@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_types::Family;
 
 use super::Subject;
-use super::duties::{pairs, put, rows, write};
+use super::requirements::{pairs, put, rows, write};
 use holdfast_storage::engine::{Engine, EngineError, Row};
 
 const HEALTHY: &str = "a healthy engine stages and ingests";

@@ -38,10 +38,10 @@ enum Bug {
 }
 
 #[derive(Debug)]
-struct Buggy(FaultyEngine, Bug, Mutex<Batch>);
+struct BuggyEngine(FaultyEngine, Bug, Mutex<Batch>);
 
 #[async_trait]
-impl Engine for Buggy {
+impl Engine for BuggyEngine {
     fn write(&self, batch: Batch) -> Result<Seq, EngineError> {
         match self.1 {
             Bug::TornBatches => {
@@ -111,7 +111,7 @@ impl Engine for Buggy {
 
 /// [`Bug::LazyIngest`]: collects the rows in a batch.
 #[async_trait]
-impl Staging for Buggy {
+impl Staging for BuggyEngine {
     fn limits(&self) -> StagingLimits {
         self.0.limits()
     }
@@ -196,7 +196,11 @@ impl Subject for Store {
         if self.bug == Bug::ForgottenDamage {
             self.disk.forget_damage();
         }
-        self.engine = Some(Arc::new(Buggy(self.disk.open()?, self.bug, Mutex::default())));
+        self.engine = Some(Arc::new(BuggyEngine(
+            self.disk.open()?,
+            self.bug,
+            Mutex::default(),
+        )));
         Ok(())
     }
 
@@ -234,7 +238,7 @@ async fn the_fault_injecting_engine_passes() {
 #[tokio::test]
 #[should_panic(expected = "part of a batch survived")]
 async fn torn_batches_are_noticed() {
-    duties::a_crash_keeps_whole_batches(&Stores::new(Bug::TornBatches)).await;
+    requirements::a_crash_keeps_whole_batches(&Stores::new(Bug::TornBatches)).await;
 }
 
 #[tokio::test]
@@ -242,7 +246,7 @@ async fn torn_batches_are_noticed() {
 async fn a_lying_sync_is_noticed() {
     let stores = Stores::new(Bug::LyingSync);
     for _ in 0..10 {
-        duties::a_crash_keeps_what_was_synced(stores.fresh().await).await;
+        requirements::a_crash_keeps_what_was_synced(stores.fresh().await).await;
     }
 }
 
@@ -251,26 +255,27 @@ async fn a_lying_sync_is_noticed() {
 async fn a_lazy_ingest_is_noticed() {
     let stores = Stores::new(Bug::LazyIngest);
     for _ in 0..10 {
-        duties::a_crash_keeps_what_was_flushed_or_ingested(stores.fresh().await).await;
+        requirements::a_crash_keeps_what_was_flushed_or_ingested(stores.fresh().await).await;
     }
 }
 
 #[tokio::test]
 #[should_panic(expected = "assertion")]
 async fn an_inclusive_range_delete_is_noticed() {
-    duties::delete_range_ends_before_its_end(Stores::new(Bug::InclusiveRangeDelete).fresh().await).await;
+    requirements::delete_range_ends_before_its_end(Stores::new(Bug::InclusiveRangeDelete).fresh().await)
+        .await;
 }
 
 #[tokio::test]
 #[should_panic(expected = "assertion")]
 async fn lost_empty_values_are_noticed() {
-    duties::keys_sort_as_bytes(Stores::new(Bug::EmptyValueIsNone).fresh().await).await;
+    requirements::keys_sort_as_bytes(Stores::new(Bug::EmptyValueIsNone).fresh().await).await;
 }
 
 #[tokio::test]
 #[should_panic(expected = "Ok(())")]
 async fn forgotten_damage_is_noticed() {
-    duties::damage_is_remembered(Stores::new(Bug::ForgottenDamage).fresh().await).await;
+    requirements::damage_is_remembered(Stores::new(Bug::ForgottenDamage).fresh().await).await;
 }
 
 /// Random histories alone also find the planted bugs, except forgotten damage.

@@ -17,7 +17,7 @@ use super::engine::FaultyView;
 use super::image::Image;
 use super::kept::Kept;
 use super::remnants::{Remnants, row_contains};
-use super::staging::Stored;
+use super::staging::StoredTable;
 use holdfast_storage::engine::{Batch, EngineError, Op, Row, Seq, Stall, View};
 
 /// The current faults of a disk. The default is a healthy disk. [`FaultyDisk::configure`] changes
@@ -26,7 +26,7 @@ use holdfast_storage::engine::{Batch, EngineError, Op, Row, Seq, Stall, View};
 pub struct Faults {
     /// Duration of a sync, of a flush, or of a step on one staged table.
     pub sync_delay: Duration,
-    /// Up to this much is added to the delay at random.
+    /// The maximum random addition to `sync_delay`.
     pub sync_jitter: Duration,
     /// Current and new syncs do not complete until this is reset.
     pub sync_stalled: bool,
@@ -37,14 +37,14 @@ pub struct Faults {
     pub fail_reads: bool,
     /// The probability, in percent, that an existing row is not in memory.
     pub cold_percent: u8,
-    /// Duration of fetching such rows. `sync_jitter` is added.
+    /// Duration of fetching rows that are not in memory. `sync_jitter` is added.
     pub read_delay: Duration,
     /// Current and new fetches do not complete until this is reset.
     pub reads_stalled: bool,
     /// The size of the file system. A write that does not fit fails and stops the engine.
     pub capacity_bytes: Option<u64>,
-    /// The value of [`holdfast_storage::engine::Engine::stall`]. While writes are stopped, a write blocks its
-    /// caller's thread, as in RocksDB.
+    /// The value of [`holdfast_storage::engine::Engine::stall`]. While writes are stopped, a write
+    /// blocks its caller's thread, as in RocksDB.
     pub stall: Stall,
 }
 
@@ -81,16 +81,16 @@ pub(super) struct Shared {
     /// Notified on the same events as `changed`, for blocked threads.
     woken: Condvar,
     /// Called for each failure that an engine or a view reports.
-    witness: OnceLock<Witness>,
+    witness: OnceLock<FailureCallback>,
     /// Called instead of blocking the thread if a write has to wait.
-    holder: OnceLock<Holder>,
+    holder: OnceLock<StallCallback>,
 }
 
 /// Receives the reported failures.
-type Witness = Box<dyn Fn(&EngineError) + Send + Sync>;
+type FailureCallback = Box<dyn Fn(&EngineError) + Send + Sync>;
 
 /// Pauses the caller of a write.
-type Holder = Box<dyn Fn() + Send + Sync>;
+type StallCallback = Box<dyn Fn() + Send + Sync>;
 
 /// The contents, as two images and the log between them: `durable` + every record of `log`, in
 /// order = `current`.
@@ -121,21 +121,21 @@ pub(super) struct Disk {
     pub(super) kept: Kept,
     pub(super) remnants: Remnants,
     /// The staged tables, by their numbers. They are durable.
-    pub(super) staged: BTreeMap<u64, Stored>,
+    pub(super) staged: BTreeMap<u64, StoredTable>,
     /// Some synced data was damaged.
     damaged: bool,
     /// The first damage that an engine or a view reported.
     known_damage: Option<String>,
     /// Damaged rows. Reading one fails, as if its checksum were wrong.
-    pub(super) flipped: Flipped,
-    choices: Choices,
+    pub(super) flipped: FlippedRows,
+    choices: RandomSource,
 }
 
 /// Rows with a flipped bit.
-pub(super) type Flipped = Arc<BTreeSet<(Family, Bytes)>>;
+pub(super) type FlippedRows = Arc<BTreeSet<(Family, Bytes)>>;
 
 /// The position in the log that a sync will make durable.
-pub(super) struct Mark {
+pub(super) struct SyncPoint {
     image: Image,
     pub(super) seq: Seq,
     log_end: u64,
@@ -143,7 +143,7 @@ pub(super) struct Mark {
 }
 
 /// The source of random decisions.
-type Choices = Box<dyn FnMut() -> u64 + Send>;
+type RandomSource = Box<dyn FnMut() -> u64 + Send>;
 
 /// One entry of the write-ahead log.
 enum Record {
@@ -175,10 +175,10 @@ impl FaultyDisk {
 
     /// An empty healthy disk that takes its random choices from `choices`.
     pub fn with_choices(choices: impl FnMut() -> u64 + Send + 'static) -> Self {
-        Self::holding(Image::new(), Box::new(choices))
+        Self::from_image(Image::new(), Box::new(choices))
     }
 
-    fn holding(image: Image, choices: Choices) -> Self {
+    fn from_image(image: Image, choices: RandomSource) -> Self {
         let disk = Disk {
             durable: image.clone(),
             log: VecDeque::new(),
@@ -197,7 +197,7 @@ impl FaultyDisk {
             staged: BTreeMap::new(),
             damaged: false,
             known_damage: None,
-            flipped: Flipped::default(),
+            flipped: FlippedRows::default(),
             choices,
         };
         FaultyDisk {
@@ -236,7 +236,7 @@ impl FaultyDisk {
             disk.make_all_durable();
             disk.generation
         };
-        self.shared.ring();
+        self.shared.wake_waiters();
         Ok(FaultyEngine::new(Arc::clone(&self.shared), generation))
     }
 
@@ -250,7 +250,7 @@ impl FaultyDisk {
     /// Cuts the power so that batches up to `keep` survive: at least the synced ones, at most all.
     pub fn crash_keeping(&self, keep: Seq) -> Seq {
         let kept = self.lock().lose_power(keep);
-        self.shared.ring();
+        self.shared.wake_waiters();
         kept
     }
 
@@ -267,7 +267,7 @@ impl FaultyDisk {
         if rows == 0 {
             return false;
         }
-        let chosen = disk.below(rows) as usize;
+        let chosen = disk.random_below(rows) as usize;
         let row = disk.durable.table(family).rows.keys().nth(chosen).cloned();
         if let Some(key) = row {
             Arc::make_mut(&mut disk.flipped).insert((family, key));
@@ -322,7 +322,7 @@ impl FaultyDisk {
                 .fail_reads
                 .store(disk.faults.fail_reads, Ordering::SeqCst);
         }
-        self.shared.ring();
+        self.shared.wake_waiters();
     }
 
     /// The sequence up to which everything is durable.
@@ -383,7 +383,7 @@ impl FaultyDisk {
     pub fn restore_checkpoint(&self, directory: &Path, seed: u64) -> Option<FaultyDisk> {
         let image = self.lock().checkpoints.get(directory)?.clone();
         let mut stream = SplitMix64::new(seed);
-        Some(Self::holding(image, Box::new(move || stream.next_u64())))
+        Some(Self::from_image(image, Box::new(move || stream.next_u64())))
     }
 
     fn lock(&self) -> MutexGuard<'_, Disk> {
@@ -398,13 +398,13 @@ impl Shared {
     }
 
     /// Wakes all waiting tasks and threads after a change.
-    fn ring(&self) {
+    fn wake_waiters(&self) {
         self.changed.notify_waiters();
         self.woken.notify_all();
     }
 
     /// Blocks the caller's thread while writes are stopped.
-    pub(super) fn wait_for_flow(&self, mut disk: MutexGuard<'_, Disk>) {
+    pub(super) fn wait_for_stall_end(&self, mut disk: MutexGuard<'_, Disk>) {
         if let Some(hold) = self.holder.get() {
             drop(disk);
             return hold();
@@ -417,9 +417,9 @@ impl Shared {
         disk.held_up -= 1;
     }
 
-    /// Calls the witness with a failure, and remembers damage. The caller must not hold the lock on
-    /// the contents, because this function takes it.
-    pub(super) fn told(&self, error: EngineError) -> EngineError {
+    /// Passes a failure to the `witness` callback, and remembers damage. The caller must not hold
+    /// the lock on the contents, because this function takes it.
+    pub(super) fn report_error(&self, error: EngineError) -> EngineError {
         if let EngineError::Damaged { message } = &error {
             self.lock().known_damage.get_or_insert_with(|| message.clone());
         }
@@ -436,7 +436,7 @@ impl Shared {
 
 impl Disk {
     /// A random number below `bound`.
-    pub(super) fn below(&mut self, bound: u64) -> u64 {
+    pub(super) fn random_below(&mut self, bound: u64) -> u64 {
         (self.choices)() % bound
     }
 
@@ -446,12 +446,12 @@ impl Disk {
         if jitter_us == 0 {
             return self.faults.sync_delay;
         }
-        self.faults.sync_delay + Duration::from_micros(self.below(jitter_us + 1))
+        self.faults.sync_delay + Duration::from_micros(self.random_below(jitter_us + 1))
     }
 
     /// The position that a sync started now will make durable.
-    pub(super) fn mark(&self) -> Mark {
-        Mark {
+    pub(super) fn sync_point(&self) -> SyncPoint {
+        SyncPoint {
             image: self.current.clone(),
             seq: self.last,
             log_end: self.log_start + self.log.len() as u64,
@@ -459,8 +459,8 @@ impl Disk {
         }
     }
 
-    /// Makes everything up to `mark` durable.
-    pub(super) fn reach(&mut self, mark: Mark) {
+    /// Makes everything up to this point durable.
+    pub(super) fn sync_to(&mut self, mark: SyncPoint) {
         if mark.log_end <= self.log_start {
             // A sync that started later has already completed.
             return;
@@ -473,7 +473,7 @@ impl Disk {
 
     /// The size of the store and of the staged tables.
     pub(super) fn used_bytes(&self) -> u64 {
-        self.current.bytes() + self.staged.values().map(Stored::own_bytes).sum::<u64>()
+        self.current.bytes() + self.staged.values().map(StoredTable::own_bytes).sum::<u64>()
     }
 
     /// Fails if this many more bytes do not fit.
@@ -536,7 +536,7 @@ impl Disk {
 
     fn choose_survivor(&mut self) -> Seq {
         let unsynced = self.last.0 - self.synced.0;
-        Seq(self.synced.0 + self.below(unsynced + 1))
+        Seq(self.synced.0 + self.random_below(unsynced + 1))
     }
 
     fn lose_power(&mut self, keep: Seq) -> Seq {
@@ -561,8 +561,8 @@ impl Disk {
 
     /// Makes everything written durable.
     fn make_all_durable(&mut self) {
-        let mark = self.mark();
-        self.reach(mark);
+        let mark = self.sync_point();
+        self.sync_to(mark);
         self.wal_bytes = 0;
     }
 }

@@ -11,7 +11,7 @@ use holdfast_markers::planted;
 use holdfast_types::Family;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::disk::{Disk, Flipped, Shared};
+use super::disk::{Disk, FlippedRows, Shared};
 use super::image::Image;
 use super::slow_reads;
 use holdfast_storage::engine::{AtOnce, Batch, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View};
@@ -45,7 +45,7 @@ impl FaultyEngine {
     }
 
     /// Another handle of this engine.
-    pub(super) fn share(&self) -> Self {
+    pub(super) fn clone_handle(&self) -> Self {
         FaultyEngine {
             shared: Arc::clone(&self.shared),
             generation: self.generation,
@@ -83,11 +83,11 @@ impl FaultyEngine {
     /// Stops this engine.
     pub(super) fn fail(&self, error: EngineError) -> EngineError {
         *self.stopped() = Some(error.to_string());
-        self.shared.told(error)
+        self.shared.report_error(error)
     }
 
     /// Waits for the duration of one sync. Fails if the engine dies in the meantime.
-    async fn spin(&self) -> Result<(), EngineError> {
+    async fn wait_sync_delay(&self) -> Result<(), EngineError> {
         let delay = self.disk()?.draw_sync_delay();
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
@@ -104,7 +104,7 @@ impl FaultyEngine {
 
     /// Syncs a file that is not the write-ahead log.
     pub(super) async fn sync_file(&self) -> Result<(), EngineError> {
-        self.spin().await?;
+        self.wait_sync_delay().await?;
         if !std::mem::take(&mut self.disk()?.faults.fail_next_sync) {
             return Ok(());
         }
@@ -116,9 +116,9 @@ impl FaultyEngine {
 
     /// Syncs the disk. With `flush`, the write-ahead log up to this point is deleted, too.
     async fn make_durable(&self, flush: bool) -> Result<Seq, EngineError> {
-        let mark = self.disk()?.mark();
+        let mark = self.disk()?.sync_point();
         let seq = mark.seq;
-        self.spin().await?;
+        self.wait_sync_delay().await?;
         let mut disk = self.disk()?;
         if disk.faults.fail_next_sync {
             disk.faults.fail_next_sync = false;
@@ -130,7 +130,7 @@ impl FaultyEngine {
             };
             // With this planted bug the engine continues, because real disks accept another sync.
             if planted!("retry-after-failed-sync") {
-                return Err(self.shared.told(error));
+                return Err(self.shared.report_error(error));
             }
             return Err(self.fail(error));
         }
@@ -141,7 +141,7 @@ impl FaultyEngine {
         if flush {
             disk.wal_bytes = disk.wal_bytes.saturating_sub(mark.wal_bytes);
         }
-        disk.reach(mark);
+        disk.sync_to(mark);
         Ok(seq)
     }
 }
@@ -151,7 +151,7 @@ impl Engine for FaultyEngine {
     fn write(&self, batch: Batch) -> Result<Seq, EngineError> {
         let mut disk = self.disk()?;
         if disk.faults.stall == Stall::Stopped {
-            self.shared.wait_for_flow(disk);
+            self.shared.wait_for_stall_end(disk);
             // The power may have failed in the meantime.
             disk = self.disk()?;
         }
@@ -191,7 +191,7 @@ impl Engine for FaultyEngine {
     }
 
     async fn checkpoint(&self, directory: &Path) -> Result<(), EngineError> {
-        self.spin().await?;
+        self.wait_sync_delay().await?;
         let mut disk = self.disk()?;
         if disk.checkpoints.contains_key(directory) {
             let message = format!("{} is not empty", directory.display());
@@ -242,7 +242,7 @@ pub(super) struct FaultyView {
     image: Image,
     /// The disk whose faults apply. `None` for a view without faults.
     shared: Option<Arc<Shared>>,
-    flipped: Flipped,
+    flipped: FlippedRows,
     /// Tells erasure compactions that the view is open. `None` for kept views and external views.
     _viewer: Option<Arc<()>>,
 }
@@ -253,14 +253,14 @@ impl FaultyView {
         FaultyView {
             image,
             shared: None,
-            flipped: Flipped::default(),
+            flipped: FlippedRows::default(),
             _viewer: None,
         }
     }
 
     fn check(&self) -> Result<(), EngineError> {
         if self.shared.as_ref().is_some_and(|shared| shared.fail_reads()) {
-            return Err(self.told(EngineError::Io {
+            return Err(self.report_error(EngineError::Io {
                 operation: "read",
                 message: "input/output error".into(),
             }));
@@ -268,9 +268,9 @@ impl FaultyView {
         Ok(())
     }
 
-    fn told(&self, error: EngineError) -> EngineError {
+    fn report_error(&self, error: EngineError) -> EngineError {
         match &self.shared {
-            Some(shared) => shared.told(error),
+            Some(shared) => shared.report_error(error),
             None => error,
         }
     }
@@ -279,7 +279,7 @@ impl FaultyView {
     fn check_row(&self, family: Family, key: &Bytes) -> Result<(), EngineError> {
         self.check()?;
         if !self.flipped.is_empty() && self.flipped.contains(&(family, key.clone())) {
-            return Err(self.told(EngineError::Damaged {
+            return Err(self.report_error(EngineError::Damaged {
                 message: format!("block checksum mismatch in {}", family.name()),
             }));
         }

@@ -31,11 +31,11 @@ impl Image {
     }
 
     pub(super) fn table(&self, family: Family) -> &Table {
-        &self.tables[INDEX[family as usize] as usize]
+        &self.tables[FAMILY_INDEX[family as usize] as usize]
     }
 
     fn table_mut(&mut self, family: Family) -> &mut Table {
-        &mut self.tables[INDEX[family as usize] as usize]
+        &mut self.tables[FAMILY_INDEX[family as usize] as usize]
     }
 
     /// All rows of all families.
@@ -105,7 +105,7 @@ impl Table {
 }
 
 /// Maps the discriminant of a family to its position in [`Family::ALL`].
-const INDEX: [u8; 64] = {
+const FAMILY_INDEX: [u8; 64] = {
     let mut index = [0; 64];
     let mut at = 0;
     while at < Family::ALL.len() {

@@ -9,8 +9,8 @@
 //!
 //! - [`FaultyDisk::crash`] keeps *any* prefix of the batches written since the last sync, and never
 //!   part of a batch (a torn last record has a wrong checksum, so it counts as lost);
-//! - [staged tables](holdfast_storage::staging) are ingested and discarded one after the other in random
-//!   order, so a crash keeps any subset of them;
+//! - [staged tables](holdfast_storage::staging) are ingested and discarded one after the other in
+//!   random order, so a crash keeps any subset of them;
 //! - after a failed sync the engine stops, and even a restart without power failure may lose
 //!   unsynced data;
 //! - [`FaultyDisk::flip_bit`] damages synced data. Every later open fails with

@@ -85,7 +85,7 @@ impl Remnants {
     }
 
     /// Ends the present round, and returns it.
-    pub(super) fn end_era(&mut self) -> u64 {
+    pub(super) fn end_round(&mut self) -> u64 {
         let viewers = Arc::downgrade(&std::mem::take(&mut self.viewers));
         self.earlier_viewers.push((self.round, viewers));
         self.earlier_viewers

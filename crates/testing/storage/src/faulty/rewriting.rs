@@ -15,7 +15,7 @@ use holdfast_storage::engine::{Engine, EngineError};
 use holdfast_storage::rewriting::{Obstacle, Progress, Rewrite, Rewriting};
 
 /// How long a step takes besides its flush.
-const STEP: Duration = Duration::from_millis(10);
+const STEP_DURATION: Duration = Duration::from_millis(10);
 /// The free space that a step needs, unless its family is smaller.
 const STEP_BYTES_MAX: u64 = 64 << 10;
 
@@ -36,8 +36,8 @@ impl Rewriting for FaultyEngine {
         let mut disk = self.disk()?;
         let sizes = Family::ALL.map(|family| (family, disk.current.table(family).bytes));
         Ok(Box::new(FaultyRewrite {
-            engine: self.share(),
-            began: disk.remnants.end_era(),
+            engine: self.clone_handle(),
+            began: disk.remnants.end_round(),
             gone: disk.remnants.gone_from(&disk.current),
             families: sizes.to_vec(),
             total_bytes: disk.current.bytes(),
@@ -60,7 +60,7 @@ impl Rewrite for FaultyRewrite {
             return Ok(Some(Progress::Waiting(Obstacle::NoRoom)));
         }
         self.engine.flush().await?;
-        tokio::time::sleep(STEP).await;
+        tokio::time::sleep(STEP_DURATION).await;
         let mut disk = self.engine.disk()?;
         if disk.flipped.iter().any(|(damaged, _)| *damaged == family) {
             drop(disk);
@@ -74,7 +74,7 @@ impl Rewrite for FaultyRewrite {
         }
         self.families.pop();
         if self.families.is_empty() {
-            self.ended = disk.remnants.end_era();
+            self.ended = disk.remnants.end_round();
         }
         let left: u64 = self.families.iter().map(|(_, bytes)| bytes).sum();
         Ok(Some(Progress::Rewriting {

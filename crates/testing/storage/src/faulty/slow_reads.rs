@@ -11,7 +11,7 @@ pub(super) fn needs_file(shared: &Shared, exists: bool) -> bool {
     let mut disk = shared.lock();
     match u64::from(disk.faults.cold_percent) {
         0 => false,
-        percent if exists => disk.below(100) < percent,
+        percent if exists => disk.random_below(100) < percent,
         _ => unlucky!("disk.filter-is-wrong"),
     }
 }
@@ -21,7 +21,7 @@ pub(super) async fn wait_for_files(shared: &Shared) {
     let delay = {
         let mut disk = shared.lock();
         let jitter = u64::try_from(disk.faults.sync_jitter.as_micros()).unwrap_or(u64::MAX);
-        disk.faults.read_delay + Duration::from_micros(disk.below(jitter.max(1)))
+        disk.faults.read_delay + Duration::from_micros(disk.random_below(jitter.max(1)))
     };
     tokio::time::sleep(delay).await;
     loop {

@@ -13,14 +13,14 @@ use holdfast_storage::engine::{EngineError, Row};
 use holdfast_storage::staging::{StagedTable, Staging, StagingLimits};
 
 /// A staged table with its rows.
-pub(super) struct Stored {
+pub(super) struct StoredTable {
     table: StagedTable,
     rows: Vec<Row>,
     /// An ingested table shares its space with the store.
     is_ingested: bool,
 }
 
-impl Stored {
+impl StoredTable {
     /// Whether a row or the note contains these bytes.
     pub(super) fn contains(&self, bytes: &[u8]) -> bool {
         let mut rows = self.rows.iter();
@@ -39,12 +39,12 @@ impl Stored {
 
 impl FaultyEngine {
     /// Waits for one step on a random table of `numbers`, and removes that number from the list.
-    async fn next_of(&self, numbers: &mut Vec<u64>) -> Result<Option<u64>, EngineError> {
+    async fn pick_table(&self, numbers: &mut Vec<u64>) -> Result<Option<u64>, EngineError> {
         let count = numbers.len() as u64;
         if count == 0 {
             return self.disk().map(|_| None);
         }
-        let next = self.disk()?.below(count);
+        let next = self.disk()?.random_below(count);
         self.sync_file().await?;
         Ok(Some(numbers.swap_remove(next as usize)))
     }
@@ -78,7 +78,7 @@ impl Staging for FaultyEngine {
         };
         let room = self.disk()?.check_room(table.disk_bytes);
         room.map_err(|error| self.fail(error))?;
-        let stored = Stored {
+        let stored = StoredTable {
             table,
             rows,
             is_ingested: false,
@@ -95,7 +95,7 @@ impl Staging for FaultyEngine {
 
     async fn discard(&self, from: u64) -> Result<(), EngineError> {
         let mut numbers = self.disk()?.staged.range(from..).map(|(n, _)| *n).collect();
-        while let Some(number) = self.next_of(&mut numbers).await? {
+        while let Some(number) = self.pick_table(&mut numbers).await? {
             self.disk()?.staged.remove(&number);
         }
         Ok(())
@@ -111,7 +111,7 @@ impl Staging for FaultyEngine {
 
     async fn ingest(&self, tables: &[StagedTable]) -> Result<(), EngineError> {
         let mut numbers = tables.iter().map(|table| table.number).collect();
-        while let Some(number) = self.next_of(&mut numbers).await? {
+        while let Some(number) = self.pick_table(&mut numbers).await? {
             let mut disk = self.disk()?;
             let stored = disk
                 .staged

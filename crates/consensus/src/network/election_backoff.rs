@@ -16,10 +16,10 @@ use crate::config::ConsensusConfig;
 /// The pause is at most two to the power of this many election timeouts.
 const DOUBLINGS_MAX: u32 = 3;
 /// A term is short if it ends within this many election timeouts after its pause.
-const SHORT: u32 = 4;
+const SHORT_TERM_TIMEOUTS: u32 = 4;
 
 /// Whether this node may ask for pre-votes.
-pub(crate) struct Restraint {
+pub(crate) struct ElectionBackoff {
     timeout: Duration,
     newest: Mutex<Option<Term>>,
 }
@@ -32,20 +32,22 @@ struct Term {
     pause_end: Instant,
 }
 
-impl Restraint {
+impl ElectionBackoff {
     pub(crate) fn new(config: &ConsensusConfig) -> Self {
-        Restraint {
+        ElectionBackoff {
             timeout: Duration::from_millis(config.election_timeout_ms_max),
             newest: Mutex::default(),
         }
     }
 
     /// Notes the term of this node's vote.
-    pub(crate) fn note(&self, number: u64) {
+    pub(crate) fn note_term(&self, number: u64) {
         let (mut newest, now) = (self.newest.lock(), Instant::now());
         let streak = match *newest {
             Some(last) if last.number >= number => return,
-            Some(last) if now < last.pause_end + self.timeout * SHORT => (last.streak + 1).min(DOUBLINGS_MAX),
+            Some(last) if now < last.pause_end + self.timeout * SHORT_TERM_TIMEOUTS => {
+                (last.streak + 1).min(DOUBLINGS_MAX)
+            }
             _ => 0,
         };
         // Add jitter, so that the voters' pauses do not end together.
@@ -62,7 +64,7 @@ impl Restraint {
 
     /// Whether this node may request or count pre-votes for the term `number`. Without this check,
     /// openraft would count a late answer toward the following term.
-    pub(crate) fn allows(&self, number: u64) -> bool {
+    pub(crate) fn allows_pre_vote(&self, number: u64) -> bool {
         let newest = *self.newest.lock();
         newest.is_none_or(|term| term.number < number && term.pause_end <= Instant::now())
     }
@@ -77,21 +79,21 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_pause_grows_with_short_terms_and_ends_with_a_long_one() {
-        let restraint = Restraint::new(&ConsensusConfig {
+        let restraint = ElectionBackoff::new(&ConsensusConfig {
             election_timeout_ms_max: 1_000,
             ..ConsensusConfig::new(ClusterId(uuid::Uuid::nil()), 1)
         });
         for (term, most_ms) in (1..).zip([0, 2_000, 4_000, 8_000, 8_000]) {
-            restraint.note(term);
+            restraint.note_term(term);
             let began = Instant::now();
-            while !restraint.allows(term + 1) {
+            while !restraint.allows_pre_vote(term + 1) {
                 sleep(Duration::from_millis(10)).await;
             }
             assert!((most_ms / 2..=most_ms).contains(&began.elapsed().as_millis()));
-            assert!(!restraint.allows(term), "that answer is late");
+            assert!(!restraint.allows_pre_vote(term), "that answer is late");
         }
         sleep(Duration::from_secs(4)).await;
-        restraint.note(6);
-        assert!(restraint.allows(7));
+        restraint.note_term(6);
+        assert!(restraint.allows_pre_vote(7));
     }
 }

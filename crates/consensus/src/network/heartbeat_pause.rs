@@ -16,30 +16,30 @@ use crate::config::ConsensusConfig;
 const GRACE_LEASES: u64 = 2;
 /// The leader then alternates between silence and heartbeats, each for this many lease periods. The
 /// followers' election timeouts expire within two.
-const TURN_LEASES: u64 = 3;
+const PHASE_LEASES: u64 = 3;
 
 /// The term in which this node leads, and when a quorum has last answered it.
-pub(crate) type Standing = (u64, Option<Instant>);
+pub(crate) type QuorumContact = (u64, Option<Instant>);
 
 /// Whether this node holds back its heartbeats.
-pub(crate) struct Quiet {
+pub(crate) struct HeartbeatPause {
     /// The lease, in heartbeat intervals.
     lease: u64,
-    /// The newest [`Standing`], and for how many heartbeat intervals it has not changed.
-    unchanged: Mutex<(Option<Standing>, u64)>,
+    /// The newest [`QuorumContact`], and for how many heartbeat intervals it has not changed.
+    unchanged: Mutex<(Option<QuorumContact>, u64)>,
 }
 
-impl Quiet {
+impl HeartbeatPause {
     pub(crate) fn new(config: &ConsensusConfig) -> Self {
         let interval_ms = config.heartbeat_interval_ms.max(1);
-        Quiet {
+        HeartbeatPause {
             lease: config.election_timeout_ms_max.div_ceil(interval_ms).max(1),
             unchanged: Mutex::default(),
         }
     }
 
     /// Notes that a heartbeat interval has passed. `None`: this node does not lead other voters.
-    pub(crate) fn tick(&self, standing: Option<Standing>) {
+    pub(crate) fn tick(&self, standing: Option<QuorumContact>) {
         let mut unchanged = self.unchanged.lock();
         let intervals = if unchanged.0 == standing {
             unchanged.1 + 1
@@ -50,11 +50,11 @@ impl Quiet {
     }
 
     /// Whether the leader of `term` must send no heartbeat now.
-    pub(crate) fn holds_back(&self, term: u64) -> bool {
+    pub(crate) fn is_paused(&self, term: u64) -> bool {
         let (standing, intervals) = *self.unchanged.lock();
         let overdue = (intervals / self.lease).checked_sub(GRACE_LEASES);
         let is_quiet = standing.is_some_and(|(leads_in, _)| leads_in == term)
-            && overdue.is_some_and(|leases| (leases / TURN_LEASES).is_multiple_of(2));
+            && overdue.is_some_and(|leases| (leases / PHASE_LEASES).is_multiple_of(2));
         if is_quiet {
             reached!("network.leader-without-quorum-is-quiet");
         }
@@ -70,19 +70,19 @@ mod tests {
 
     #[test]
     fn a_leader_without_answers_alternates_between_silence_and_heartbeats() {
-        let quiet = Quiet::new(&ConsensusConfig {
+        let quiet = HeartbeatPause::new(&ConsensusConfig {
             election_timeout_ms_max: 200,
             ..ConsensusConfig::new(ClusterId(uuid::Uuid::nil()), 1)
         });
         let beats = |standing, intervals| -> String {
             let beat = |_| {
                 quiet.tick(standing);
-                if quiet.holds_back(7) { '.' } else { '|' }
+                if quiet.is_paused(7) { '.' } else { '|' }
             };
             (0..intervals).map(beat).collect()
         };
         assert_eq!(beats(Some((7, None)), 18), "||||......||||||..");
-        assert!(!quiet.holds_back(8), "it has been elected again");
+        assert!(!quiet.is_paused(8), "it has been elected again");
         assert_eq!(beats(Some((7, Some(Instant::now()))), 5), "||||.");
         assert_eq!(beats(None, 6), "||||||");
     }

@@ -24,15 +24,15 @@ pub(crate) enum LeaderError {
 
 /// Access to Raft's state, to ask whether this node leads.
 #[derive(Clone)]
-pub(super) struct Core {
+pub(super) struct RaftAccess {
     raft: Raft,
     pub(super) node: NodeId,
     fatal: FatalSink,
 }
 
-impl Core {
+impl RaftAccess {
     pub(super) fn of(parts: &GroupParts) -> Self {
-        Core {
+        RaftAccess {
             raft: parts.raft.clone(),
             node: parts.peers.config.node_id,
             fatal: parts.peers.fatal.clone(),
@@ -47,12 +47,12 @@ impl Core {
     }
 
     /// This node's leader state as of some time after this call began. Fails if it does not lead.
-    pub(super) async fn standing(&self) -> Result<Standing, LeaderError> {
+    pub(super) async fn leader_state(&self) -> Result<LeaderState, LeaderError> {
         let node = self.node;
         // openraft's `with_raft_state` logs an error for each caller that has given up.
         let (answer, answered) = oneshot::channel();
         let asked = async {
-            let ask = move |state: &RaftState<TypeConfig>| drop(answer.send(Standing::of(state, node)));
+            let ask = move |state: &RaftState<TypeConfig>| drop(answer.send(LeaderState::of(state, node)));
             self.raft
                 .external_request(ask)
                 .await
@@ -74,7 +74,7 @@ impl Core {
 
 /// A consistent reading of a leader's Raft state.
 #[derive(Clone)]
-pub(super) struct Standing {
+pub(super) struct LeaderState {
     pub(super) term: u64,
     /// When the state was read, no node had applied or acknowledged an entry after this one. So a
     /// state that includes this entry is up to date.
@@ -84,7 +84,7 @@ pub(super) struct Standing {
     pub(super) membership: Arc<StoredMembership>,
 }
 
-impl Standing {
+impl LeaderState {
     /// The state of `node` as a leader, or `None` if it does not lead.
     fn of(state: &RaftState<TypeConfig>, node: NodeId) -> Option<Self> {
         let vote = state.vote_ref();
@@ -99,7 +99,7 @@ impl Standing {
         let committed = state
             .cluster_committed()
             .filter(|id| id.leader_id.term == term || planted!("read-before-own-entry-committed"));
-        Some(Standing {
+        Some(LeaderState {
             term,
             read: *committed.or(state.log_ids.last())?,
             is_settled: committed.is_some(),
@@ -139,7 +139,7 @@ mod tests {
     use crate::config::PeerAddresses;
     use crate::type_config::{Membership, log_id};
 
-    fn leading(term: u64, configs: &[&[NodeId]]) -> Standing {
+    fn leading(term: u64, configs: &[&[NodeId]]) -> LeaderState {
         let sets: Vec<BTreeSet<NodeId>> = configs
             .iter()
             .map(|config| config.iter().copied().collect())
@@ -147,7 +147,7 @@ mod tests {
         let nodes: BTreeMap<NodeId, PeerAddresses> =
             (1..=9).map(|id| (id, PeerAddresses::default())).collect();
         let membership = Membership::new(sets, nodes).unwrap();
-        Standing {
+        LeaderState {
             term,
             read: log_id(term, 5),
             is_settled: true,

@@ -17,7 +17,7 @@ const BYTES_PER_SECOND: u32 = 50_000;
 /// The maximum multiplier of the transfer time. Heartbeats alone would saturate a slower link.
 const SLOWNESS_MAX: u32 = 16;
 /// Smaller requests say nothing about the speed of a link.
-const TELLING_BYTES: usize = 16 << 10;
+const SAMPLE_BYTES_MIN: usize = 16 << 10;
 
 /// The multiplier of the transfer time for one member. It is kept across streams.
 #[derive(Clone)]
@@ -59,7 +59,7 @@ impl Unanswered {
 
     pub(super) fn answered(&mut self) {
         let bytes = self.bytes.pop_front().unwrap_or(0);
-        if bytes >= TELLING_BYTES && self.since.elapsed() < time_of(bytes) {
+        if bytes >= SAMPLE_BYTES_MIN && self.since.elapsed() < transfer_time(bytes) {
             self.slowness.0.store(1, Ordering::Relaxed);
         }
         self.since = Instant::now();
@@ -71,14 +71,14 @@ impl Unanswered {
 
     /// If the stream has timed out, returns the exceeded timeout, and raises the multiplier if a
     /// large request was pending.
-    pub(super) fn give_up_if_late(&self) -> Option<Duration> {
+    pub(super) fn expired_timeout(&self) -> Option<Duration> {
         let bytes = self.bytes.iter().copied().max().unwrap_or(0);
         let slowness = self.slowness.0.load(Ordering::Relaxed);
-        let limit = self.ttl + time_of(bytes) * slowness;
+        let limit = self.ttl + transfer_time(bytes) * slowness;
         if self.since.elapsed() < limit {
             return None;
         }
-        if bytes >= TELLING_BYTES {
+        if bytes >= SAMPLE_BYTES_MIN {
             self.slowness
                 .0
                 .store(SLOWNESS_MAX.min(2 * slowness), Ordering::Relaxed);
@@ -87,8 +87,8 @@ impl Unanswered {
     }
 }
 
-fn time_of(bytes: usize) -> Duration {
-    if bytes < TELLING_BYTES || planted!("append-times-out-on-slow-link") {
+fn transfer_time(bytes: usize) -> Duration {
+    if bytes < SAMPLE_BYTES_MIN || planted!("append-times-out-on-slow-link") {
         return Duration::ZERO;
     }
     Duration::from_secs(bytes as u64) / BYTES_PER_SECOND
@@ -116,7 +116,7 @@ mod tests {
             let mut stream = Unanswered::new(Duration::from_secs(1), slowness.clone());
             stream.sent(bytes);
             tokio::time::sleep(Duration::from_secs(takes_s)).await;
-            assert_eq!(stream.give_up_if_late(), limit_s.map(Duration::from_secs));
+            assert_eq!(stream.expired_timeout(), limit_s.map(Duration::from_secs));
             if limit_s.is_none() {
                 stream.answered();
             }

@@ -23,7 +23,7 @@ pub enum LogKept {
     /// Nothing holds the log back, so it will be purged shortly.
     #[error("the log is being purged")]
     Purging,
-    /// The archive lacks some of the entries.
+    /// The log archive does not have all entries to be purged yet.
     #[error("the log is kept until it is archived")]
     ForArchive,
     /// This node leads, and that member lacks some of the entries.
@@ -35,15 +35,15 @@ pub enum LogKept {
 }
 
 /// The requested log purge, and the number of the last compacted erasure.
-pub(crate) struct Cleaning {
+pub(crate) struct ErasureState {
     engine: Arc<dyn Engine>,
     shard: ShardId,
     cleaned: AtomicU64,
-    purge: Mutex<Purge>,
+    purge: Mutex<PurgeRequest>,
 }
 
 #[derive(Default)]
-struct Purge {
+struct PurgeRequest {
     /// The highest index up to which a purge was requested.
     wanted: u64,
     /// The index after which the log must be retained, and the reason.
@@ -53,12 +53,12 @@ struct Purge {
     queued: (u64, u64),
 }
 
-impl Cleaning {
+impl ErasureState {
     pub(super) fn open(engine: Arc<dyn Engine>, shard: ShardId) -> Result<Self, StartError> {
         let stored = engine.view().get(Family::RaftMeta, &keys::cleaned(shard))?;
         let stored = stored.map(|bytes| codec::decode::<Cleaned>(&bytes)).transpose();
         let stored = stored.map_err(|error| StartError::Damaged(error.to_string()))?;
-        Ok(Cleaning {
+        Ok(ErasureState {
             engine,
             shard,
             cleaned: stored.map_or(0, |Cleaned(number)| number).into(),
@@ -68,7 +68,7 @@ impl Cleaning {
 
     /// The index up to which a requested purge may run now, ignoring the usual retention. `kept`:
     /// the index after which the log must be retained, and why.
-    pub(super) fn wanted(&self, kept: Option<(u64, LogKept)>) -> Option<u64> {
+    pub(super) fn purge_target(&self, kept: Option<(u64, LogKept)>) -> Option<u64> {
         let mut purge = self.purge.lock();
         purge.kept = kept;
         Some(purge.wanted).filter(|wanted| kept.is_none_or(|(after, _)| *wanted <= after))

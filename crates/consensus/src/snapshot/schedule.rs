@@ -22,12 +22,12 @@ const CHANGE_OVERHEAD_BYTES: u64 = 400;
 
 /// When snapshots are due.
 #[derive(Debug, Default)]
-pub(crate) struct SnapshotTurns {
+pub(crate) struct SnapshotSchedule {
     /// The last snapshot's log index, and the number of changes from there to the next one.
     current: Option<(u64, u64)>,
 }
 
-impl SnapshotTurns {
+impl SnapshotSchedule {
     /// Whether a snapshot is due. `change_bytes` returns the average size of recent changes, if it
     /// is known.
     pub(crate) fn is_due(
@@ -45,7 +45,7 @@ impl SnapshotTurns {
         };
         self.current = Some((snapshot, every));
         let (applied, snapshot) = (changes.up_to(applied), changes.up_to(snapshot));
-        is_due(applied, snapshot, every, Place::of(metrics))
+        is_due(applied, snapshot, every, MemberRank::of(metrics))
     }
 }
 
@@ -68,25 +68,25 @@ fn interval(config: &ConsensusConfig, change_bytes: Option<u64>) -> u64 {
 
 /// How many members have a lower id than this one, and how many members there are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Place {
+struct MemberRank {
     before: u64,
     members: u64,
 }
 
-impl Place {
+impl MemberRank {
     fn of(metrics: &RaftMetrics<TypeConfig>) -> Self {
         let (mut before, mut members) = (0, 0);
         for (node, _) in metrics.membership_config.nodes() {
             before += u64::from(*node < metrics.id);
             members += 1;
         }
-        Place { before, members }
+        MemberRank { before, members }
     }
 }
 
 /// Whether a snapshot is due. `applied` and `snapshot` are numbers of changes. It is due each time
 /// `applied` passes a multiple of `every`, shifted by the member's position.
-fn is_due(applied: u64, snapshot: u64, every: u64, place: Place) -> bool {
+fn is_due(applied: u64, snapshot: u64, every: u64, place: MemberRank) -> bool {
     let every = every.max(1);
     let shift = every * place.before / place.members.max(1);
     (applied + shift) / every > (snapshot + shift) / every
@@ -102,7 +102,7 @@ mod tests {
     #[test]
     fn members_take_their_snapshots_one_after_the_other() {
         let due_at = |before| {
-            let place = Place { before, members: 3 };
+            let place = MemberRank { before, members: 3 };
             let mut snapshot = 0;
             let mut taken = Vec::new();
             for applied in 0..600 {
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_is_due_after_as_many_changes_whatever_was_passed_at_once() {
-        let place = Place {
+        let place = MemberRank {
             before: 1,
             members: 2,
         };
@@ -128,7 +128,7 @@ mod tests {
         assert!(!is_due(1_004, 1_000, 10, place));
         assert!(is_due(1_005, 1_000, 10, place));
         // There are no members yet, and the interval is 0.
-        let alone = Place {
+        let alone = MemberRank {
             before: 0,
             members: 0,
         };

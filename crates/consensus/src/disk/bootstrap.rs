@@ -2,7 +2,7 @@
 //!
 //! An operator chooses the cluster ID, so empty nodes can bootstrap a second cluster with the same
 //! ID. But the directory names of the initial members, the *founders*, are random, and nodes of
-//! every release store these names. A hash of the names identifies one bootstrap (a *founding*).
+//! every release store these names. A hash of the names identifies one bootstrap.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -19,32 +19,32 @@ use crate::disk::keys;
 use crate::fatal::FatalSink;
 
 /// How long contact with another cluster is remembered. Members call each other every two seconds.
-const MEMORY: Duration = Duration::from_secs(30);
+const CONTACT_TTL: Duration = Duration::from_secs(30);
 
 /// Identifies the bootstrap of a cluster. Values are ordered by time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Founding {
+pub struct BootstrapId {
     /// When the newest of the initial members' data directories was created.
     pub time: Millis,
     /// The hash of the initial members' random directory names.
     pub name: u64,
 }
 
-impl Founding {
+impl BootstrapId {
     /// Identifies the bootstrap by these initial members. Backup locations store the result, so the
     /// computation must never change.
-    pub(crate) fn by(founders: &[wire::Founder]) -> Option<Self> {
+    pub(crate) fn from_founders(founders: &[wire::Founder]) -> Option<Self> {
         let directories: Vec<&[u8]> = founders.iter().map(|founder| &founder.directory[..]).collect();
         // A directory's name is a UUID of version 7, which begins with 48 bits of time.
         let created = |name: &&[u8]| Some(u64::from_be_bytes(*name.first_chunk()?) >> 16);
-        Some(Founding {
+        Some(BootstrapId {
             time: Millis(directories.iter().filter_map(created).max()?),
             name: xxhash_rust::xxh3::xxh3_64(&directories.concat()),
         })
     }
 }
 
-impl std::fmt::Display for Founding {
+impl std::fmt::Display for BootstrapId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{:016x} of {}", self.name, time::timestamp(self.time))
     }
@@ -53,7 +53,7 @@ impl std::fmt::Display for Founding {
 /// A separately bootstrapped cluster has the same ID as this one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "two clusters have the same id: this node belongs to the founding {own}, and has met the founding {other}{}. \
+    "two clusters have the same id: this node belongs to the bootstrap {own}, and has met the bootstrap {other}{}. \
      Delete no data directory. The later cluster refuses clients, because its nodes have probably started without \
      their volumes. Stop them, and check their mounts and node.data_dir. If the later cluster is the right one, \
      restart its nodes with cluster.keep_founding = \"{:016x}\"",
@@ -62,33 +62,33 @@ impl std::fmt::Display for Founding {
 )]
 pub struct TwoClusters {
     /// The bootstrap of this node's cluster.
-    pub own: Founding,
+    pub own: BootstrapId,
     /// A node of the other cluster, if there was recent contact with one.
     pub node: Option<NodeId>,
     /// The bootstrap of the other cluster.
-    pub other: Founding,
+    pub other: BootstrapId,
 }
 
 /// The other clusters with the same ID that this node has been in contact with.
-pub(crate) struct Others {
+pub(crate) struct OtherClusters {
     engine: Arc<dyn Engine>,
-    lately: Mutex<BTreeMap<Founding, (Option<NodeId>, Instant)>>,
+    lately: Mutex<BTreeMap<BootstrapId, (Option<NodeId>, Instant)>>,
     /// A cluster that was bootstrapped before this node's. It is stored on disk, because it may
     /// still exist even if it is no longer heard from.
-    earlier: OnceLock<Founding>,
+    earlier: OnceLock<BootstrapId>,
 }
 
-impl Others {
+impl OtherClusters {
     pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Self, EngineError> {
-        let stored = engine.view().get(Family::RaftMeta, &keys::earlier_founding())?;
+        let stored = engine.view().get(Family::RaftMeta, &keys::earlier_bootstrap())?;
         // `Directories::open` refuses a row of another length.
         let earlier = stored.and_then(|stored| {
-            Some(Founding {
+            Some(BootstrapId {
                 time: Millis(u64::from_be_bytes(*stored.first_chunk()?)),
                 name: u64::from_be_bytes(*stored.last_chunk()?),
             })
         });
-        Ok(Others {
+        Ok(OtherClusters {
             engine,
             lately: Mutex::default(),
             earlier: earlier.map(OnceLock::from).unwrap_or_default(),
@@ -97,18 +97,18 @@ impl Others {
 
     /// Records contact with the cluster `other`. The first one that is older than `own` is also
     /// written to disk, and becomes durable with the next sync of the log.
-    pub(crate) fn note(
+    pub(crate) fn note_contact(
         &self,
-        own: Option<Founding>,
+        own: Option<BootstrapId>,
         node: Option<NodeId>,
-        other: Founding,
+        other: BootstrapId,
         fatal: &FatalSink,
     ) {
         self.lately.lock().insert(other, (node, Instant::now()));
         if Some(other) < own && self.earlier.set(other).is_ok() {
             let mut batch = Batch::default();
             let stored = [other.time.0, other.name].map(u64::to_be_bytes).concat();
-            batch.put(Family::RaftMeta, keys::earlier_founding(), stored);
+            batch.put(Family::RaftMeta, keys::earlier_bootstrap(), stored);
             if let Err(error) = self.engine.write(batch) {
                 fatal.report(format!(
                     "storing that another cluster has this id failed: {error}"
@@ -118,17 +118,17 @@ impl Others {
     }
 
     /// An older cluster with the same ID, if this node has ever been in contact with one.
-    pub(crate) fn earlier(&self) -> Option<Founding> {
+    pub(crate) fn earlier(&self) -> Option<BootstrapId> {
         self.earlier.get().copied()
     }
 
     /// The oldest cluster other than `own` with which there was recent contact, and one of its
     /// members.
-    pub(crate) fn lately(&self, own: Option<Founding>) -> Option<(Option<NodeId>, Founding)> {
+    pub(crate) fn recent_contact(&self, own: Option<BootstrapId>) -> Option<(Option<NodeId>, BootstrapId)> {
         let mut lately = self.lately.lock();
-        lately.retain(|founding, (_, at)| at.elapsed() < MEMORY && Some(*founding) != own);
-        let (founding, (node, _)) = lately.first_key_value()?;
-        Some((*node, *founding))
+        lately.retain(|id, (_, at)| at.elapsed() < CONTACT_TTL && Some(*id) != own);
+        let (id, (node, _)) = lately.first_key_value()?;
+        Some((*node, *id))
     }
 }
 
@@ -141,20 +141,20 @@ mod tests {
     #[test]
     fn only_an_earlier_founding_is_stored() {
         let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(1).open().unwrap());
-        let at = |time| Founding {
+        let at = |time| BootstrapId {
             time: Millis(time),
             name: 7,
         };
-        let others = Others::open(engine.clone()).unwrap();
+        let others = OtherClusters::open(engine.clone()).unwrap();
         for (own, other) in [(None, at(1)), (Some(at(3)), at(4)), (Some(at(3)), at(2))] {
-            others.note(own, None, other, &FatalSink::new());
+            others.note_contact(own, None, other, &FatalSink::new());
         }
-        let stored = engine.view().get(Family::RaftMeta, &keys::earlier_founding());
+        let stored = engine.view().get(Family::RaftMeta, &keys::earlier_bootstrap());
         assert_eq!(
             stored.unwrap().unwrap()[..],
             [0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 7]
         );
-        assert_eq!(Others::open(engine).unwrap().earlier(), Some(at(2)));
+        assert_eq!(OtherClusters::open(engine).unwrap().earlier(), Some(at(2)));
     }
 
     #[test]
@@ -167,11 +167,11 @@ mod tests {
             founder(1, 0x0198_f0c2_0005_7000_8000_0000_0000_0001),
             founder(2, 0x0198_f0c2_0000_7000_8000_0000_0000_0002),
         ];
-        let founding = Founding::by(&founders).unwrap();
+        let id = BootstrapId::from_founders(&founders).unwrap();
         assert_eq!(
-            (founding.time, founding.name),
+            (id.time, id.name),
             (Millis(0x0198_f0c2_0005), 0x87b5_26c0_ed31_41e1)
         );
-        assert_eq!(Founding::by(&[]), None);
+        assert_eq!(BootstrapId::from_founders(&[]), None);
     }
 }
