@@ -9,14 +9,14 @@ use clap::Args;
 use holdfast_consensus::{FormerMember, Survivor};
 use holdfast_formats::json::time_text;
 use holdfast_node::Config;
-use holdfast_restore::{Asked, Origin};
+use holdfast_restore::{Origin, Preflight};
 use holdfast_storage::engine::Engine;
 use holdfast_types::{ShardId, counted};
 use holdfast_wire::convert::time::timestamp;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
-use super::backup::{Desk, Restoring, Told, failed, open_engine, read_keys, with_advice};
+use super::backup::{RestoreArgs, TerminalHost, Told, failed, open_engine, read_keys, with_advice};
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
@@ -25,7 +25,7 @@ use crate::terminal::output;
 const SHARD: ShardId = ShardId(0);
 
 /// How long a node may take to accept a connection.
-const CONNECT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Make a new cluster from one node after the quorum is permanently lost.
 ///
@@ -55,19 +55,20 @@ pub(crate) struct Recover {
     #[arg(long)]
     allow_unencrypted: bool,
     #[command(flatten)]
-    restoring: Restoring,
+    restoring: RestoreArgs,
 }
 
 /// Runs the command.
 pub(crate) async fn run(recover: &Recover, global: &Global) -> Result<(), Failure> {
     let config = settings::configuration(&recover.config)?;
     require_data_dir(&recover.from)?;
-    let ended = Box::pin(create(recover, &config, global)).await;
+    let ended = Box::pin(create_cluster(recover, &config, global)).await;
     // Reading the old directory creates files there, too.
     ended.and(data_dir::give_to_owner(&recover.from))
 }
 
-/// Refuses any other directory, whose files must not get another owner.
+/// Fails unless this is a node's data directory. The files of any other directory must not get
+/// another owner.
 pub(super) fn require_data_dir(directory: &Path) -> Result<(), Failure> {
     let why = || format!("{} is not the data directory of a node", directory.display());
     let is_one = directory.join("FORMAT").exists();
@@ -86,28 +87,30 @@ pub(super) async fn open_survivor(directory: &Path) -> Result<(Arc<dyn Engine>, 
 }
 
 /// Creates the new cluster, or says what it would have.
-async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(), Failure> {
+async fn create_cluster(recover: &Recover, config: &Config, global: &Global) -> Result<(), Failure> {
     let (engine, survivor) = open_survivor(&recover.from).await?;
     let (restoring, directory) = (&recover.restoring, &config.node.data_dir);
-    let order = restoring.order(config, &survivor.cluster_id.to_string()).await?;
-    let (report, mut document) = (report(&survivor), document(&survivor));
-    if !restoring.only_plans() && !is_confirmed(recover, &survivor, &report).await? {
+    let order = restoring
+        .options(config, &survivor.cluster_id.to_string())
+        .await?;
+    let (report, mut document) = (report_text(&survivor), report_json(&survivor));
+    if !restoring.is_plan_only() && !is_confirmed(recover, &survivor, &report).await? {
         document["created"] = json!(false);
         return output::result(global.output, &document, || {
-            format!("{report}\nnothing was changed; {}", confirmation(&survivor))
+            format!("{report}\nnothing was changed; {}", confirmation_hint(&survivor))
         });
     }
     let keys = read_keys(&recover.key_file, recover.allow_unencrypted)?;
     let generations = restoring.generations(None, keys, config).await?;
     let (origin, mut desk) = (
         Origin::of_survivor(survivor, &*engine),
-        Desk::new(directory, 0, false),
+        TerminalHost::new(directory, 0, false),
     );
-    let asked = Box::pin(Asked::ask(&order, origin, generations, &mut desk))
+    let asked = Box::pin(Preflight::check(&order, origin, generations, &mut desk))
         .await
         .map_err(failed)?;
-    if restoring.only_plans() {
-        return restoring.plan(&asked, &mut desk, global).await;
+    if restoring.is_plan_only() {
+        return restoring.write_plan(&asked, &mut desk, global).await;
     }
     let prepared = Box::pin(asked.prepare(&mut desk)).await.map_err(failed)?;
 
@@ -145,8 +148,8 @@ async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(
     .map_err(|failure| failure.after("the new cluster was created"))
 }
 
-/// What the report says, as JSON.
-fn document(survivor: &Survivor) -> Value {
+/// The report about the surviving node, as JSON.
+fn report_json(survivor: &Survivor) -> Value {
     json!({
         "old_cluster_id": survivor.cluster_id.to_string(),
         "old_node_id": survivor.node_id,
@@ -154,7 +157,7 @@ fn document(survivor: &Survivor) -> Value {
         "log_term": survivor.last_log.term,
         "log_index": survivor.last_log.index,
         "log_time": time_text(timestamp(survivor.log_time)),
-        "missing_entries_min": missing(survivor),
+        "missing_entries_min": missing_entries(survivor),
     })
 }
 
@@ -168,13 +171,13 @@ async fn is_confirmed(recover: &Recover, survivor: &Survivor, report: &str) -> R
         return Ok(named == others);
     }
     let why = format!("--lost must name exactly the other members, so nothing was changed\n{report}");
-    Err(Failure::new(Exit::Conflict, why).hint(confirmation(survivor)))
+    Err(Failure::new(Exit::Conflict, why).hint(confirmation_hint(survivor)))
 }
 
 /// Refuses if another member may still run.
 pub(super) async fn require_stopped(survivor: &Survivor) -> Result<(), Failure> {
     for member in &survivor.others {
-        if let Some(address) = listens(member).await {
+        if let Some(address) = listening_address(member).await {
             return Err(Failure::new(
                 Exit::Conflict,
                 format!("node {} may still run: {address} accepts connections", member.id),
@@ -185,8 +188,8 @@ pub(super) async fn require_stopped(survivor: &Survivor) -> Result<(), Failure> 
     Ok(())
 }
 
-/// How to confirm that the other members are lost.
-fn confirmation(survivor: &Survivor) -> String {
+/// The hint that says how to confirm that the other members are lost.
+fn confirmation_hint(survivor: &Survivor) -> String {
     let others: BTreeSet<u64> = survivor.others.iter().map(|member| member.id).collect();
     let list: Vec<String> = others.iter().map(u64::to_string).collect();
     format!(
@@ -196,9 +199,9 @@ fn confirmation(survivor: &Survivor) -> String {
 }
 
 /// The address at which a member accepts connections.
-async fn listens(member: &FormerMember) -> Option<&str> {
+async fn listening_address(member: &FormerMember) -> Option<&str> {
     for address in [&member.addresses.peer, &member.addresses.admin] {
-        let connected = tokio::time::timeout(CONNECT, TcpStream::connect(address.as_str())).await;
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address.as_str())).await;
         if matches!(connected, Ok(Ok(_))) {
             return Some(address);
         }
@@ -207,13 +210,13 @@ async fn listens(member: &FormerMember) -> Option<&str> {
 }
 
 /// The number of committed log entries that are certainly missing.
-fn missing(survivor: &Survivor) -> u64 {
+fn missing_entries(survivor: &Survivor) -> u64 {
     let held = survivor.others.iter().filter_map(|member| member.held).max();
     held.unwrap_or(0).saturating_sub(survivor.last_log.index)
 }
 
-/// What the new cluster has, and what may be missing.
-fn report(survivor: &Survivor) -> String {
+/// Describes what the new cluster would have, and what may be missing.
+fn report_text(survivor: &Survivor) -> String {
     let mut text = format!(
         "node {} of cluster {} has the log up to entry {} of term {}, from {}",
         survivor.node_id,
@@ -228,7 +231,7 @@ fn report(survivor: &Survivor) -> String {
             None => format!("\nit is not known how much node {id} had"),
         });
     }
-    text.push_str(&match missing(survivor) {
+    text.push_str(&match missing_entries(survivor) {
         0 => "\nwrites after that entry are missing, if the other nodes acknowledged any".to_owned(),
         missing => {
             let one = "entry is missing, and all writes after it";
@@ -261,16 +264,16 @@ mod tests {
             others: vec![member(1, Some(38)), member(3, None)],
             voter_sets: vec![vec![1, 2, 3]],
         };
-        let text = report(&survivor);
+        let text = report_text(&survivor);
         // A longer log of an earlier term may lack entries that were committed.
         let end = "up to entry 40 of term 3, from 2026-03-02T01:00:00Z";
         assert!(text.contains(end), "{text}");
         assert!(text.contains("if the other nodes acknowledged any"), "{text}");
         survivor.others[1].held = Some(45);
-        let text = report(&survivor);
+        let text = report_text(&survivor);
         assert!(text.contains("at least 5 entries are missing"), "{text}");
         survivor.others[1].held = Some(41);
-        let text = report(&survivor);
+        let text = report_text(&survivor);
         assert!(text.contains("at least 1 entry is missing"), "{text}");
     }
 }

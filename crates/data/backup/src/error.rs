@@ -3,32 +3,32 @@
 use holdfast_consensus::{DamagedChunk, ReplayError, RestoreError};
 use holdfast_storage::engine::{EngineError, says_disk_full};
 
-use crate::Doubt;
+use crate::LedgerProblem;
 
 /// Why a backup cannot be written or read. The message says what to do if it is not obvious.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The place has the log or the ledger of another cluster with the same id.
+    /// The backup location has the log or ledger of another cluster with the same id.
     #[error(
-        "two clusters have the same id: this node belongs to the founding {own}, but {place} to the founding \
-         {other}. So this cluster writes nothing there. Delete no backup. If this cluster was founded by mistake, \
-         stop it. Otherwise give it another place"
+        "two clusters have the same id: this node belongs to the bootstrap {own}, but {place} to the bootstrap \
+         {other}. So this cluster writes nothing there. Delete no backup. If this cluster was bootstrapped by mistake, \
+         stop it. Otherwise give it another backup location"
     )]
-    OtherFounding {
-        /// The place.
+    OtherBootstrap {
+        /// The backup location.
         place: String,
-        /// The founding that wants to write.
-        own: holdfast_consensus::Founding,
-        /// The founding that has written.
-        other: holdfast_consensus::Founding,
+        /// The bootstrap of the cluster that wants to write.
+        own: holdfast_consensus::BootstrapId,
+        /// The bootstrap of the cluster that has already written there.
+        other: holdfast_consensus::BootstrapId,
     },
-    /// A copy for tests would write to the place of its original.
+    /// A test copy would write to the backup location of the cluster that it was copied from.
     #[error(
-        "{place} is a place of cluster {original}, and a copy writes nothing there; give the copy a place of its \
+        "{place} is a backup location of cluster {original}, and a copy writes nothing there; give the copy a location of its \
          own, or none"
     )]
     OfOriginal {
-        /// The place.
+        /// The backup location.
         place: String,
         /// The cluster that was copied.
         original: String,
@@ -36,13 +36,13 @@ pub enum BackupError {
     /// A restore, or a command about its fence, needs a decision or a correction.
     #[error("{}", .0.why)]
     Refused(Box<Refusal>),
-    /// It is not clear which erasures to repeat.
+    /// It is not clear which later erasures to re-apply.
     #[error(transparent)]
-    Doubt(#[from] Doubt),
+    LedgerProblem(#[from] LedgerProblem),
     /// A temporary store or a report cannot be written or read.
     #[error("{0}")]
     Local(String),
-    /// The place is neither a folder nor a bucket, or the name is not valid.
+    /// The backup location is neither a folder nor a bucket, or the name is not valid.
     #[error("{0}")]
     Invalid(String),
     /// The folder or bucket did not store or return a file.
@@ -56,17 +56,17 @@ pub enum BackupError {
     /// There is no such backup.
     #[error("{place} has no backup {name}")]
     NotFound {
-        /// The place.
+        /// The backup location.
         place: String,
-        /// The name.
+        /// The name of the backup.
         name: String,
     },
-    /// The name is taken.
+    /// A backup with this name exists already.
     #[error("{place} already has a backup {name}, complete or not; choose another name")]
     Exists {
-        /// The place.
+        /// The backup location.
         place: String,
-        /// The name.
+        /// The name of the backup.
         name: String,
     },
     /// Another process has taken over the backup that this one was writing.
@@ -77,9 +77,9 @@ pub enum BackupError {
         "backup {name} was not completed, so it cannot be restored; continue it, or delete {place}/{name}"
     )]
     Unfinished {
-        /// The place.
+        /// The backup location.
         place: String,
-        /// The name.
+        /// The name of the backup.
         name: String,
     },
     /// A newer release wrote the backup.
@@ -99,20 +99,20 @@ pub enum BackupError {
     Damaged {
         /// The backup's name.
         name: String,
-        /// What is wrong with it.
+        /// What is wrong with the backup.
         what: String,
     },
     /// A file of the archived log is missing or is not what was written.
     #[error("the archived log is damaged: {file}: {what}")]
     DamagedLog {
-        /// The file.
+        /// The path of the log file.
         file: String,
-        /// What is wrong with it.
+        /// What is wrong with the file.
         what: String,
     },
-    /// The archived log has a gap before the wanted moment.
+    /// The archived log has a gap before the wanted point in time.
     #[error(
-        "the archived log lacks the entries {first} to {last}, which backup {name} needs to reach that moment"
+        "the archived log lacks the entries {first} to {last}, which backup {name} needs to reach that point in time"
     )]
     LogGap {
         /// The backup's name.
@@ -122,8 +122,8 @@ pub enum BackupError {
         /// The last missing entry.
         last: u64,
     },
-    /// The archived log ends before the wanted moment.
-    #[error("the archived log ends at entry {index} of {time}, before that moment")]
+    /// The archived log ends before the wanted point in time.
+    #[error("the archived log ends at entry {index} of {time}, before that point in time")]
     LogEnds {
         /// The backup location with that log.
         location: String,
@@ -132,15 +132,15 @@ pub enum BackupError {
         /// The time of the last entry, as RFC 3339.
         time: String,
     },
-    /// Later erasures cannot be repeated, or it is not clear which.
+    /// Later erasures cannot be re-applied, or it is not clear which ones.
     #[error("{0}")]
     Erasures(String),
     /// The ledger lacks entries, or they cannot be read.
-    #[error("some erasures cannot be repeated, so erased people might come back: {0}")]
+    #[error("some erasures cannot be re-applied, so erased people might come back: {0}")]
     LedgerGap(String),
     /// A key was given, but a file is not encrypted.
     #[error(
-        "{0} is not encrypted, so the key does not prove where it comes from: anyone who can write to the place \
+        "{0} is not encrypted, so the key does not prove where it comes from: anyone who can write to the backup location \
          could have made it"
     )]
     Unencrypted(String),
@@ -164,26 +164,26 @@ pub enum BackupError {
 /// Why a command stops, and what the operator can do.
 #[derive(Debug)]
 pub struct Refusal {
-    /// What is in the way.
-    pub obstacle: Obstacle,
+    /// The category of the refusal, which decides the exit code.
+    pub obstacle: RefusalKind,
     /// The cause.
     pub why: String,
-    /// The next step.
+    /// What the operator should do next.
     pub advice: String,
 }
 
 /// The kinds of [`Refusal`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Obstacle {
+pub enum RefusalKind {
     /// An option, a file or the configuration is wrong.
     Input,
-    /// The state of a cluster or of a place does not allow it.
+    /// The state of a cluster or of a backup location does not allow it.
     State,
-    /// Something cannot be reached now.
+    /// A backup location or a key service is unreachable.
     Outage,
 }
 
-impl Obstacle {
+impl RefusalKind {
     /// A refusal of this kind. `advice` is the next step, and may be empty.
     pub fn because(self, why: impl Into<String>, advice: impl Into<String>) -> BackupError {
         BackupError::Refused(Box::new(Refusal {
@@ -194,8 +194,8 @@ impl Obstacle {
     }
 }
 
-/// One word of a command in an advice.
-pub fn shell_word(text: &str) -> String {
+/// Quotes an argument of a shell command that a hint suggests, if it needs quotes.
+pub fn shell_quote(text: &str) -> String {
     let is_plain = |sign: char| sign.is_ascii_alphanumeric() || "-_./:@+=,".contains(sign);
     match !text.is_empty() && text.chars().all(is_plain) {
         true => text.to_owned(),
@@ -210,31 +210,31 @@ impl From<EngineError> for BackupError {
 }
 
 impl BackupError {
-    /// Whether another attempt may soon get further.
+    /// Whether the backup location is temporarily failing, so that a retry may succeed.
     pub fn is_outage(&self) -> bool {
-        matches!(self.trouble(), Some(Trouble::Passing | Trouble::Unreachable))
+        matches!(self.fault(), Some(Fault::Transient | Fault::Unreachable))
     }
 
-    /// What kind of trouble the folder or bucket has, if that is the reason.
-    pub fn trouble(&self) -> Option<Trouble> {
+    /// The kind of storage error, if the folder or bucket is the cause.
+    pub fn fault(&self) -> Option<Fault> {
         match self {
-            BackupError::Store { source, .. } => Some(source.trouble),
+            BackupError::Store { source, .. } => Some(source.fault),
             _ => None,
         }
     }
 
-    /// Whether a backup that failed for this reason is worth keeping, to continue it later. On a
-    /// full disk it is not, because its files would leave no room for the archived log.
-    pub fn may_pass(&self) -> bool {
-        self.trouble().is_some() && !says_disk_full(&self.to_string())
+    /// Whether a backup that failed with this error is worth keeping, to resume it later. On a full
+    /// disk it is not, because its files would leave no room for the archived log.
+    pub fn is_resumable(&self) -> bool {
+        self.fault().is_some() && !says_disk_full(&self.to_string())
     }
 
-    /// Whether one backup cannot be read, while the others in its place may be.
-    pub fn is_of_one_backup(&self) -> bool {
+    /// Whether one backup cannot be read, while the others in its backup location may be.
+    pub fn affects_one_backup(&self) -> bool {
         matches!(
             self,
             BackupError::Damaged { .. } | BackupError::NewerFormat { .. }
-        ) || self.trouble() == Some(Trouble::Cold)
+        ) || self.fault() == Some(Fault::Cold)
     }
 }
 
@@ -242,14 +242,14 @@ impl BackupError {
 #[derive(Debug, thiserror::Error)]
 #[error("{why}")]
 pub struct StoreError {
-    pub(crate) trouble: Trouble,
+    pub(crate) fault: Fault,
     why: String,
 }
 
 impl StoreError {
-    pub(crate) fn new(trouble: Trouble, why: impl Into<String>) -> Self {
+    pub(crate) fn new(fault: Fault, why: impl Into<String>) -> Self {
         StoreError {
-            trouble,
+            fault,
             why: why.into(),
         }
     }
@@ -257,14 +257,14 @@ impl StoreError {
 
 /// The kinds of [`StoreError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Trouble {
-    /// The bucket is overloaded or broken, or the connection is. A later attempt may succeed.
-    Passing,
+pub enum Fault {
+    /// The bucket is overloaded or failing, or the connection broke. A retry may succeed.
+    Transient,
     /// No connection has succeeded yet, so the address may be wrong.
     Unreachable,
     /// The credentials are wrong or lack a permission.
     Denied,
-    /// The bucket does not exist, or refuses such a request. Another attempt does not help.
+    /// The bucket does not exist, or does not support the request. A retry does not help.
     Refused,
     /// The file is in a class of storage that cannot be read at once, such as Glacier.
     Cold,

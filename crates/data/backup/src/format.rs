@@ -1,4 +1,4 @@
-//! The formats of backups and of the archived log. In the second one, each part of a file is one
+//! The file formats of backups and of the archived log. In format 2, each part of a file is one
 //! zstd frame.
 //!
 //! Parts of about 512 KiB compress nearly as well as whole files. They can be compressed on several
@@ -9,8 +9,8 @@ use holdfast_types::Feature;
 
 /// The newest format that this release reads. The number rises only if older releases could no
 /// longer read the files. New fields do not need a new number, because unknown fields are ignored.
-pub(crate) const NEWEST: u32 = Format::Compressed as u32;
-/// Maximum plain size of a part, and of all parts of a log file. No writer makes more.
+pub(crate) const FORMAT_MAX: u32 = Format::Compressed as u32;
+/// Maximum uncompressed size of a part, and of all parts of a log file. No writer exceeds it.
 pub(crate) const PLAIN_BYTES_MAX: u64 = 256 << 20;
 /// Number of parts that are compressed or decompressed at the same time.
 pub(crate) const PARTS_AT_ONCE: usize = 8;
@@ -28,7 +28,7 @@ pub enum Format {
 
 impl Format {
     /// The format for a cluster with this feature level. Below level 3, nodes of release 0.2.0 may
-    /// share the place, and the operator may still go back to that release.
+    /// share the backup location, and the operator may still go back to that release.
     pub fn at_level(feature_level: u32) -> Self {
         match Feature::CompressedBackups.is_in(feature_level) {
             false => Format::Plain,
@@ -36,15 +36,15 @@ impl Format {
         }
     }
 
-    /// The format with this number, which is not above [`NEWEST`].
-    pub(crate) fn numbered(number: u32) -> Self {
+    /// The format with this number, which is not above [`FORMAT_MAX`].
+    pub(crate) fn from_number(number: u32) -> Self {
         match number {
-            ..NEWEST => Format::Plain,
-            NEWEST.. => Format::Compressed,
+            ..FORMAT_MAX => Format::Plain,
+            FORMAT_MAX.. => Format::Compressed,
         }
     }
 
-    /// The stored form of a part.
+    /// Compresses a part, if this format is compressed.
     pub(crate) fn pack(self, part: Bytes) -> Bytes {
         if self == Format::Plain {
             return part;
@@ -56,10 +56,10 @@ impl Format {
         packed.into()
     }
 
-    /// The plain form of stored parts, one after the other.
+    /// Decompresses stored parts, and concatenates them.
     ///
     /// # Errors
-    /// What is wrong with them. A size above the limit is refused before memory is taken.
+    /// If a part is invalid. A size above the limit is refused before memory is allocated.
     pub(crate) fn unpack(self, parts: &[Bytes]) -> Result<Bytes, String> {
         if self == Format::Plain {
             return Ok(match parts {
@@ -81,7 +81,7 @@ impl Format {
         let mut rest = &mut plain[..];
         for (part, size) in parts.iter().zip(sizes) {
             let (this, later) = rest.split_at_mut(size as usize);
-            // zstd compares the result with the size that the part names.
+            // zstd checks the result against the size in the frame's header.
             zstd_safe::decompress(this, part).map_err(|code| {
                 format!(
                     "a part cannot be decompressed: {}",
@@ -94,8 +94,8 @@ impl Format {
     }
 }
 
-/// The plain size that a compressed part names. The library also knows older kinds of frames, but
-/// no release has written them.
+/// The uncompressed size in the header of a zstd frame. The library also reads legacy frames, but
+/// no release has written those.
 fn plain_bytes(part: &[u8]) -> Option<u64> {
     let is_frame = part.starts_with(&zstd_safe::MAGICNUMBER.to_le_bytes());
     is_frame.then(|| zstd_safe::get_frame_content_size(part).ok().flatten())?
@@ -115,8 +115,8 @@ mod tests {
         assert_eq!(FORMAT.unpack(&packed).unwrap(), parts.concat());
     }
 
-    /// A frame that names this size, and has one block that repeats a byte 1,000 times.
-    fn naming(size: u64) -> Bytes {
+    /// A zstd frame whose header claims this size, with one block that repeats a byte 1,000 times.
+    fn zstd_frame(size: u64) -> Bytes {
         let block = (1_000_u32 << 3 | 0b011).to_le_bytes();
         let header = [0x28, 0xb5, 0x2f, 0xfd, 0b1110_0000];
         [&header[..], &size.to_le_bytes(), &block[..3], b"x"]
@@ -126,14 +126,14 @@ mod tests {
 
     #[test]
     fn a_wrong_or_huge_size_is_refused() {
-        assert_eq!(FORMAT.unpack(&[naming(1_000)]).unwrap(), "x".repeat(1_000));
-        let half = naming(PLAIN_BYTES_MAX / 2 + 1);
+        assert_eq!(FORMAT.unpack(&[zstd_frame(1_000)]).unwrap(), "x".repeat(1_000));
+        let half = zstd_frame(PLAIN_BYTES_MAX / 2 + 1);
         for (parts, why) in [
-            (vec![naming(1 << 60)], "the limit is"),
+            (vec![zstd_frame(1 << 60)], "the limit is"),
             (vec![half.clone(), half], "the limit is"),
-            (vec![naming(999)], "cannot be decompressed"),
-            (vec![naming(1_001)], "cannot be decompressed"),
-            (vec![naming(1_000).slice(..15)], "cannot be decompressed"),
+            (vec![zstd_frame(999)], "cannot be decompressed"),
+            (vec![zstd_frame(1_001)], "cannot be decompressed"),
+            (vec![zstd_frame(1_000).slice(..15)], "cannot be decompressed"),
             (vec![Bytes::from("plain text")], "not compressed"),
         ] {
             let refused = FORMAT.unpack(&parts).unwrap_err();

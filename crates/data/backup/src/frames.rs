@@ -8,8 +8,8 @@ pub(crate) fn push(file: &mut Vec<u8>, part: &[u8]) {
     file.extend_from_slice(part);
 }
 
-/// A file with these parts. It has room for a cipher's tag.
-pub(crate) fn joined(parts: &[Bytes]) -> Vec<u8> {
+/// Joins parts into the content of a file, with spare capacity for a cipher's tag.
+pub(crate) fn join(parts: &[Bytes]) -> Vec<u8> {
     let mut file = Vec::with_capacity(parts.iter().map(|part| 4 + part.len()).sum::<usize>() + 16);
     parts.iter().for_each(|part| push(&mut file, part));
     file
@@ -21,8 +21,8 @@ pub(crate) fn take(file: &mut Bytes) -> Option<Bytes> {
     (length <= file.len()).then(|| file.split_to(length))
 }
 
-/// All parts of a file. `None` if it ends within one.
-pub(crate) fn all(mut file: Bytes) -> Option<Vec<Bytes>> {
+/// Splits a file into its parts. `None` if the last part is truncated.
+pub(crate) fn split(mut file: Bytes) -> Option<Vec<Bytes>> {
     let mut parts = Vec::new();
     while !file.is_empty() {
         parts.push(take(&mut file)?);

@@ -1,21 +1,21 @@
 //! Which cluster has replaced which, and which is a copy for tests.
 //!
 //! ```text
-//! generations-NEW/origin     in the new cluster's place: what it was made from, and what for
-//! generations-OLD/1-claim    in the old cluster's place: a restore is making its replacement
-//! generations-OLD/1-ready    the replacement can serve, so the old cluster takes no more writes
+//! generations-NEW/origin     in the new cluster's location: what it was made from, and what for
+//! generations-OLD/1-claim    in the old cluster's location: a restore is making its successor
+//! generations-OLD/1-ready    the successor can serve, so the old cluster takes no more writes
 //! generations-OLD/1-lift     that was a mistake, and the next claim gets the next number
 //! ```
 //!
-//! Each file is written once. So of two restores at the same time, only one gets the claim, and the
-//! clusters form a *line* that may lead from place to place. `revision` corrects the restored state
-//! that `origin` and `ready` name.
+//! Each file is written once. So of two concurrent restores, only one gets the claim, and the
+//! clusters form a chain of *successors* that may span backup locations. `revision` corrects the
+//! restored state that `origin` and `ready` name.
 
 mod choice;
+mod family;
 mod fence;
 mod file;
-mod kin;
-mod life;
+mod liveness;
 mod removal;
 mod revision;
 mod summary;
@@ -25,100 +25,102 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_types::Millis;
 use serde::{Deserialize, Serialize};
 
-pub use self::choice::{Chosen, Wanted};
-pub use self::fence::{Fence, LastWrites, Lifting};
-use self::file::Filed;
-pub use self::kin::Kin;
-pub use self::life::Life;
+pub use self::choice::{BackupQuery, ChosenBackup};
+pub use self::family::ClusterFamily;
+pub use self::fence::{Fence, LastWrites, LiftRequest};
+use self::file::Record;
+pub use self::liveness::Liveness;
 pub use self::removal::Removal;
 use self::revision::Revised;
 pub use self::summary::{Role, Summary};
-use crate::{BackupError, Keys, Obstacle, Place};
+use crate::{BackupError, Keys, Place, RefusalKind};
 
 const DIRECTORY: &str = "generations-";
 const ORIGIN: &str = "origin";
 
-/// What a cluster was made from, and what for.
+/// Which state a cluster was restored from, and for what purpose.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Descent {
-    /// The new cluster.
+pub struct Provenance {
+    /// The id of the restored cluster.
     pub cluster_id: String,
-    /// Where it keeps its backups or its ledger.
+    /// The location of the restored cluster's backups or ledger.
     pub place: Option<String>,
-    /// Whether it is a copy for tests.
+    /// Whether the cluster is a copy for tests.
     pub is_copy: bool,
-    /// One more than that of the cluster that it replaces. A first cluster and a copy have 1.
+    /// One more than the generation of the cluster that it replaces. A first cluster and a copy
+    /// have 1.
     pub generation: u64,
-    /// When it was ready to serve.
+    /// When the restored cluster was ready to serve.
     pub time: Millis,
-    /// The cluster whose state it has.
+    /// The id of the cluster whose state was restored.
     pub from: String,
-    /// Where that state was read. `None`: from a node.
+    /// The backup location that the state was read from. `None`: it came from a surviving node.
     pub from_place: Option<String>,
-    /// The last log entry of that state. Releases before 0.7.0 did not count the entries that were
-    /// archived after the fence was raised.
+    /// The last log entry of the restored state. Releases before 0.7.0 did not count the entries
+    /// that were archived after the fence was raised.
     pub log_index: u64,
-    /// The term of that entry. The new cluster's own entries have later ones.
+    /// The term of the entry at `log_index`. The new cluster's own entries have later terms.
     pub log_term: u64,
-    /// The log clock of that state.
+    /// The log clock of the restored state.
     pub log_time: Millis,
-    /// The clusters that it replaces, each with its place.
+    /// The clusters that the restored one replaces, each with its backup location.
     pub replaces: BTreeMap<String, Option<String>>,
-    /// For related clusters: whether their erasures count.
+    /// For each related cluster, whether its erasures are re-applied.
     pub relatives: BTreeMap<String, bool>,
-    /// The actors whose changes its restore has spared.
+    /// The actors whose changes the restore did not re-apply.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub spared_actors: BTreeSet<String>,
-    /// Whether its restore has spared lines of a plan. They name people, so they are not stored.
+    /// Whether the restore has spared lines of a plan. The lines name people, so they are not
+    /// stored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_spared_lines: bool,
 }
 
-/// The content of a claim or a lift.
+/// The content of a `claim` or `lift` file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Mark {
-    /// The replacement.
+struct Marker {
+    /// The id of the successor.
     cluster_id: String,
     time: Millis,
 }
 
-/// One attempt to replace a cluster.
+/// The files of one attempt to replace a cluster.
 #[derive(Default)]
-struct Attempt {
-    claim: Filed<Mark>,
-    ready: Filed<Descent>,
-    lift: Filed<Mark>,
+struct FenceAttempt {
+    claim: Record<Marker>,
+    ready: Record<Provenance>,
+    lift: Record<Marker>,
 }
 
-impl Attempt {
-    /// The replacement, if its fence stands.
-    fn standing(&self) -> Option<&Descent> {
+impl FenceAttempt {
+    /// The successor, if its fence is in force.
+    fn active_fence(&self) -> Option<&Provenance> {
         self.ready.proven().filter(|_| self.lift.proven().is_none())
     }
 
-    /// Why it is not known whether a fence stands.
+    /// Why it is unknown whether a fence is in force.
     fn doubt(&self) -> Option<&str> {
         self.ready.doubt().filter(|_| !self.lift.exists())
     }
 }
 
-/// The files about one cluster in one place.
-struct Member {
+/// The generation files of one cluster in one backup location.
+struct Records {
     place: Place,
-    origin: Filed<Descent>,
-    attempts: BTreeMap<u64, Attempt>,
-    /// The number of revisions of these files.
+    origin: Record<Provenance>,
+    attempts: BTreeMap<u64, FenceAttempt>,
+    /// The total number of revisions of the `origin` and `ready` files.
     revisions: u64,
     /// By restored cluster, why the last revision of its state cannot be trusted.
     doubted_states: BTreeMap<String, String>,
 }
 
-impl Member {
+impl Records {
     async fn read(place: &Place, cluster_id: &str, keys: &Keys) -> Result<Self, BackupError> {
         let directory = &format!("{DIRECTORY}{cluster_id}");
-        let mut member = Member {
+        let mut member = Records {
             place: place.clone(),
-            origin: Filed::Absent,
+            origin: Record::Absent,
             attempts: BTreeMap::new(),
             revisions: 0,
             doubted_states: BTreeMap::new(),
@@ -149,7 +151,7 @@ impl Member {
         file: (&str, &str),
         names: &[String],
         keys: &Keys,
-    ) -> Result<Filed<Descent>, BackupError> {
+    ) -> Result<Record<Provenance>, BackupError> {
         let revised = Revised::read(&self.place, file, names, keys).await?;
         let id = revised.descent.value().map(|descent| descent.cluster_id.clone());
         self.revisions += revised.number;
@@ -157,14 +159,15 @@ impl Member {
         Ok(revised.descent)
     }
 
-    /// Only this one counts, because a claim needs all earlier ones lifted.
-    fn last(&self) -> Option<&Attempt> {
+    /// The last attempt. Only that one counts, because a claim needs all earlier ones to be lifted.
+    fn last(&self) -> Option<&FenceAttempt> {
         self.attempts.values().next_back()
     }
 
-    /// How much it knows. Of two copies of a place, the one that knows more counts.
-    fn knowledge(&self) -> (usize, bool, bool, bool, u64) {
-        let has = |file: fn(&Attempt) -> bool| self.last().is_some_and(file);
+    /// A key that orders copies of a backup location by how complete these files are. The most
+    /// complete copy counts.
+    fn completeness(&self) -> (usize, bool, bool, bool, u64) {
+        let has = |file: fn(&FenceAttempt) -> bool| self.last().is_some_and(file);
         let (lift, ready) = (has(|one| one.lift.exists()), has(|one| one.ready.exists()));
         (
             self.attempts.len(),
@@ -175,72 +178,75 @@ impl Member {
         )
     }
 
-    /// The replacements whose fences were lifted, with what is known about them.
-    fn lifted(&self) -> impl Iterator<Item = (&String, Option<&Descent>)> {
+    /// The successors whose fences were lifted, each with its `ready` record, if there is one.
+    fn lifted(&self) -> impl Iterator<Item = (&String, Option<&Provenance>)> {
         let all = self.attempts.values();
         all.filter_map(|one| Some((&one.lift.proven()?.cluster_id, one.ready.value())))
     }
 }
 
 impl Place {
-    /// Whether a restore has said here what it has made this cluster for.
+    /// Whether a restore has recorded the origin and purpose of this cluster here.
     pub(crate) async fn has_origin(&self, cluster_id: &str) -> Result<bool, BackupError> {
         let files = self.files(&format!("{DIRECTORY}{cluster_id}")).await?;
         Ok(files.iter().any(|name| name == ORIGIN))
     }
 
-    /// The cluster whose fence stands for this one. `known` is the last answer. It holds until a
-    /// file lifts that fence.
+    /// The successor that has fenced this cluster. `known` is the previous result, which stays
+    /// valid until a file lifts that fence.
     ///
     /// # Errors
-    /// [`BackupError::Refused`] if a file that may be a fence cannot be trusted. Others if the
-    /// place fails.
+    /// [`BackupError::Refused`] if a file that may be a fence cannot be trusted. Other errors if
+    /// the backup location fails.
     pub async fn fence_of(
         &self,
         cluster_id: &str,
         known: Option<&str>,
         keys: &Keys,
     ) -> Result<Option<String>, BackupError> {
-        let member = Member::read(self, cluster_id, keys).await?;
-        let standing = member.last().and_then(Attempt::standing);
+        let member = Records::read(self, cluster_id, keys).await?;
+        let standing = member.last().and_then(FenceAttempt::active_fence);
         let known = known.filter(|known| member.lifted().all(|(id, _)| id != known));
         let found = standing.map(|one| one.cluster_id.as_str()).or(known);
-        match member.last().and_then(Attempt::doubt) {
-            Some(why) if found.is_none() => Err(Obstacle::State.because(why, "")),
+        match member.last().and_then(FenceAttempt::doubt) {
+            Some(why) if found.is_none() => Err(RefusalKind::State.because(why, "")),
             _ => Ok(found.map(str::to_owned)),
         }
     }
 }
 
-/// A cluster, and those that have replaced it, in order.
-struct Line {
+/// A cluster and its successors, in order.
+struct Succession {
     clusters: Vec<String>,
-    /// Why the erasures of some are not known, or why there may be more of them.
+    /// Why the erasures of some successors are unknown, or why there may be more successors.
     gaps: Vec<String>,
 }
 
-impl Line {
+impl Succession {
     fn head(&self) -> &String {
         &self.clusters[self.clusters.len() - 1]
     }
 }
 
-/// What some places say about their clusters. It gains the places that the lines lead to.
+/// The generation records in some backup locations. Following a chain of successors adds the
+/// locations that it leads to.
 pub struct Generations {
     places: Vec<Place>,
     keys: Keys,
-    members: BTreeMap<String, Member>,
-    /// The places that could not be read, with the cause, so that each is tried once.
+    members: BTreeMap<String, Records>,
+    /// The backup locations that could not be read, with the cause, so that each is tried once.
     failed: BTreeMap<String, String>,
-    /// The cluster that is being restored. An earlier attempt may have got as far as its fence.
+    /// The id of the cluster that is being restored. An earlier attempt may already have raised its
+    /// fence.
     new_id: Option<String>,
 }
 
 impl Generations {
-    /// Reads these places. `new_id` is the cluster that the caller is about to make, if any.
+    /// Reads the generation records in these backup locations. `new_id` is the cluster that the
+    /// caller is about to restore, if any.
     ///
     /// # Errors
-    /// If one cannot be reached.
+    /// If a backup location is unreachable.
     pub async fn read(places: Vec<Place>, keys: Keys, new_id: Option<String>) -> Result<Self, BackupError> {
         let mut all = Generations {
             places: Vec::new(),
@@ -255,7 +261,7 @@ impl Generations {
         Ok(all)
     }
 
-    /// The keys of all files.
+    /// The backup keys with which all files are read.
     pub fn keys(&self) -> &Keys {
         &self.keys
     }
@@ -268,13 +274,10 @@ impl Generations {
         {
             return Ok(());
         }
-        for id in place.named(DIRECTORY).await? {
-            let member = Member::read(&place, &id, &self.keys).await?;
-            if self
-                .members
-                .get(&id)
-                .is_none_or(|known| known.knowledge() < member.knowledge())
-            {
+        for id in place.subdirectories(DIRECTORY).await? {
+            let member = Records::read(&place, &id, &self.keys).await?;
+            let known = self.members.get(&id);
+            if known.is_none_or(|known| known.completeness() < member.completeness()) {
                 self.members.insert(id, member);
             }
         }
@@ -282,10 +285,11 @@ impl Generations {
         Ok(())
     }
 
-    /// Adds the place that a file names. Returns why that is not possible.
-    async fn reach(&mut self, location: &str) -> Option<String> {
+    /// Opens and adds a backup location that a generation record names. Returns the error, if that
+    /// fails.
+    async fn add_location(&mut self, location: &str) -> Option<String> {
         if !self.failed.contains_key(location) {
-            let opened = Place::open(location).map(|place| place.like(self.places.first()));
+            let opened = Place::open(location).map(|place| place.configured_as(self.places.first()));
             if let Err(error) = async { self.add(opened?).await }.await {
                 self.failed.insert(location.to_owned(), error.to_string());
             }
@@ -293,30 +297,31 @@ impl Generations {
         self.failed.get(location).cloned()
     }
 
-    /// The replacement whose fence stands for this cluster.
-    fn successor(&self, cluster_id: &str) -> Option<&Descent> {
-        let standing = self.members.get(cluster_id)?.last()?.standing();
+    /// The successor that has fenced this cluster.
+    fn successor(&self, cluster_id: &str) -> Option<&Provenance> {
+        let standing = self.members.get(cluster_id)?.last()?.active_fence();
         standing.filter(|one| Some(&one.cluster_id) != self.new_id.as_ref())
     }
 
-    /// The replacements whose fences stand.
-    fn fences(&self) -> impl Iterator<Item = &Descent> {
+    /// All successors whose fences are in force.
+    fn fences(&self) -> impl Iterator<Item = &Provenance> {
         self.members.keys().filter_map(|old| self.successor(old))
     }
 
-    /// Whether no fence stands for this cluster, or may do so.
+    /// Whether this cluster is certainly not fenced.
     pub fn has_no_successor(&self, cluster_id: &str) -> bool {
         let doubt = self.members.get(cluster_id).and_then(|one| one.last()?.doubt());
         self.successor(cluster_id).is_none() && doubt.is_none()
     }
 
-    /// What a cluster was made from, as far as a proven file says.
-    pub fn descent(&self, cluster_id: &str) -> Option<&Descent> {
+    /// What a cluster was restored from, according to an authenticated file.
+    pub fn descent(&self, cluster_id: &str) -> Option<&Provenance> {
         let own = self.members.get(cluster_id).and_then(|one| one.origin.proven());
         own.or_else(|| self.fences().find(|one| one.cluster_id == cluster_id))
     }
 
-    /// Whether a restore with a purpose has made this cluster, replaced it, or asked about it.
+    /// Whether a restore with `--replace` or `--copy` has made this cluster, replaced it, or
+    /// recorded a decision about it.
     pub fn mentions(&self, cluster_id: &str) -> bool {
         let origins = self.members.values().filter_map(|one| one.origin.proven());
         self.fences().chain(origins).any(|one| {
@@ -332,9 +337,10 @@ impl Generations {
         own.or(self.descent(cluster_id)).map_or(1, |one| one.generation)
     }
 
-    /// The clusters that this one is a copy of, if it is one. A lifted fence leaves a copy.
+    /// The clusters that this one is a copy of, if it is a copy. A successor whose fence was lifted
+    /// counts as one.
     pub fn originals(&self, cluster_id: &str) -> Option<Vec<String>> {
-        let is_lifted = |one: &&Member| one.lifted().any(|(id, _)| id == cluster_id);
+        let is_lifted = |one: &&Records| one.lifted().any(|(id, _)| id == cluster_id);
         if self.fences().any(|one| one.cluster_id == cluster_id) {
             return None;
         }
@@ -350,14 +356,14 @@ impl Generations {
 
     /// All clusters that are known to be copies.
     fn copies(&self) -> Vec<String> {
-        let lifted = self.members.values().flat_map(Member::lifted).map(|(id, _)| id);
+        let lifted = self.members.values().flat_map(Records::lifted).map(|(id, _)| id);
         let all = self.members.keys().chain(lifted);
         all.filter(|id| self.originals(id).is_some()).cloned().collect()
     }
 
-    /// Follows the fences from this cluster, into other places if need be.
-    async fn follow(&mut self, cluster_id: &str) -> Result<Line, BackupError> {
-        let mut line = Line {
+    /// Follows the chain of successors from this cluster, into other backup locations if necessary.
+    async fn follow(&mut self, cluster_id: &str) -> Result<Succession, BackupError> {
+        let mut line = Succession {
             clusters: vec![cluster_id.to_owned()],
             gaps: Vec::new(),
         };
@@ -372,10 +378,10 @@ impl Generations {
             };
             if line.clusters.contains(&next.cluster_id) {
                 line.gaps
-                    .push(format!("the replacements of cluster {old} form a circle"));
+                    .push(format!("the successors of cluster {old} form a cycle"));
                 return Ok(line);
             }
-            if let Some(why) = self.find(&next).await? {
+            if let Some(why) = self.locate(&next).await? {
                 line.gaps.push(format!(
                     "cluster {} has replaced {old}, but {why}",
                     next.cluster_id
@@ -392,8 +398,8 @@ impl Generations {
         }
     }
 
-    /// Adds the place of a replacement. Returns why its files are not found.
-    async fn find(&mut self, new: &Descent) -> Result<Option<String>, BackupError> {
+    /// Adds the backup location of a successor. Returns why its files are not found, if so.
+    async fn locate(&mut self, new: &Provenance) -> Result<Option<String>, BackupError> {
         let has_origin = |all: &Self| {
             all.members
                 .get(&new.cluster_id)
@@ -401,40 +407,39 @@ impl Generations {
         };
         let why = match &new.place {
             _ if has_origin(self) => return Ok(None),
-            None => "it was restored without a place for its ledger".to_owned(),
-            Some(place) => match self.reach(place).await {
-                Some(why) => format!("its place cannot be read: {why}"),
+            None => "it was restored without a location for its ledger".to_owned(),
+            Some(place) => match self.add_location(place).await {
+                Some(why) => format!("its backup location cannot be read: {why}"),
                 None => format!("{place} has nothing of it"),
             },
         };
-        // It may have moved to another place since, which the operator has named.
-        let is_found = has_origin(self) || Life::find(&self.places, &new.cluster_id).await?.is_some();
+        // The successor may since have moved to another backup location, which the operator has
+        // named.
+        let is_found = has_origin(self) || Liveness::find(&self.places, &new.cluster_id).await?.is_some();
         Ok((!is_found).then_some(why))
     }
 
-    /// Stores what a new cluster is, in its own place.
-    pub async fn write_origin(&self, place: &Place, descent: &Descent) -> Result<(), BackupError> {
+    /// Stores the origin and purpose of a restored cluster in its own backup location.
+    pub async fn write_origin(&self, place: &Place, descent: &Provenance) -> Result<(), BackupError> {
         let directory = format!("{DIRECTORY}{}", descent.cluster_id);
-        if !self
-            .members
-            .get(&descent.cluster_id)
-            .is_some_and(|one| one.origin.exists())
-        {
+        let records = self.members.get(&descent.cluster_id);
+        if !records.is_some_and(|one| one.origin.exists()) {
             let content = file::encode(&directory, ORIGIN, descent, &self.keys);
             place.store.create(&directory, ORIGIN, content.into()).await?;
         }
-        place.store.share(&directory).await
+        place.store.grant_access(&directory).await
     }
 
     /// Corrects the restored state in the file of [`Generations::write_origin`], if it has changed.
-    pub async fn revise_origin(&self, place: &Place, descent: &Descent) -> Result<(), BackupError> {
+    pub async fn revise_origin(&self, place: &Place, descent: &Provenance) -> Result<(), BackupError> {
         let directory = format!("{DIRECTORY}{}", descent.cluster_id);
         revision::record(place, (&directory, ORIGIN), descent, &self.keys).await
     }
 
-    /// What an earlier attempt to restore this cluster has stored. Only its state can be changed.
-    pub fn earlier_attempt(&self, new_id: &str) -> Option<&Descent> {
-        let fences = self.members.values().filter_map(|one| one.last()?.standing());
+    /// The record that an earlier attempt to restore this cluster has stored. Only the restored
+    /// state in it can be revised.
+    pub fn earlier_attempt(&self, new_id: &str) -> Option<&Provenance> {
+        let fences = self.members.values().filter_map(|one| one.last()?.active_fence());
         let origins = self.members.values().filter_map(|one| one.origin.value());
         fences.chain(origins).find(|one| one.cluster_id == new_id)
     }

@@ -18,12 +18,13 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use crate::BackupError;
 use crate::manifest::Encryption;
 
-/// Makes these keys different from other keys that are derived from the same key file.
-const CONTEXT: &str = "holdfast 2026 backup files v1";
-/// The same for fingerprints.
+/// The key derivation context for file encryption. It separates these keys from others that are
+/// derived from the same key file.
+const FILE_KEY_CONTEXT: &str = "holdfast 2026 backup files v1";
+/// The key derivation context for fingerprints.
 const FINGERPRINT_CONTEXT: &str = "holdfast 2026 backup key fingerprint v1";
-/// The same for the proofs of files that are not secret.
-const PROOF_CONTEXT: &str = "holdfast 2026 backup proofs v1";
+/// The key derivation context for the MACs of unencrypted files.
+const MAC_CONTEXT: &str = "holdfast 2026 backup proofs v1";
 
 /// The content of a key file: 64 hexadecimal digits.
 #[derive(Clone)]
@@ -55,9 +56,9 @@ impl Key {
         hex::encode(blake3::derive_key(FINGERPRINT_CONTEXT, &self.0))[..16].to_owned()
     }
 
-    /// Shows that a holder of this key has written the text.
-    pub(crate) fn proof(&self, text: &str) -> blake3::Hash {
-        blake3::keyed_hash(&blake3::derive_key(PROOF_CONTEXT, &self.0), text.as_bytes())
+    /// A MAC, which shows that a holder of this key has written the text.
+    pub(crate) fn mac(&self, text: &str) -> blake3::Hash {
+        blake3::keyed_hash(&blake3::derive_key(MAC_CONTEXT, &self.0), text.as_bytes())
     }
 
     /// The cipher of one backup, or of one file of the archived log. `position` says which part of
@@ -65,7 +66,7 @@ impl Key {
     pub(crate) fn cipher(&self, encryption: &Encryption, position: String) -> Cipher {
         let mut material = self.0.to_vec();
         material.extend_from_slice(encryption.salt.as_bytes());
-        let key = blake3::derive_key(CONTEXT, &material);
+        let key = blake3::derive_key(FILE_KEY_CONTEXT, &material);
         let key = UnboundKey::new(&AES_256_GCM, &key).expect("the derived key has the cipher's length");
         Cipher {
             key: LessSafeKey::new(key),
@@ -101,15 +102,15 @@ impl Keys {
 
     /// Prepares to read the files of a backup, or one file of the archived log. `what` names it in
     /// errors. `position` is as for [`Key::cipher`].
-    pub(crate) fn opener(
+    pub(crate) fn decryptor(
         &self,
         what: String,
         encryption: Option<&Encryption>,
         position: &str,
-    ) -> Result<Opener, BackupError> {
+    ) -> Result<Decryptor, BackupError> {
         let Some(encryption) = encryption else {
             if self.keys.is_empty() || self.allow_unencrypted {
-                return Ok(Opener { what, ciphers: None });
+                return Ok(Decryptor { what, ciphers: None });
             }
             return Err(BackupError::Unencrypted(what));
         };
@@ -119,7 +120,7 @@ impl Keys {
         let ciphers: Vec<Cipher> = self.keys.iter().filter(fits).map(cipher).collect();
         if !ciphers.is_empty() {
             let ciphers = Some(ciphers);
-            return Ok(Opener { what, ciphers });
+            return Ok(Decryptor { what, ciphers });
         }
         let given: Vec<String> = self.keys.iter().map(Key::fingerprint).collect();
         Err(BackupError::Key(match needed {
@@ -136,14 +137,14 @@ impl Keys {
 }
 
 /// Decrypts the files of one backup, or one file of the archived log.
-pub(crate) struct Opener {
+pub(crate) struct Decryptor {
     what: String,
-    /// One for each key that may fit. `None`: the files are not encrypted.
+    /// A cipher for each key that may fit. `None`: the files are not encrypted.
     ciphers: Option<Vec<Cipher>>,
 }
 
-impl Opener {
-    /// The plain content of the file with this number and this random part of its nonce.
+impl Decryptor {
+    /// Decrypts the file with this number. `random` is the random part of its nonce.
     pub(crate) fn open(&self, file: u32, random: u64, content: Bytes) -> Result<Bytes, BackupError> {
         let Some(ciphers) = &self.ciphers else {
             return Ok(content);
@@ -236,8 +237,8 @@ mod tests {
             .encrypt(1, 7, &mut content);
         for _ in 0..2 {
             let open = |keys: Keys| {
-                let opener = keys.opener("it".into(), Some(&encryption), "3/40")?;
-                opener.open(1, 7, content.clone().into())
+                let decryptor = keys.decryptor("it".into(), Some(&encryption), "3/40")?;
+                decryptor.open(1, 7, content.clone().into())
             };
             assert_eq!(open(keys(["a", "b"])).unwrap(), &b"personal data"[..]);
             assert!(matches!(open(keys(["a", "c"])), Err(BackupError::Key(_))));

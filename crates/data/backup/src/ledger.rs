@@ -1,18 +1,19 @@
-//! The ledger of a cluster's erasures, outside the cluster.
+//! The copy of a cluster's erasure ledger in its backup location.
 //!
 //! ```text
 //! erasures-CLUSTER/FIRST-LAST-0-TIME   the entries FIRST to LAST, in the form of the archived log
-//! erasures-CLUSTER/end.json            how far the ledger went when the leader last looked
+//! erasures-CLUSTER/end.json            how far the ledger went when the leader last copied it
 //! ```
 //!
 //! The entries are copied from the state, so a gap in the archived log loses none. The leader
-//! continues after `end.json`. If a deposed one has set that back, files overlap, which does no
-//! harm. [`Keeper`] writes and repairs a ledger, and [`Later`] reads those that a restore needs.
+//! continues after `end.json`. If a deposed leader has set that back, files overlap, which does no
+//! harm. [`LedgerCopier`] writes and repairs a ledger, and [`LaterErasures`] reads the ledgers that
+//! a restore needs.
 
+mod copier;
 mod history;
-mod holdings;
-mod keeper;
 mod later;
+mod oldest_data;
 mod predecessors;
 mod reading;
 
@@ -24,26 +25,27 @@ use holdfast_storage::schema::realm;
 use holdfast_types::Millis;
 use serde::{Deserialize, Serialize};
 
-pub use self::history::History;
-pub use self::holdings::Holdings;
-pub use self::keeper::Keeper;
-pub use self::later::{Doubt, Known, Later, Lineage};
+pub use self::copier::LedgerCopier;
+pub use self::history::LedgerHistory;
+pub use self::later::{LaterErasures, LedgerProblem, Lineage, StateScope};
+pub use self::oldest_data::OldestData;
 pub use self::predecessors::Predecessors;
 use crate::log_archive::{LogArchive, LogFile};
 use crate::{BackupError, Keys, Place};
 
 pub(crate) const DIRECTORY: &str = "erasures-";
-const END: &str = "end.json";
+const END_FILE: &str = "end.json";
 
-/// How far a ledger went at some time.
+/// The content of `end.json`: how far a ledger went when the leader last copied it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct End {
+pub(crate) struct EndMarker {
     /// The clusters that this one was restored from.
     pub(crate) ancestors: Vec<String>,
-    /// The files begin after this entry.
+    /// The last entry that came with the restored state. The ledger's files begin after it.
     inherited: u64,
     last: u64,
-    /// The stamp of that entry. It differs in a cluster that was put back from copies.
+    /// The stamp of the entry `last`. It differs in a cluster that was rolled back to copies of its
+    /// data directories.
     last_stamp: u64,
     /// The log clock.
     pub(crate) time_ms: u64,
@@ -56,25 +58,27 @@ pub(crate) struct End {
     /// By ancestor, the last entry of the restored state. Release 0.3.0 did not write it.
     #[serde(default)]
     forks: BTreeMap<String, u64>,
-    /// The stamps of those entries. They show an ancestor that was put back from copies.
+    /// The stamps of the entries in `forks`. They reveal an ancestor that was rolled back to copies
+    /// of its data directories.
     #[serde(default)]
     fork_stamps: BTreeMap<String, u64>,
-    /// How often the leader writes this. Releases before 0.5.0 wrote none of the next three.
+    /// How often the leader writes this file, in seconds. Releases before 0.5.0 wrote neither this
+    /// field nor the next two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) interval_s: Option<u64>,
-    /// The fingerprint of the cluster's key, which a fence must be proven with.
+    /// The fingerprint of the cluster's backup key, with which a fence must be authenticated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) key_fingerprint: Option<String>,
     /// The cluster has stored the fence of this successor, so its ledger is complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) replaced_by: Option<String>,
-    /// When it was written, by the clock of the place.
+    /// When the file was written, by the clock of the backup location.
     #[serde(skip)]
     pub(crate) written: Millis,
 }
 
-impl End {
-    /// Whether the ledger is known to be about other people than a state with this [`origin`].
+impl EndMarker {
+    /// Whether the ledger is known to belong to an unrelated cluster, given a state's [`origin`].
     fn has_other_origin(&self, origin: Option<&String>) -> bool {
         self.origin
             .as_ref()
@@ -83,20 +87,20 @@ impl End {
     }
 }
 
-/// The fingerprint of the default realm. Each founding has its own, and restores keep it.
+/// The fingerprint of the default realm. Each bootstrap creates its own, and restores keep it.
 fn origin(view: &dyn View) -> Result<Option<String>, BackupError> {
     let first = realm::all(view).next().transpose().map_err(unreadable)?;
     Ok(first.map(|realm| format!("{:x}", ledger::fingerprint(&realm.value))))
 }
 
-/// The stamp of an entry of the state. 0: it has none with this number.
+/// The stamp of the state's ledger entry with this number. 0: there is no such entry.
 fn stamp_of(view: &dyn View, number: u64) -> Result<u64, BackupError> {
     let entry = ledger::entry(view, number).map_err(unreadable)?;
     Ok(entry.map_or(0, |entry| entry.stamp.0))
 }
 
-/// Whether the state has this very entry.
-fn has(view: &dyn View, entry: &Entry) -> Result<bool, BackupError> {
+/// Whether the state's ledger has exactly this entry.
+fn has_entry(view: &dyn View, entry: &Entry) -> Result<bool, BackupError> {
     Ok(ledger::entry(view, entry.number).map_err(unreadable)?.as_ref() == Some(entry))
 }
 
@@ -104,9 +108,8 @@ fn unreadable(error: EngineError) -> BackupError {
     BackupError::Erasures(format!("the ledger cannot be read from the state: {error}"))
 }
 
-/// The first and last numbers of each run of entries after `after` and up to `last` that none of
-/// these sorted files has.
-fn missing(files: &[LogFile], after: u64, last: u64) -> Vec<(u64, u64)> {
+/// The ranges of entry numbers after `after` and up to `last` that none of these sorted files has.
+fn missing_ranges(files: &[LogFile], after: u64, last: u64) -> Vec<(u64, u64)> {
     let (mut runs, mut next) = (Vec::new(), after + 1);
     for file in files.iter().take_while(|file| file.first <= last) {
         if file.first > next {
@@ -118,7 +121,7 @@ fn missing(files: &[LogFile], after: u64, last: u64) -> Vec<(u64, u64)> {
     runs
 }
 
-/// The ledger of one cluster in one place.
+/// The ledger of one cluster in one backup location.
 #[derive(Clone)]
 pub struct Ledger {
     place: Place,
@@ -138,23 +141,23 @@ impl Ledger {
         LogArchive::in_directory(&self.place, self.directory.clone())
     }
 
-    pub(crate) async fn end(&self) -> Result<Option<End>, BackupError> {
-        let Some((text, written)) = self.place.store.read_newest(&self.directory, END).await? else {
+    pub(crate) async fn end(&self) -> Result<Option<EndMarker>, BackupError> {
+        let Some((text, written)) = self.place.store.read_newest(&self.directory, END_FILE).await? else {
             return Ok(None);
         };
         let unreadable =
-            |error| BackupError::LedgerGap(format!("{}/{END} cannot be read: {error}", self.directory));
+            |error| BackupError::LedgerGap(format!("{}/{END_FILE} cannot be read: {error}", self.directory));
         let end = serde_json::from_slice(&text).map_err(unreadable)?;
-        Ok(Some(End { written, ..end }))
+        Ok(Some(EndMarker { written, ..end }))
     }
 
-    /// The first entry that is recorded according to these stages, but no file has. It goes by
-    /// names alone, because older files may have another key.
+    /// The first entry that `stages` counts as copied, but that no file has. Only file names are
+    /// checked, because older files may have another key.
     ///
     /// # Errors
-    /// If the place cannot be reached.
+    /// If the backup location cannot be reached.
     pub async fn first_missing(&self, stages: &Stages) -> Result<Option<u64>, BackupError> {
-        let runs = missing(&self.archive().files().await?, stages.inherited, stages.recorded);
+        let runs = missing_ranges(&self.archive().files().await?, stages.inherited, stages.recorded);
         Ok(runs.first().map(|run| run.0))
     }
 
@@ -179,7 +182,8 @@ mod tests {
     #[test]
     fn the_end_keeps_its_form() {
         let released = r#"{"ancestors":["a"],"inherited":1,"last":2,"last_stamp":3,"time_ms":4}"#;
-        assert!(serde_json::from_str::<End>(released).unwrap().repeated.is_empty());
+        let old: EndMarker = serde_json::from_str(released).unwrap();
+        assert!(old.repeated.is_empty());
         let stored = released.replace(
             '}',
             r#","origin":"0f","repeated":{"a":1},"forks":{"a":0},"fork_stamps":{"a":0}}"#,
@@ -189,7 +193,7 @@ mod tests {
             r#"0},"interval_s":60,"key_fingerprint":"ab","replaced_by":"c"}"#,
         );
         for stored in [stored, newer] {
-            let end: End = serde_json::from_str(&stored).unwrap();
+            let end: EndMarker = serde_json::from_str(&stored).unwrap();
             assert_eq!(serde_json::to_string(&end).unwrap(), stored);
         }
     }

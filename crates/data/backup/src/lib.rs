@@ -18,32 +18,33 @@
 //! A [`LogArchive`] is stored beside the backups. It has all log entries of the cluster since the
 //! first scheduled backup.
 //!
-//! A [`Ledger`] of erasures is there, too, and so are the [`Generations`], which say which cluster
-//! has replaced which. The [`Stops`] say whether a cluster has archived all before it stopped, and
-//! its [`Start`] what a restore has given it.
+//! The backup location also has the erasure [`Ledger`], and the [`Generations`], which say which
+//! cluster has replaced which. The [`StopRecords`] say whether a cluster archived everything before
+//! it shut down, and its [`StartRecord`] has the restrictions that it was restored with.
 //!
-//! Only this crate knows the names and the forms of these files. `holdfast-restore` makes a new
-//! cluster from them. It learns from [`Kin`] and [`Life`] which clusters are related to a state and
-//! when they ran, and from [`Later`] what they have erased. It stops them with a [`Fence`].
+//! Only this crate knows the names and formats of these files. `holdfast-restore` makes a new
+//! cluster from them. It learns from [`ClusterFamily`] and [`Liveness`] which clusters are related
+//! to a state and when they ran, and from [`LaterErasures`] what they have erased. It stops them
+//! with a [`Fence`].
 //!
-//! A request to a bucket that fails is repeated as long as the [`Patience`] allows.
+//! A failed request to a bucket is retried as long as the [`RetryPolicy`] allows.
 #![forbid(unsafe_code)]
 
-mod corrected;
+mod clock_corrections;
+mod cluster_ids;
 mod error;
 mod format;
-mod founding;
 mod frames;
 mod generations;
 mod key;
 mod ledger;
 mod log_archive;
 mod manifest;
-mod pace;
 mod place;
 mod progress;
+mod rate_limit;
 mod read;
-mod reserved;
+mod reservation;
 mod retention;
 mod rows;
 mod search;
@@ -54,27 +55,31 @@ mod time;
 mod workers;
 mod write;
 
-pub use corrected::ArchivedCorrections;
-pub use error::{BackupError, Obstacle, Refusal, StoreError, Trouble, shell_word};
+pub use clock_corrections::ArchivedCorrections;
+pub use error::{BackupError, Fault, Refusal, RefusalKind, StoreError, shell_quote};
 pub use format::Format;
 pub use generations::{
-    Chosen, Descent, Fence, Generations, Kin, LastWrites, Life, Lifting, Removal, Role, Summary, Wanted,
+    BackupQuery, ChosenBackup, ClusterFamily, Fence, Generations, LastWrites, LiftRequest, Liveness,
+    Provenance, Removal, Role, Summary,
 };
 pub use key::{Key, Keys};
-pub use ledger::{Doubt, History, Holdings, Keeper, Known, Later, Ledger, Lineage, Predecessors};
-pub use log_archive::{Continuation, Examined, LogArchive, LogContent, LogFile};
+pub use ledger::{
+    LaterErasures, Ledger, LedgerCopier, LedgerHistory, LedgerProblem, Lineage, OldestData, Predecessors,
+    StateScope,
+};
+pub use log_archive::{Continuation, KeyCheckMark, LogArchive, LogContent, LogFile};
 pub use manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text};
-pub use pace::Pace;
 pub use place::{Backup, Place, SCHEDULED};
 pub use progress::Progress;
+pub use rate_limit::RateLimiter;
 pub use read::Reader;
-pub use reserved::Reserved;
+pub use reservation::Reservation;
 pub use retention::{Deletion, delete_expired};
 pub use rows::Rows;
-pub use search::{Head, head, search};
-pub use start::{Start, StartWriter};
-pub use stops::{Stop, Stops};
-pub use store::{Clock, Patience, Variables};
+pub use search::{KeyPrefix, head, search};
+pub use start::{StartRecord, StartWriter};
+pub use stops::{StopRecord, StopRecords};
+pub use store::{Clock, RetryPolicy, Variables};
 pub use time::{parse_time, scheduled_name, time_text};
-pub use workers::{Work, Workers, ahead};
+pub use workers::{Work, Workers, spawn_eager};
 pub use write::{Source, Writer};

@@ -1,5 +1,5 @@
 //! The archive of a cluster's log. With a backup and the entries after it, the state of any later
-//! moment can be restored.
+//! point in time can be restored.
 //!
 //! ```text
 //! log-CLUSTER/FIRST-LAST-TERM-TIME   the entries FIRST to LAST
@@ -9,7 +9,7 @@
 //! may write at the same time. The end of the archive and its gaps can be found from the names
 //! alone.
 //!
-//! If full backups are rare, an archive has millions of files. So what runs often lists only the
+//! If full backups are rare, an archive has millions of files. So frequent operations list only the
 //! names after a known one.
 
 use std::time::Duration;
@@ -20,7 +20,7 @@ use holdfast_types::Millis;
 use object_store::{ObjectMeta, PutPayload};
 use serde::{Deserialize, Serialize};
 
-use crate::format::{Format, NEWEST, PARTS_AT_ONCE, PLAIN_BYTES_MAX};
+use crate::format::{FORMAT_MAX, Format, PARTS_AT_ONCE, PLAIN_BYTES_MAX};
 use crate::key::{Key, Keys};
 use crate::manifest::{Encryption, digest_text};
 use crate::place::Place;
@@ -31,13 +31,13 @@ pub(crate) const LOG: &str = "log-";
 /// The entries of a file are compressed in parts of this size.
 const PART_BYTES: usize = 512 << 10;
 /// The end of an archive is usually at most this many entries behind a node's log.
-const BEHIND: u64 = 1 << 18;
-/// The file in a backup's directory with its [`Examined`].
-pub(crate) const EXAMINED: &str = "rows-log-examined";
+const LAG_MAX: u64 = 1 << 18;
+/// The file in a backup's directory with its [`KeyCheckMark`].
+pub(crate) const KEY_CHECK_FILE: &str = "rows-log-examined";
 /// The header of a file ends within this many bytes.
 const HEADER_BYTES_MAX: u64 = 4_096;
-/// No file takes this long to write.
-const WRITING_MAX: Duration = Duration::from_secs(86_400);
+/// No write of a file takes this long, so an older partial file is abandoned.
+const WRITE_TIME_MAX: Duration = Duration::from_secs(86_400);
 
 /// A file of the archive.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,31 +110,31 @@ impl Header {
     }
 }
 
-/// Up to which file the log after a backup is known to have one key. It is stored with the backup,
-/// so that a node that starts need not read the headers of all files again.
+/// Up to which file the log after a backup is known to be encrypted with one key. This is stored
+/// with the backup, so that a restarted node need not read the headers of all files again.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Examined {
+pub struct KeyCheckMark {
     /// The [fingerprint](Key::fingerprint) of the key. `None`: the files are not encrypted.
     pub key_fingerprint: Option<String>,
-    /// The last of the files.
+    /// The last log file that was checked.
     pub until: LogFile,
 }
 
-impl Examined {
-    /// What is stored with this backup. `None`: nothing that can be read.
+impl KeyCheckMark {
+    /// Reads the marker stored with this backup. `None`: it is missing or unreadable.
     pub async fn read(place: &Place, backup: &str) -> Option<Self> {
-        let (text, _) = place.store.read_newest(backup, EXAMINED).await.ok()??;
+        let (text, _) = place.store.read_newest(backup, KEY_CHECK_FILE).await.ok()??;
         let (key_fingerprint, until): (_, String) = serde_json::from_slice(&text).ok()?;
-        Some(Examined {
+        Some(KeyCheckMark {
             key_fingerprint,
             until: LogFile::parse(&until)?,
         })
     }
 
-    /// Stores this with a backup.
+    /// Stores this marker with a backup.
     pub async fn write(&self, place: &Place, backup: &str) -> Result<(), BackupError> {
         let text = serde_json::json!([self.key_fingerprint, self.until.name()]).to_string();
-        place.store.rewrite(backup, EXAMINED, text.into()).await
+        place.store.rewrite(backup, KEY_CHECK_FILE, text.into()).await
     }
 }
 
@@ -151,7 +151,7 @@ impl LogArchive {
         Self::in_directory(place, format!("{LOG}{cluster_id}"))
     }
 
-    /// An archive of other numbered entries, in the same form.
+    /// An archive of other numbered entries, such as a ledger's, in the same file format.
     pub(crate) fn in_directory(place: &Place, directory: String) -> Self {
         let place = place.clone();
         LogArchive { place, directory }
@@ -190,7 +190,7 @@ impl LogArchive {
         known: Option<&LogFile>,
         applied: u64,
     ) -> Result<Option<LogFile>, BackupError> {
-        let near = applied.checked_sub(BEHIND).map(|first| format!("{first:020}"));
+        let near = applied.checked_sub(LAG_MAX).map(|first| format!("{first:020}"));
         let after = known.map(LogFile::name).or(near);
         let mut found = self.list(after.as_deref(), |_| true).await?;
         found.extend(known.cloned());
@@ -237,11 +237,11 @@ impl LogArchive {
             .await
     }
 
-    /// The entries, each preceded by its length. In the second format, that is divided into parts,
+    /// Encodes the entries, each preceded by its length. Format 2 splits the result into parts,
     /// which are compressed and preceded by their lengths in turn.
     async fn pack(&self, entries: Vec<Bytes>, format: Format) -> Result<Vec<u8>, BackupError> {
         let workers = &self.place.workers;
-        let plain = workers.run(move || frames::joined(&entries)).await;
+        let plain = workers.run(move || frames::join(&entries)).await;
         if format == Format::Plain {
             return Ok(plain);
         }
@@ -256,7 +256,7 @@ impl LogArchive {
             .collect();
         let parts = stream::iter(parts).map(move |part| workers.run(move || format.pack(part)));
         let parts: Vec<Bytes> = parts.buffered(PARTS_AT_ONCE).boxed().collect().await;
-        Ok(frames::joined(&parts))
+        Ok(frames::join(&parts))
     }
 
     /// Reads a file.
@@ -276,17 +276,17 @@ impl LogArchive {
         if hex::encode(blake3::hash(&rest).as_bytes()) != header.blake3 {
             return Err(self.damaged(file, "its content has changed"));
         }
-        let opener = keys.opener(
-            self.described(file),
+        let decryptor = keys.decryptor(
+            self.describe(file),
             header.encryption.as_ref(),
             &header.authenticated(file),
         )?;
         let cut_off = || self.damaged(file, "an entry is cut off");
-        let mut entries = frames::all(opener.open(0, 0, rest)?).ok_or_else(cut_off)?;
-        let format = Format::numbered(header.format);
+        let mut entries = frames::split(decryptor.open(0, 0, rest)?).ok_or_else(cut_off)?;
+        let format = Format::from_number(header.format);
         if format != Format::Plain {
             let plain = format.unpack(&entries).map_err(|why| self.damaged(file, &why))?;
-            entries = frames::all(plain).ok_or_else(cut_off)?;
+            entries = frames::split(plain).ok_or_else(cut_off)?;
         }
         let digest = header.state_digest.as_deref();
         let digest = digest.map(|digest| u128::from_str_radix(digest, 16).map(u128::to_be_bytes));
@@ -302,10 +302,8 @@ impl LogArchive {
     /// How a file is encrypted. `None` if it is not. Only its header is read.
     pub async fn encryption(&self, file: &LogFile) -> Result<Option<Encryption>, BackupError> {
         let name = file.name();
-        let start = self
-            .place
-            .store
-            .read(&self.directory, &name, Some(HEADER_BYTES_MAX));
+        let store = &self.place.store;
+        let start = store.read(&self.directory, &name, Some(HEADER_BYTES_MAX));
         let mut start = start.await?.ok_or_else(|| self.damaged(file, "it is missing"))?;
         Ok(self.header(file, &mut start)?.encryption)
     }
@@ -315,14 +313,14 @@ impl LogArchive {
     pub async fn require_key(&self, file: &LogFile, keys: &Keys) -> Result<(), BackupError> {
         match self.encryption(file).await {
             Ok(encryption) => keys
-                .opener(self.described(file), encryption.as_ref(), "")
+                .decryptor(self.describe(file), encryption.as_ref(), "")
                 .map(drop),
             Err(error) if error.is_outage() => Err(error),
             Err(_) => Ok(()),
         }
     }
 
-    fn described(&self, file: &LogFile) -> String {
+    fn describe(&self, file: &LogFile) -> String {
         let whole = match &self.directory {
             name if name.starts_with(LOG) => "archived log",
             name if name.starts_with(crate::ledger::DIRECTORY) => "ledger of erasures",
@@ -331,33 +329,31 @@ impl LogArchive {
         format!("the {whole} from entry {} on", file.first)
     }
 
-    /// Lets the owner of the place use the files that another user has written.
-    pub async fn share(&self) -> Result<(), BackupError> {
-        self.place.store.share(&self.directory).await
+    /// Gives the owner of the backup folder access to the files that another user has written.
+    pub async fn grant_access(&self) -> Result<(), BackupError> {
+        self.place.store.grant_access(&self.directory).await
     }
 
     /// Deletes the files that are no longer needed.
     pub(crate) async fn delete(&self, is_expired: impl Fn(&LogFile) -> bool) -> Result<(), BackupError> {
-        self.place
-            .store
-            .delete_parts(&self.directory, WRITING_MAX)
-            .await?;
+        let store = &self.place.store;
+        store.delete_partial(&self.directory, WRITE_TIME_MAX).await?;
         let expired = self.list(None, is_expired).await?;
         let names: Vec<String> = expired.iter().map(LogFile::name).collect();
         self.place.delete_files(&self.directory, &names).await
     }
 
-    /// Takes the header from the content of a file.
+    /// Splits the header off the content of a file, and decodes it.
     fn header(&self, file: &LogFile, content: &mut Bytes) -> Result<Header, BackupError> {
         let text = frames::take(content).ok_or_else(|| self.damaged(file, "it is cut off"))?;
         let damaged = |error: serde_json::Error| self.damaged(file, &error.to_string());
         // A newer format may have other fields, so read only the format's number first.
         let value: serde_json::Value = serde_json::from_slice(&text).map_err(damaged)?;
         match value["format"].as_u64() {
-            Some(found) if found > u64::from(NEWEST) => Err(BackupError::NewerFormat {
+            Some(found) if found > u64::from(FORMAT_MAX) => Err(BackupError::NewerFormat {
                 name: format!("{}/{}", self.directory, file.name()),
                 found,
-                known: NEWEST,
+                known: FORMAT_MAX,
             }),
             _ => serde_json::from_value(value).map_err(damaged),
         }
@@ -374,7 +370,7 @@ impl LogArchive {
 /// The archived entries that follow a backup, up to the first gap.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Continuation {
-    /// The files with these entries.
+    /// The log files that continue the backup, in order.
     pub files: Vec<LogFile>,
     /// The first and the last entry of the gap. `None` if the archive ends without one.
     pub gap: Option<(u64, u64)>,

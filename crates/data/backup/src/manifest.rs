@@ -1,6 +1,6 @@
 //! The manifest of a backup, which says what the backup contains. It has no personal data.
 
-use holdfast_consensus::{LogPosition, Moment, RowsSummary};
+use holdfast_consensus::{LogPosition, PointInTime, RowsSummary};
 use holdfast_types::Millis;
 use serde::{Deserialize, Serialize};
 
@@ -36,7 +36,7 @@ pub struct Manifest {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// Everything.
+    /// The whole state.
     Full,
 }
 
@@ -62,8 +62,7 @@ impl Encryption {
         }
     }
 
-    /// Whether files with this encryption are known to be written with this key. `None`: without
-    /// one.
+    /// Whether `encryption` is known to use `key`. Also true if both are `None`.
     pub fn is_with(encryption: Option<&Self>, key: Option<&Key>) -> bool {
         match (encryption, key) {
             (Some(encryption), Some(key)) => encryption.key_fingerprint == Some(key.fingerprint()),
@@ -125,13 +124,13 @@ impl Manifest {
         files.map(|file| file.bytes).sum()
     }
 
-    /// Whether the state is from this moment or earlier. Only then can a restore to the moment
-    /// begin with this backup.
-    pub fn is_until(&self, moment: Moment) -> bool {
+    /// Whether the backup's state is not later than this point in time. Only then can a restore to
+    /// that point begin with this backup.
+    pub fn is_until(&self, moment: PointInTime) -> bool {
         self.shards.iter().all(|shard| match moment {
-            Moment::Index(index) => shard.log_index <= index,
-            Moment::Time(time) => shard.time().is_some_and(|state_time| state_time <= time),
-            Moment::Newest => true,
+            PointInTime::Index(index) => shard.log_index <= index,
+            PointInTime::Time(time) => shard.time().is_some_and(|state_time| state_time <= time),
+            PointInTime::Newest => true,
         })
     }
 
@@ -195,7 +194,7 @@ pub(crate) fn random_digits() -> String {
     hex::encode(bytes)
 }
 
-/// A random number that every reader of JSON reads exactly.
+/// A random number below 2^53, which every JSON parser reads exactly.
 pub(crate) fn random_number() -> u64 {
     getrandom::u64().expect("the operating system provides random bytes") >> 11
 }
@@ -227,11 +226,11 @@ mod tests {
         assert_eq!(shard.authenticated(), "0/3-40/00112233445566778899aabbccddeeff");
         assert_eq!(shard.time(), Some(Millis(1_772_413_199_500)));
         for (moment, is_until) in [
-            (Moment::Newest, true),
-            (Moment::Index(40), true),
-            (Moment::Index(39), false),
-            (Moment::Time(Millis(1_772_413_199_500)), true),
-            (Moment::Time(Millis(1_772_413_199_499)), false),
+            (PointInTime::Newest, true),
+            (PointInTime::Index(40), true),
+            (PointInTime::Index(39), false),
+            (PointInTime::Time(Millis(1_772_413_199_500)), true),
+            (PointInTime::Time(Millis(1_772_413_199_499)), false),
         ] {
             assert_eq!(manifest.is_until(moment), is_until, "{moment:?}");
         }

@@ -1,18 +1,18 @@
-//! A folder or a bucket with backups.
+//! A backup location: a folder or a bucket with backups.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_consensus::Moment;
+use holdfast_consensus::PointInTime;
 use holdfast_types::Millis;
 use object_store::{ListResult, ObjectMeta};
 
 use crate::BackupError;
-use crate::format::NEWEST;
-use crate::log_archive::EXAMINED;
+use crate::format::FORMAT_MAX;
+use crate::log_archive::KEY_CHECK_FILE;
 use crate::manifest::Manifest;
-use crate::store::{self, Patience, Store, Variables};
+use crate::store::{self, RetryPolicy, Store, Variables};
 use crate::time::parse_time;
 use crate::workers::Workers;
 
@@ -29,16 +29,16 @@ pub const SCHEDULED: &str = "scheduled-";
 /// Maximum length of a backup's name.
 const NAME_LEN_MAX: usize = 100;
 /// Number of manifests that are read at the same time.
-const READS: usize = 16;
+const READS_AT_ONCE: usize = 16;
 
-/// A folder or a bucket with backups.
+/// A backup location: a folder or a bucket with backups.
 #[derive(Debug, Clone)]
 pub struct Place {
     pub(crate) store: Store,
     pub(crate) workers: Workers,
 }
 
-/// A backup in a list.
+/// A backup, as [`Place::list`] returns it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backup {
     /// The backup's name.
@@ -78,29 +78,29 @@ impl Place {
         place.contains("://")
     }
 
-    /// The place as the user wrote it.
+    /// The backup location as the user wrote it.
     pub fn shown(&self) -> &str {
         &self.store.shown
     }
 
-    /// The name under which another process finds it.
+    /// The absolute path or URL under which another process finds this backup location.
     pub fn location(&self) -> String {
         self.store.location()
     }
 
-    /// Takes the patience and the threads of another place.
-    pub fn like(self, other: Option<&Place>) -> Self {
+    /// Copies the retry policy and the worker threads from another backup location.
+    pub fn configured_as(self, other: Option<&Place>) -> Self {
         match other {
             Some(other) => self
-                .with_patience(other.store.patience.clone())
+                .with_retries(other.store.retries.clone())
                 .with_workers(other.workers.clone()),
             None => self,
         }
     }
 
-    /// Sets how long failed requests are repeated.
-    pub fn with_patience(mut self, patience: Patience) -> Self {
-        self.store.patience = patience;
+    /// Sets how long failed requests are retried.
+    pub fn with_retries(mut self, retries: RetryPolicy) -> Self {
+        self.store.retries = retries;
         self
     }
 
@@ -110,10 +110,10 @@ impl Place {
         self
     }
 
-    /// The same place, for requests that are not worth a long wait.
-    pub fn briefly(&self) -> Self {
+    /// The same backup location, with retries that give up after a few seconds.
+    pub fn fail_fast(&self) -> Self {
         Place {
-            store: self.store.briefly(),
+            store: self.store.fail_fast(),
             workers: self.workers.clone(),
         }
     }
@@ -128,10 +128,10 @@ impl Place {
     /// first.
     ///
     /// # Errors
-    /// Also if the place is a single backup, because it would seem to have none.
+    /// Also if the backup location is a single backup, because it would seem to have none.
     pub async fn list(&self) -> Result<Vec<Backup>, BackupError> {
-        let listed = self.store.top().await?;
-        let names = directories(&listed);
+        let listed = self.store.list_root().await?;
+        let names = dir_names(&listed);
         let has_manifest = |file: &ObjectMeta| file.location.filename() == Some(MANIFEST);
         if names.is_empty() && listed.objects.iter().any(has_manifest) {
             let what = format!(
@@ -140,8 +140,8 @@ impl Place {
             );
             return Err(BackupError::Invalid(what));
         }
-        let reads = names.into_iter().map(|name| self.look(name));
-        let found: Vec<Option<Backup>> = stream::iter(reads).buffered(READS).try_collect().await?;
+        let reads = names.into_iter().map(|name| self.read_backup(name));
+        let found: Vec<Option<Backup>> = stream::iter(reads).buffered(READS_AT_ONCE).try_collect().await?;
         let mut backups: Vec<Backup> = found.into_iter().flatten().collect();
         backups.sort_by_key(|backup| {
             let manifest = backup.manifest.as_ref();
@@ -155,15 +155,15 @@ impl Place {
 
     /// The names of the scheduled backups, complete or not, oldest first.
     pub async fn scheduled(&self) -> Result<Vec<String>, BackupError> {
-        let mut names = directories(&self.store.top().await?);
+        let mut names = dir_names(&self.store.list_root().await?);
         names.retain(|name| name.starts_with(SCHEDULED));
         names.sort_unstable();
         Ok(names)
     }
 
-    /// The names of the directories that begin with this text, without it.
-    pub(crate) async fn named(&self, prefix: &str) -> Result<Vec<String>, BackupError> {
-        let names = directories(&self.store.top().await?);
+    /// The names of the directories that begin with `prefix`, without that prefix.
+    pub(crate) async fn subdirectories(&self, prefix: &str) -> Result<Vec<String>, BackupError> {
+        let names = dir_names(&self.store.list_root().await?);
         Ok(names
             .iter()
             .filter_map(|name| Some(name.strip_prefix(prefix)?.to_owned()))
@@ -171,12 +171,12 @@ impl Place {
     }
 
     /// The backup in a directory. `None` if the directory has none.
-    async fn look(&self, name: String) -> Result<Option<Backup>, BackupError> {
+    async fn read_backup(&self, name: String) -> Result<Option<Backup>, BackupError> {
         let (manifest, problem) = match self.manifest(&name).await {
             Ok(manifest) => (Some(manifest), None),
             Err(BackupError::Unfinished { .. }) => (None, None),
             Err(BackupError::NotFound { .. } | BackupError::Invalid(_)) => return Ok(None),
-            Err(error) if error.is_of_one_backup() => (None, Some(error.to_string())),
+            Err(error) if error.affects_one_backup() => (None, Some(error.to_string())),
             Err(error) => return Err(error),
         };
         Ok(Some(Backup {
@@ -195,8 +195,8 @@ impl Place {
         let Some(text) = self.store.read(name, MANIFEST, None).await? else {
             let (place, name) = (self.shown().to_owned(), name.to_owned());
             let found = self.store.any_file(&name).await?;
-            // A file further down has another path. It may belong to a complete backup, if this is
-            // a folder of backups.
+            // A file in a subdirectory does not count. It may belong to a complete backup, if
+            // `name` is a folder of backups.
             let is_begun = found.is_some_and(|file| file == BEGUN || file.starts_with(ROWS));
             return Err(if is_begun {
                 BackupError::Unfinished { place, name }
@@ -205,7 +205,7 @@ impl Place {
             });
         };
         let name = name.to_owned();
-        // The manifest of a terabyte has some megabytes.
+        // Parsed on a worker thread, because the manifest of a terabyte has some megabytes.
         self.workers.run(move || parse_manifest(name, &text)).await
     }
 
@@ -214,17 +214,22 @@ impl Place {
     ///
     /// # Errors
     /// Also if `cluster_id` is `None` and several clusters have such a backup. A restored cluster,
-    /// for example, may use the same place as the old one. Also if a backup whose manifest cannot
-    /// be read may be the one that is wanted.
-    pub async fn newest(&self, until: Moment, cluster_id: Option<&str>) -> Result<Manifest, BackupError> {
+    /// for example, may use the same backup location as the old one. Also if a backup whose
+    /// manifest cannot be read may be the one that is wanted.
+    pub async fn newest(
+        &self,
+        until: PointInTime,
+        cluster_id: Option<&str>,
+    ) -> Result<Manifest, BackupError> {
         let backups = self.list().await?;
         let manifests = backups.iter().filter_map(|backup| backup.manifest.clone());
-        let chosen = self.choose(manifests.collect(), until, cluster_id);
+        let chosen = self.pick_newest(manifests.collect(), until, cluster_id);
         for Backup { name, problem, .. } in &backups {
             let Some(problem) = problem else { continue };
             let why = match &chosen {
-                // A restore proves that it has reached the moment, whichever backup it began with.
-                Ok(_) if until != Moment::Newest => continue,
+                // A restore verifies that it has reached the point in time, whichever backup it
+                // began with.
+                Ok(_) if until != PointInTime::Newest => continue,
                 Ok(chosen) if self.is_before(name, chosen).await? => continue,
                 Ok(_) => format!("{problem}. It may be the newest backup, so name the one to use"),
                 Err(error) => format!("{error}, apart from one that cannot be read: {problem}"),
@@ -241,10 +246,10 @@ impl Place {
     }
 
     /// See [`Place::newest`]. `manifests` are sorted by time.
-    fn choose(
+    fn pick_newest(
         &self,
         mut manifests: Vec<Manifest>,
-        until: Moment,
+        until: PointInTime,
         cluster_id: Option<&str>,
     ) -> Result<Manifest, BackupError> {
         manifests.retain(|manifest| cluster_id.is_none_or(|id| id == manifest.cluster_id));
@@ -261,7 +266,7 @@ impl Place {
         }
         manifests.pop().ok_or_else(|| {
             BackupError::Invalid(if has_any {
-                format!("all backups in {place} are of later moments, so that moment cannot be restored")
+                format!("all backups in {place} are newer than that point in time, so it cannot be restored")
             } else {
                 let of = cluster_id.map_or_else(String::new, |id| format!(" of cluster {id}"));
                 format!("{place} has no complete backup{of}")
@@ -275,10 +280,10 @@ impl Place {
         self.store.list(directory, None, name).await
     }
 
-    /// A file that the manifest names and the place does not have. The credentials may not allow
-    /// lists, so a failure to find out is none.
+    /// A file that the manifest names and the backup location lacks. The credentials may not allow
+    /// listing, so a failed listing returns `None`.
     pub(crate) async fn missing_file(&self, manifest: &Manifest) -> Option<String> {
-        let mut stored = self.briefly().files(&manifest.name).await.ok()?;
+        let mut stored = self.fail_fast().files(&manifest.name).await.ok()?;
         stored.sort_unstable();
         let mut named = manifest.shards.iter().flat_map(|shard| &shard.files);
         let missing = named.find(|file| stored.binary_search(&file.name).is_err())?;
@@ -298,8 +303,8 @@ impl Place {
     pub async fn delete(&self, name: &str) -> Result<(), BackupError> {
         check_name(name)?;
         self.delete_files(name, &[MANIFEST.into()]).await?;
-        self.store.delete_parts(name, Duration::ZERO).await?;
-        for file in [BEGUN, PROGRESS, EXAMINED] {
+        self.store.delete_partial(name, Duration::ZERO).await?;
+        for file in [BEGUN, PROGRESS, KEY_CHECK_FILE] {
             self.store.delete_versions(name, file).await?;
         }
         let mut files = self.files(name).await?;
@@ -307,9 +312,9 @@ impl Place {
         self.delete_files(name, &files).await
     }
 
-    /// Like [`Place::delete`], but the rows go first. Only the manifest says whose they are, so an
-    /// interruption must not leave them without it.
-    pub(crate) async fn delete_known(&self, manifest: &Manifest) -> Result<(), BackupError> {
+    /// Like [`Place::delete`], but deletes the row files first. Only the manifest says which
+    /// cluster they belong to, so an interruption must not leave them without it.
+    pub(crate) async fn delete_rows_first(&self, manifest: &Manifest) -> Result<(), BackupError> {
         let mut rows = self.files(&manifest.name).await?;
         rows.retain(|file| file != MANIFEST);
         rows.sort_unstable();
@@ -348,14 +353,14 @@ impl Place {
 fn parse_manifest(name: String, text: &[u8]) -> Result<Manifest, BackupError> {
     /// A newer format may have other fields, so its number is read first.
     #[derive(serde::Deserialize)]
-    struct Numbered {
+    struct Version {
         format: u64,
     }
     match serde_json::from_slice(text) {
-        Ok(Numbered { format: found }) if found > u64::from(NEWEST) => Err(BackupError::NewerFormat {
+        Ok(Version { format: found }) if found > u64::from(FORMAT_MAX) => Err(BackupError::NewerFormat {
             name,
             found,
-            known: NEWEST,
+            known: FORMAT_MAX,
         }),
         _ => serde_json::from_slice(text).map_err(|error| BackupError::Damaged {
             name,
@@ -365,7 +370,7 @@ fn parse_manifest(name: String, text: &[u8]) -> Result<Manifest, BackupError> {
 }
 
 /// The names of the directories in a list.
-fn directories(listed: &ListResult) -> Vec<String> {
+fn dir_names(listed: &ListResult) -> Vec<String> {
     let names = listed.common_prefixes.iter().filter_map(|path| path.filename());
     names.map(str::to_owned).collect()
 }

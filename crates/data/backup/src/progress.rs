@@ -19,13 +19,13 @@ use crate::{BackupError, format, frames};
 
 /// A typical speed of a backup, in bytes of rows per second.
 const BYTES_PER_SECOND: u64 = 50_000_000;
-/// The longest wait for a node that has the state of a backup.
-const WAIT_MAX: Duration = Duration::from_secs(1_800);
+/// The longest wait for the node that keeps the state of an interrupted backup.
+const RESUME_TIMEOUT_MAX: Duration = Duration::from_secs(1_800);
 
-/// What is stored of a backup that is not complete.
+/// The stored progress of an incomplete backup.
 #[derive(Debug, Clone)]
 pub struct Progress {
-    /// It has one shard, with the files so far.
+    /// The manifest so far. It has one shard, with the files that are already stored.
     pub(crate) manifest: Manifest,
     pub(crate) kept_state: Option<String>,
     pub(crate) bookmark: Bookmark,
@@ -54,13 +54,13 @@ impl Progress {
         self.manifest.node_id
     }
 
-    /// The name under which that node keeps the state. `None`: the backup cannot be continued, or
-    /// has stored nothing that would be worth it.
+    /// The name under which the source node keeps the state. `None`: the backup cannot be resumed,
+    /// or has stored no rows yet.
     pub fn kept_state(&self) -> Option<&str> {
         self.kept_state.as_deref().filter(|_| self.bookmark.bytes() > 0)
     }
 
-    /// The place behind the rows that are stored.
+    /// The position after the last stored row.
     pub fn bookmark(&self) -> &Bookmark {
         &self.bookmark
     }
@@ -77,11 +77,11 @@ impl Progress {
 
     /// How long to wait for the node with the state: about as long as it would take to copy the
     /// stored rows again.
-    pub fn worth_waiting(&self) -> Duration {
-        Duration::from_secs(self.bookmark.bytes() / BYTES_PER_SECOND).min(WAIT_MAX)
+    pub fn resume_timeout(&self) -> Duration {
+        Duration::from_secs(self.bookmark.bytes() / BYTES_PER_SECOND).min(RESUME_TIMEOUT_MAX)
     }
 
-    /// The content of the file.
+    /// Encodes the progress file, encrypted if there is a key.
     pub(crate) fn encode(&self, key: Option<&Key>) -> Vec<u8> {
         let mut rest = Vec::new();
         let json = serde_json::to_vec(&(&self.manifest, &self.kept_state));
@@ -106,10 +106,11 @@ impl Progress {
             return None;
         }
         let keys = key.cloned().map(Keys::from).unwrap_or_default();
-        let opener = keys.opener(String::new(), header.encryption.as_ref(), &authenticated(name));
-        let mut rest = opener.ok()?.open(0, 0, file).ok()?;
+        let decryptor = keys.decryptor(String::new(), header.encryption.as_ref(), &authenticated(name));
+        let mut rest = decryptor.ok()?.open(0, 0, file).ok()?;
         let (manifest, kept_state): (Manifest, _) = serde_json::from_slice(&frames::take(&mut rest)?).ok()?;
-        let fits = manifest.name == name && manifest.format == format::NEWEST && manifest.shards.len() == 1;
+        let fits =
+            manifest.name == name && manifest.format == format::FORMAT_MAX && manifest.shards.len() == 1;
         fits.then_some(Progress {
             manifest,
             kept_state,
@@ -127,7 +128,7 @@ impl Place {
     /// this key, or some of its files are gone.
     pub async fn progress(&self, name: &str, key: Option<&Key>) -> Result<Option<Progress>, BackupError> {
         let file = match self.store.read_newest(name, PROGRESS).await {
-            Err(error) if error.is_of_one_backup() => None,
+            Err(error) if error.affects_one_backup() => None,
             other => other?,
         };
         let (name, key) = (name.to_owned(), key.cloned());

@@ -9,10 +9,10 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_consensus::first_row;
 
 use crate::format::{Format, PARTS_AT_ONCE};
-use crate::key::{Keys, Opener};
+use crate::key::{Decryptor, Keys};
 use crate::manifest::{Manifest, StoredFile};
 use crate::place::Place;
-use crate::workers::ahead;
+use crate::workers::spawn_eager;
 use crate::{BackupError, frames};
 
 /// Number of files that are fetched at the same time.
@@ -20,14 +20,14 @@ const FILES_AT_ONCE: usize = 4;
 
 /// Reads the chunks of a backup. Each file is compared with its hash in the manifest.
 #[derive(Clone)]
-pub struct Reader(Arc<Files>);
+pub struct Reader(Arc<BackupFiles>);
 
-struct Files {
+struct BackupFiles {
     place: Place,
     name: String,
     format: Format,
     files: Vec<StoredFile>,
-    opener: Opener,
+    decryptor: Decryptor,
 }
 
 impl Reader {
@@ -38,12 +38,12 @@ impl Reader {
     pub fn new(place: &Place, manifest: &Manifest, keys: &Keys) -> Result<Self, BackupError> {
         let shard = manifest.shard()?;
         let what = format!("backup {}", manifest.name);
-        Ok(Reader(Arc::new(Files {
+        Ok(Reader(Arc::new(BackupFiles {
             place: place.clone(),
             name: manifest.name.clone(),
-            format: Format::numbered(manifest.format),
+            format: Format::from_number(manifest.format),
             files: shard.files.clone(),
-            opener: keys.opener(what, manifest.encryption.as_ref(), &shard.authenticated())?,
+            decryptor: keys.decryptor(what, manifest.encryption.as_ref(), &shard.authenticated())?,
         })))
     }
 
@@ -51,12 +51,12 @@ impl Reader {
     pub fn chunks(&self, first: usize) -> BoxStream<'static, Result<(Bytes, u64), BackupError>> {
         let (fetcher, unpacker) = (self.clone(), self.clone());
         let files = stream::iter(first..self.0.files.len());
-        let files = files.map(move |number| ahead(fetcher.clone().parts(number)));
+        let files = files.map(move |number| spawn_eager(fetcher.clone().read_parts(number)));
         let parts = files.buffered(FILES_AT_ONCE);
         let parts = parts.map_ok(|parts| stream::iter(parts).map(Ok)).try_flatten();
         let unpack = move |part: Result<Bytes, BackupError>| {
             let reader = unpacker.clone();
-            ahead(async move {
+            spawn_eager(async move {
                 let part = part?;
                 let stored_bytes = part.len() as u64;
                 Ok((reader.unpack(part).await?, stored_bytes))
@@ -65,13 +65,13 @@ impl Reader {
         parts.map(unpack).buffered(PARTS_AT_ONCE).boxed()
     }
 
-    /// The number of the last file that does not begin behind the row with this name. Rows are
-    /// sorted, so this reads only about 15 of the files of a terabyte.
+    /// The number of the last file whose first row is not after `row`. Rows are sorted, so a binary
+    /// search reads only about 15 of the files of a terabyte.
     pub async fn file_with(&self, row: &Bytes) -> Result<usize, BackupError> {
         let (mut found, mut behind) = (0, self.0.files.len());
         while behind - found > 1 {
             let middle = found.midpoint(behind);
-            let first = match self.clone().parts(middle).await?.into_iter().next() {
+            let first = match self.clone().read_parts(middle).await?.into_iter().next() {
                 Some(part) => first_row(self.unpack(part).await?)?,
                 None => None,
             };
@@ -85,7 +85,7 @@ impl Reader {
     }
 
     /// The chunks of a file, in their stored form. `number` is its position in the manifest.
-    pub(crate) async fn parts(self, number: usize) -> Result<Vec<Bytes>, BackupError> {
+    pub(crate) async fn read_parts(self, number: usize) -> Result<Vec<Bytes>, BackupError> {
         let (place, file) = (&self.0.place, &self.0.files[number]);
         let Some(content) = place.store.read(&self.0.name, &file.name, None).await? else {
             return Err(self.damaged(format!("the file {} is missing", file.name)));
@@ -101,12 +101,12 @@ impl Reader {
         }
         let content = self
             .0
-            .opener
+            .decryptor
             .open(number as u32, file.nonce.unwrap_or(0), content)?;
-        frames::all(content).ok_or_else(|| self.damaged("a file ends in the middle of a chunk".into()))
+        frames::split(content).ok_or_else(|| self.damaged("a file ends in the middle of a chunk".into()))
     }
 
-    /// The chunk that has this stored form.
+    /// Decompresses a stored chunk.
     pub(crate) async fn unpack(&self, part: Bytes) -> Result<Bytes, BackupError> {
         let format = self.0.format;
         let chunk = self.0.place.workers.run(move || format.unpack(&[part])).await;

@@ -6,7 +6,7 @@ use holdfast_types::Millis;
 use crate::manifest::Manifest;
 use crate::place::Place;
 use crate::time::scheduled_time;
-use crate::{BackupError, LogArchive, Start};
+use crate::{BackupError, LogArchive, StartRecord};
 
 /// An interrupted backup is deleted if nothing was written to it for this long: a day.
 const ABANDONED_MS: u64 = 86_400_000;
@@ -18,19 +18,20 @@ const STATE_AGE_MS: u64 = 86_400_000;
 pub struct Deletion {
     /// The names of the deleted backups.
     pub deleted: Vec<String>,
-    /// Why other things that should be gone are still there.
+    /// Why other expired files could not be deleted.
     pub problems: Vec<BackupError>,
 }
 
 /// Deletes the scheduled backups and the archived log that are not needed to restore the cluster to
-/// any moment after `keep_from`. Also deletes scheduled backups that were interrupted and had no
-/// write in the day before `now`. What cannot be deleted does not keep the rest from being deleted.
+/// any point in time after `keep_from`. Also deletes scheduled backups that were interrupted and
+/// had no write in the day before `now`. What cannot be deleted does not keep the rest from being
+/// deleted.
 ///
 /// The newest backup is always kept. Backups that were not made by the schedule are never deleted.
 /// Neither are those that cannot be read, because they may be of another cluster.
 ///
 /// # Errors
-/// If the place cannot be examined.
+/// If the backup location cannot be examined.
 pub async fn delete_expired(
     place: &Place,
     (cluster_id, is_restored): (&str, bool),
@@ -41,7 +42,7 @@ pub async fn delete_expired(
     for name in place.scheduled().await? {
         match place.manifest(&name).await {
             Ok(mut manifest) if manifest.cluster_id == cluster_id => {
-                // The lists of files of all backups would take much memory.
+                // Drop the file lists, because those of all backups would take much memory.
                 manifest
                     .shards
                     .iter_mut()
@@ -54,13 +55,13 @@ pub async fn delete_expired(
                     unwanted.push(name);
                 }
             }
-            // The backup of another cluster, or none.
+            // Another cluster's backup, or a directory that is no backup.
             Ok(_) | Err(BackupError::NotFound { .. } | BackupError::Invalid(_)) => {}
-            Err(error) if error.is_of_one_backup() => unreadable.push((name, error)),
+            Err(error) if error.affects_one_backup() => unreadable.push((name, error)),
             Err(error) => return Err(error),
         }
     }
-    let (expired, kept) = complete.split_at(expired(&complete, keep_from));
+    let (expired, kept) = complete.split_at(count_expired(&complete, keep_from));
     unwanted.extend(expired.iter().map(|manifest| manifest.name.clone()));
     let mut deletion = Deletion::default();
     for name in unwanted {
@@ -90,8 +91,9 @@ pub async fn delete_expired(
     // A restore of a related cluster reads this one's bans, also those before its first backup.
     if is_restored || place.has_origin(cluster_id).await? {
         needed_from = needed_from.min(keep_from);
-        // Receipts go by the log, so the start must not outlast it.
-        if let Err(error) = Start::new(place, cluster_id).delete_before(keep_from).await {
+        // Erasure receipts go by the age of the archived log, so the start record must not outlast
+        // the log.
+        if let Err(error) = StartRecord::new(place, cluster_id).delete_before(keep_from).await {
             deletion.problems.push(error);
             return Ok(deletion);
         }
@@ -114,7 +116,7 @@ pub async fn delete_expired(
 
 /// How many of the oldest backups are no longer needed, because a later one is from before
 /// `keep_from` too. `backups` are sorted by time.
-fn expired(backups: &[Manifest], keep_from: Millis) -> usize {
+fn count_expired(backups: &[Manifest], keep_from: Millis) -> usize {
     let is_old = |manifest: &Manifest| {
         let time = manifest.shard().ok().and_then(|shard| shard.time());
         time.is_some_and(|time| time <= keep_from)

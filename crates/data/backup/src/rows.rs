@@ -7,12 +7,13 @@ use bytes::Bytes;
 use holdfast_storage::engine::{Direction, EngineError, Row, View};
 use holdfast_types::Family;
 
-/// They answer for any family.
+/// An in-memory [`View`] that ignores the column family.
 #[derive(Clone, Default)]
 pub struct Rows(BTreeMap<Bytes, Bytes>);
 
 impl Rows {
-    /// Copies the bytes, because a part of a file would keep all of it in memory.
+    /// Sets or deletes a row. Copies the bytes, because a slice of a file would keep the whole file
+    /// in memory.
     pub fn set(&mut self, key: &[u8], value: Option<&[u8]>) {
         match value {
             Some(value) => self

@@ -10,35 +10,36 @@ use holdfast_types::Family;
 
 use crate::{BackupError, Reader};
 
-/// A family, and the placement and slot with which its keys begin. In the meta family, these bytes
-/// are the shard.
-pub type Head = (Family, [u8; 4]);
-/// The head of the chunk that ends a backup.
-const END: Head = (Family::RaftMeta, [0; 4]);
+/// A column family, and the first four bytes of a key: its placement and slot. In the meta family,
+/// these bytes are the shard.
+pub type KeyPrefix = (Family, [u8; 4]);
+/// The key prefix of the chunk that ends a backup.
+const END_PREFIX: KeyPrefix = (Family::RaftMeta, [0; 4]);
 
-/// The head of a row.
-pub fn head(family: Family, key: &[u8]) -> Head {
+/// The column family and key prefix of a row.
+pub fn head(family: Family, key: &[u8]) -> KeyPrefix {
     (family, key.first_chunk().copied().unwrap_or_default())
 }
 
-/// Gives `take` each row with one of these sorted heads. Returns the number of files read.
+/// Calls `take` with each row that has one of the sorted prefixes in `wanted`. Returns the number
+/// of files read.
 ///
 /// # Errors
 /// If a file cannot be read.
 pub async fn search(
     reader: &Reader,
     files: usize,
-    wanted: &[Head],
+    wanted: &[KeyPrefix],
     mut take: impl FnMut(Family, &Row),
 ) -> Result<u64, BackupError> {
     bisect(0..files, wanted, async |file| {
-        let parts = reader.clone().parts(file).await?;
+        let parts = reader.clone().read_parts(file).await?;
         let mut read = async |at: usize| {
             let Some(part) = parts.get(at) else {
-                return Ok((END, END));
+                return Ok((END_PREFIX, END_PREFIX));
             };
             let Some((family, rows)) = chunk_rows(reader.unpack(part.clone()).await?)? else {
-                return Ok((END, END));
+                return Ok((END_PREFIX, END_PREFIX));
             };
             let of = |row: &Row| head(family, &row.0);
             let found = rows.iter().filter(|row| wanted.binary_search(&of(row)).is_ok());
@@ -51,31 +52,33 @@ pub async fn search(
             return Ok(first);
         }
         let last = read(parts.len() - 1).await?;
-        bisect(1..parts.len() - 1, up_to(from(wanted, first.1), last.0), read).await?;
+        let inner = at_most(at_least(wanted, first.1), last.0);
+        bisect(1..parts.len() - 1, inner, read).await?;
         Ok((first.0, last.1))
     })
     .await
 }
 
-/// Reads the parts that may have a wanted head, and counts them. `read` returns the first and the
-/// last head of a part.
+/// Reads the parts that may have a wanted key prefix, and counts them. `read` returns the first and
+/// the last prefix of a part.
 async fn bisect(
     parts: Range<usize>,
-    wanted: &[Head],
-    mut read: impl AsyncFnMut(usize) -> Result<(Head, Head), BackupError>,
+    wanted: &[KeyPrefix],
+    mut read: impl AsyncFnMut(usize) -> Result<(KeyPrefix, KeyPrefix), BackupError>,
 ) -> Result<u64, BackupError> {
     let (mut open, mut count) = (vec![(parts, wanted, None)], 0);
     while let Some((parts, wanted, neighbour)) = open.pop() {
         let at = match wanted.first().filter(|_| !parts.is_empty()) {
             None => continue,
-            // This family is small, and the last one.
+            // The meta family is small, and sorts last.
             Some((Family::Meta, _)) => parts.end - 1,
             Some(_) => neighbour.unwrap_or(parts.start.midpoint(parts.end)),
         };
         let (first, last) = read(at).await?;
         count += 1;
-        // The rest of a slot at the edge of a part needs no search.
-        let (before, after) = (up_to(wanted, first), from(wanted, last));
+        // A slot that reaches the edge of a part continues in the neighbouring part, so no
+        // bisection is needed.
+        let (before, after) = (at_most(wanted, first), at_least(wanted, last));
         open.push((at + 1..parts.end, after, (after == [last]).then_some(at + 1)));
         open.push((
             parts.start..at,
@@ -86,11 +89,11 @@ async fn bisect(
     Ok(count)
 }
 
-fn from(heads: &[Head], first: Head) -> &[Head] {
+fn at_least(heads: &[KeyPrefix], first: KeyPrefix) -> &[KeyPrefix] {
     &heads[heads.partition_point(|one| *one < first)..]
 }
 
-fn up_to(heads: &[Head], last: Head) -> &[Head] {
+fn at_most(heads: &[KeyPrefix], last: KeyPrefix) -> &[KeyPrefix] {
     &heads[..heads.partition_point(|one| *one <= last)]
 }
 

@@ -1,5 +1,6 @@
-//! What a replacement began with. Its log lacks what the restore has repeated or spared, so a later
-//! restore needs this to tell what the first change of an account has done.
+//! The *start record* of a restored cluster: the restrictions that its accounts began with. Its log
+//! lacks what the restore has re-applied or spared, so a later restore needs this record to tell
+//! what the first change of an account has done.
 //!
 //! ```text
 //! start-CLUSTER/FIRST-LAST-END-TIME   the entries FIRST to LAST, in the form of the archived log
@@ -17,32 +18,32 @@ pub(crate) const DIRECTORY: &str = "start-";
 /// A file is written once it has this many bytes of entries.
 const FILE_BYTES: usize = 4 << 20;
 
-/// The start of one cluster.
-pub struct Start {
+/// The start record of one restored cluster.
+pub struct StartRecord {
     archive: LogArchive,
 }
 
-/// Stores the entries of one attempt.
+/// Writes the start record of one restore attempt.
 pub struct StartWriter<'s> {
     archive: &'s LogArchive,
     key: Option<&'s Key>,
-    /// The next file, so far.
+    /// The name of the file that is being filled.
     file: LogFile,
     entries: Vec<Bytes>,
     bytes: usize,
 }
 
-impl Start {
-    /// That of this cluster, which may not exist.
+impl StartRecord {
+    /// The start record of this cluster, which may not exist.
     pub fn new(place: &Place, cluster_id: &str) -> Self {
         let archive = LogArchive::in_directory(place, format!("{DIRECTORY}{cluster_id}"));
-        Start { archive }
+        StartRecord { archive }
     }
 
-    /// Begins an attempt, which counts as later than all that are stored.
+    /// Begins a new start record, which supersedes those of earlier restore attempts.
     ///
     /// # Errors
-    /// If the place cannot be reached.
+    /// If the backup location cannot be reached.
     pub async fn begin<'s>(
         &'s self,
         key: Option<&'s Key>,
@@ -64,10 +65,10 @@ impl Start {
         })
     }
 
-    /// The files of the last attempt. `None`: there is none, or it is not whole.
+    /// The files of the last restore attempt. `None`: there are none, or they are incomplete.
     ///
     /// # Errors
-    /// If the place cannot be reached.
+    /// If the backup location cannot be reached.
     pub async fn files(&self) -> Result<Option<Vec<LogFile>>, BackupError> {
         let mut files = self.archive.files().await?;
         let time = files.iter().map(|file| file.time).max();
@@ -81,19 +82,19 @@ impl Start {
     /// The entries of a file.
     ///
     /// # Errors
-    /// Also if it is damaged, or its key is missing.
+    /// Also if the file is damaged, or its key is missing.
     pub async fn read(&self, file: LogFile, keys: &Keys) -> Result<Vec<Bytes>, BackupError> {
         let mut entries = self.archive.read(file, keys).await?.entries;
         entries.retain(|entry| !entry.is_empty());
         Ok(entries)
     }
 
-    /// Whether the place has any file of it.
+    /// Whether the backup location has any file of this start record.
     pub(crate) async fn exists(&self) -> Result<bool, BackupError> {
         Ok(!self.archive.files().await?.is_empty())
     }
 
-    /// Deletes it if it is older than this time.
+    /// Deletes the files of the start record that are older than this time.
     pub(crate) async fn delete_before(&self, time: Millis) -> Result<(), BackupError> {
         match self.exists().await? {
             true => self.archive.delete(|file| file.time < time).await,
@@ -106,7 +107,7 @@ impl StartWriter<'_> {
     /// Adds an entry, which must not be empty.
     ///
     /// # Errors
-    /// If the place cannot be written.
+    /// If the backup location cannot be written.
     pub async fn add(&mut self, entry: Bytes) -> Result<(), BackupError> {
         if self.bytes >= FILE_BYTES {
             self.write().await?;
@@ -116,20 +117,20 @@ impl StartWriter<'_> {
         Ok(())
     }
 
-    /// Makes the attempt whole.
+    /// Writes the last file, which marks the record as complete.
     ///
     /// # Errors
-    /// If the place cannot be written.
+    /// If the backup location cannot be written.
     pub async fn finish(mut self) -> Result<(), BackupError> {
         self.file.last_term = 1;
         self.write().await?;
-        self.archive.share().await
+        self.archive.grant_access().await
     }
 
-    /// Leaves the attempt incomplete, so that no earlier one counts either.
+    /// Leaves the record incomplete, so that no earlier attempt's record counts either.
     ///
     /// # Errors
-    /// If the place cannot be written.
+    /// If the backup location cannot be written.
     pub async fn abandon(mut self) -> Result<(), BackupError> {
         match self.archive.files().await?.is_empty() {
             true => Ok(()),
@@ -161,7 +162,7 @@ mod tests {
     async fn only_a_whole_last_attempt_counts() {
         let folder = tempfile::tempdir().unwrap();
         let place = Place::open(folder.path().to_str().unwrap()).unwrap();
-        let start = Start::new(&place, "c");
+        let start = StartRecord::new(&place, "c");
         let attempt = async |byte: u8, finishes: bool| {
             let mut writer = start.begin(None, Millis(5)).await.unwrap();
             for _ in 0..3 {

@@ -1,13 +1,14 @@
-//! Whether a cluster has stopped, and its place has all that it acknowledged.
+//! The shutdown records of voters. They show whether a cluster has stopped, and its backup location
+//! has every write that it acknowledged.
 //!
 //! ```text
 //! stops-CLUSTER/NODE   how far a stopped voter has archived; `null` once it has started again
 //! ```
 //!
 //! A write is acknowledged by a node that has applied it, and after a majority has logged it. So
-//! the place has all writes once each voter has archived what it applied, in any order. The same
-//! holds once the whole logs of half of the voters are archived, because each majority has one of
-//! them.
+//! the backup location has all writes once each voter has archived what it applied, in any order.
+//! The same holds once the whole logs of half of the voters are archived, because each majority has
+//! one of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,41 +19,41 @@ use crate::{BackupError, Place};
 
 const DIRECTORY: &str = "stops-";
 
-/// What the place has of a stopped voter. The ledger has all erasures up to there, and so has the
-/// archived log if the cluster keeps one.
+/// How far a stopped voter has archived. The ledger has all erasures up to that entry, and so has
+/// the archived log if the cluster keeps one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stop {
+pub struct StopRecord {
     /// The last entry that the node has applied.
     pub log_index: u64,
-    /// The log clock after that entry.
+    /// The log clock after the entry at `log_index`.
     pub log_time: Millis,
-    /// Whether its log has no later entry.
+    /// Whether the node's Raft log has no later entry.
     pub is_whole_log: bool,
     /// The voters. During a change of members, these are the old and the new ones.
     pub voter_sets: Vec<Vec<NodeId>>,
 }
 
-/// The stops of one cluster in one place.
-pub struct Stops {
+/// The shutdown records of one cluster's voters in one backup location.
+pub struct StopRecords {
     place: Place,
     directory: String,
 }
 
-impl Stops {
-    /// Those of this cluster, which may have none.
+impl StopRecords {
+    /// The shutdown records of this cluster, which may have none.
     pub fn new(place: &Place, cluster_id: &str) -> Self {
-        Stops {
+        StopRecords {
             place: place.clone(),
             directory: format!("{DIRECTORY}{cluster_id}"),
         }
     }
 
-    /// Notes that a node has stopped.
-    pub async fn note(&self, node: NodeId, stop: &Stop) -> Result<(), BackupError> {
+    /// Records that a node has shut down.
+    pub async fn record(&self, node: NodeId, stop: &StopRecord) -> Result<(), BackupError> {
         self.write(node, Some(stop)).await
     }
 
-    /// Takes a node's note back. Without a note, nothing is written.
+    /// Withdraws a node's shutdown record. If it has none, nothing is written.
     pub async fn withdraw(&self, node: NodeId) -> Result<(), BackupError> {
         match self.read(node).await? {
             Some(_) => self.write(node, None).await,
@@ -60,39 +61,38 @@ impl Stops {
         }
     }
 
-    /// Lets the nodes withdraw a note that another user has written.
-    pub async fn share(&self) -> Result<(), BackupError> {
-        self.place.store.share(&self.directory).await
+    /// Lets the nodes overwrite a shutdown record that another user has written.
+    pub async fn grant_access(&self) -> Result<(), BackupError> {
+        self.place.store.grant_access(&self.directory).await
     }
 
-    /// The stop with the last entry, if the cluster can have acknowledged no later one.
-    pub(crate) async fn last(&self) -> Result<Option<Stop>, BackupError> {
+    /// The shutdown record with the highest log index, if the cluster cannot have acknowledged a
+    /// later entry.
+    pub(crate) async fn last(&self) -> Result<Option<StopRecord>, BackupError> {
         let mut all = BTreeMap::new();
         for name in self.place.files(&self.directory).await? {
             if let Ok(node) = name.parse() {
                 all.extend(self.read(node).await?.map(|stop| (node, stop)));
             }
         }
-        Ok(last_of(&all).cloned())
+        Ok(final_stop(&all).cloned())
     }
 
-    /// A note that cannot be understood proves nothing, like a missing one.
-    async fn read(&self, node: NodeId) -> Result<Option<Stop>, BackupError> {
+    /// Reads a node's shutdown record. One that cannot be decoded counts as missing.
+    async fn read(&self, node: NodeId) -> Result<Option<StopRecord>, BackupError> {
         let name = node.to_string();
         let found = self.place.store.read_newest(&self.directory, &name).await?;
         Ok(found.and_then(|(text, _)| serde_json::from_slice(&text).ok().flatten()))
     }
 
-    async fn write(&self, node: NodeId, stop: Option<&Stop>) -> Result<(), BackupError> {
+    async fn write(&self, node: NodeId, stop: Option<&StopRecord>) -> Result<(), BackupError> {
         let (name, text) = (node.to_string(), serde_json::json!(stop).to_string());
-        self.place
-            .store
-            .rewrite(&self.directory, &name, text.into())
-            .await
+        let store = &self.place.store;
+        store.rewrite(&self.directory, &name, text.into()).await
     }
 }
 
-fn last_of(all: &BTreeMap<NodeId, Stop>) -> Option<&Stop> {
+fn final_stop(all: &BTreeMap<NodeId, StopRecord>) -> Option<&StopRecord> {
     let last = all.values().max_by_key(|stop| stop.log_index)?;
     let whole = all.iter().filter(|(_, stop)| stop.is_whole_log);
     let whole: BTreeSet<NodeId> = whole.map(|(node, _)| *node).collect();
@@ -110,7 +110,7 @@ mod tests {
     #[test]
     fn a_note_keeps_its_form() {
         let stored = r#"{"log_index":7,"log_time":9,"is_whole_log":true,"voter_sets":[[1,2,3]]}"#;
-        let stop: Stop = serde_json::from_str(stored).unwrap();
+        let stop: StopRecord = serde_json::from_str(stored).unwrap();
         assert_eq!(serde_json::to_string(&stop).unwrap(), stored);
     }
 
@@ -118,7 +118,7 @@ mod tests {
     fn an_end_needs_all_voters_or_the_whole_logs_of_half() {
         let end = |sets: &[&[NodeId]], stopped: &[(NodeId, u64, bool)]| {
             let stop = |&(node, log_index, is_whole_log): &(NodeId, u64, bool)| {
-                let stop = Stop {
+                let stop = StopRecord {
                     log_index,
                     log_time: Millis(0),
                     is_whole_log,
@@ -126,7 +126,7 @@ mod tests {
                 };
                 (node, stop)
             };
-            last_of(&stopped.iter().map(stop).collect()).map(|stop| stop.log_index)
+            final_stop(&stopped.iter().map(stop).collect()).map(|stop| stop.log_index)
         };
         let three: &[&[NodeId]] = &[&[1, 2, 3]];
         assert_eq!(end(three, &[]), None);

@@ -1,17 +1,17 @@
 //! The files of a folder or a bucket.
 //!
-//! Every request goes through [`Store::ask`], which repeats it as long as the [`Patience`] allows.
-//! So every request here must be safe to repeat, also if only its answer was lost. A simulation
+//! Every request goes through [`Store::retry`], which retries it as long as the [`RetryPolicy`]
+//! allows. So every request here must be idempotent, because its response may be lost. A simulation
 //! keeps everything in memory.
 
 #[cfg(not(madsim))]
 mod bucket;
-mod changing;
 #[cfg(not(madsim))]
 mod folder;
-mod patience;
 #[cfg(not(madsim))]
 mod real;
+mod retry;
+mod rewrite;
 #[cfg(madsim)]
 mod simulated;
 
@@ -25,20 +25,20 @@ use holdfast_types::Millis;
 use object_store::path::Path;
 use object_store::{Error, GetOptions, ListResult, ObjectMeta, ObjectStore, PutMode, PutPayload};
 
-pub use self::patience::{Clock, Patience};
 #[cfg(not(madsim))]
 pub(crate) use self::real::create_folder;
 #[cfg(not(madsim))]
 use self::real::{Medium, open};
+pub use self::retry::{Clock, RetryPolicy};
 #[cfg(madsim)]
 pub(crate) use self::simulated::create_folder;
 #[cfg(madsim)]
 use self::simulated::{Medium, open};
 use crate::BackupError;
-use crate::error::{StoreError, Trouble};
+use crate::error::{Fault, StoreError};
 
 /// S3 deletes at most this many files in one request.
-const DELETES: usize = 1_000;
+const DELETE_BATCH_MAX: usize = 1_000;
 
 /// A client of a folder or a bucket.
 type Client = Arc<dyn ObjectStore>;
@@ -47,31 +47,31 @@ type Client = Arc<dyn ObjectStore>;
 pub type Variables = std::collections::BTreeMap<String, String>;
 
 /// A folder or a bucket that was just opened.
-struct Opened {
+struct Backend {
     client: Client,
     /// A client that uses neither checksums nor bulk deletes, which some services lack.
     basic_client: Option<Client>,
     /// The common prefix of all files.
     root: Path,
     medium: Medium,
-    versions: Versions,
+    versions: Versioning,
 }
 
-/// How it is known whether a place keeps deleted files.
+/// How it is known whether a backup location keeps deleted files.
 #[derive(Clone, Copy)]
 #[cfg_attr(madsim, allow(dead_code))]
-enum Versions {
-    /// It does if an answer names a version.
-    Shown,
-    /// It may, and no answer would show that.
+enum Versioning {
+    /// The bucket keeps deleted files if a response names a version.
+    Reported,
+    /// The bucket may keep deleted files, and no response would show that.
     Assumed,
-    /// It does not.
+    /// Deleted files are gone.
     RuledOut,
 }
 
-/// What the answers have shown about a bucket.
+/// The properties of a bucket that its responses have revealed so far.
 #[derive(Default)]
-struct Learned {
+struct BucketTraits {
     has_answered: AtomicBool,
     keeps_versions: AtomicBool,
     lacks_checksums: AtomicBool,
@@ -81,11 +81,11 @@ struct Learned {
 /// A folder or a bucket. A file has a directory and a name.
 #[derive(Clone)]
 pub(crate) struct Store {
-    opened: Arc<Opened>,
-    learned: Arc<Learned>,
-    /// The place as the user wrote it.
+    opened: Arc<Backend>,
+    learned: Arc<BucketTraits>,
+    /// The backup location as the user wrote it.
     pub(crate) shown: String,
-    pub(crate) patience: Patience,
+    pub(crate) retries: RetryPolicy,
 }
 
 impl std::fmt::Debug for Store {
@@ -101,14 +101,14 @@ impl Store {
             opened: Arc::new(open(place, variables)?),
             learned: Arc::default(),
             shown: place.trim_end_matches('/').to_owned(),
-            patience: Patience::default(),
+            retries: RetryPolicy::default(),
         })
     }
 
-    /// The same store, for requests that are not worth a long wait.
-    pub(crate) fn briefly(&self) -> Self {
+    /// The same store, with retries that give up after a few seconds.
+    pub(crate) fn fail_fast(&self) -> Self {
         Store {
-            patience: self.patience.clone().brief(),
+            retries: self.retries.clone().brief(),
             ..self.clone()
         }
     }
@@ -116,13 +116,14 @@ impl Store {
     /// Whether the bucket keeps deleted files as old versions, or may do so unseen.
     pub(crate) fn keeps_versions(&self) -> bool {
         match self.opened.versions {
-            Versions::Shown => self.learned.keeps_versions.load(Ordering::Relaxed),
-            Versions::Assumed => true,
-            Versions::RuledOut => false,
+            Versioning::Reported => self.learned.keeps_versions.load(Ordering::Relaxed),
+            Versioning::Assumed => true,
+            Versioning::RuledOut => false,
         }
     }
 
-    /// The name under which another process finds it, whatever its working directory.
+    /// The absolute path or URL under which another process finds the store, whatever its working
+    /// directory.
     pub(crate) fn location(&self) -> String {
         self.opened
             .medium
@@ -130,23 +131,23 @@ impl Store {
             .unwrap_or_else(|| self.shown.clone())
     }
 
-    /// Lets all who may use a folder use this directory and its files. A command may run as another
-    /// user than the nodes do.
-    pub(crate) async fn share(&self, directory: &str) -> Result<(), BackupError> {
-        let shared = self.opened.medium.share(directory).await;
+    /// Gives this directory and its files the owner and read permissions of the backup folder. A
+    /// command may run as another user than the nodes do.
+    pub(crate) async fn grant_access(&self, directory: &str) -> Result<(), BackupError> {
+        let shared = self.opened.medium.grant_access(directory).await;
         shared.map_err(|source| self.failed(&format!("let the nodes read {directory}"), source))
     }
 
-    /// The files and directories at the top, without what is in the directories.
-    pub(crate) async fn top(&self) -> Result<ListResult, BackupError> {
+    /// Lists the top-level files and directories, without recursion.
+    pub(crate) async fn list_root(&self) -> Result<ListResult, BackupError> {
         let root = &self.opened.root;
         let list = |client: Client| async move { client.list_with_delimiter(Some(root)).await };
-        self.ask("list the backups", None, list).await
+        self.retry("list the backups", None, list).await
     }
 
-    /// What `pick` takes from the files below a directory, in any order. With `after`, only from
-    /// those that sort after this name. A directory may have millions of files, so nothing else of
-    /// them is kept.
+    /// Lists the files below a directory, in any order, and keeps what `pick` returns. With
+    /// `after`, only the files that sort after this name. A directory may have millions of files,
+    /// so nothing else about them is kept.
     pub(crate) async fn list<T>(
         &self,
         directory: &str,
@@ -170,14 +171,14 @@ impl Store {
             }
             Ok(picked)
         };
-        self.ask(&format!("list {directory}"), None, picked).await
+        self.retry(&format!("list {directory}"), None, picked).await
     }
 
     /// The path of any file below a directory, from that directory. `None` if there is none.
     pub(crate) async fn any_file(&self, directory: &str) -> Result<Option<String>, BackupError> {
         let prefix = &self.directory(directory);
         let first = |client: Client| async move { client.list(Some(prefix)).try_next().await };
-        let first = self.ask(&format!("list {directory}"), None, first).await?;
+        let first = self.retry(&format!("list {directory}"), None, first).await?;
         Ok(first.map(|file| {
             let steps = file.location.prefix_match(prefix).into_iter().flatten();
             let steps: Vec<String> = steps.map(|step| step.as_ref().to_owned()).collect();
@@ -196,7 +197,8 @@ impl Store {
         Ok(found.map(|(content, _)| content))
     }
 
-    /// The same, with the time at which the file was written, by the clock of the folder or bucket.
+    /// Like [`Store::read`], but also returns when the file was written, by the clock of the folder
+    /// or bucket.
     pub(crate) async fn read_dated(
         &self,
         directory: &str,
@@ -219,7 +221,7 @@ impl Store {
                 Err(error) => Err(error),
             }
         };
-        self.ask(&format!("read {directory}/{file}"), None, get).await
+        self.retry(&format!("read {directory}/{file}"), None, get).await
     }
 
     /// Stores a file durably.
@@ -233,9 +235,9 @@ impl Store {
             .put(directory, file, content.clone(), PutMode::Overwrite)
             .await
         {
-            // A locked bucket refuses the repetition of a write whose answer was lost.
-            Err(error) if error.trouble() == Some(Trouble::Denied) => {
-                let stored = self.briefly().read(directory, file, None).await;
+            // A bucket with a retention lock refuses the retry of a write whose response was lost.
+            Err(error) if error.fault() == Some(Fault::Denied) => {
+                let stored = self.fail_fast().read(directory, file, None).await;
                 let is_there = stored.is_ok_and(|stored| stored == Some(content.into()));
                 if is_there { Ok(()) } else { Err(error) }
             }
@@ -254,7 +256,7 @@ impl Store {
         self.put(directory, file, content, PutMode::Create).await
     }
 
-    /// Like [`Store::create_if_absent`], if the place has that condition.
+    /// Like [`Store::create_if_absent`], but overwrites if conditional writes are not supported.
     pub(crate) async fn create(
         &self,
         directory: &str,
@@ -262,10 +264,8 @@ impl Store {
         content: PutPayload,
     ) -> Result<bool, BackupError> {
         match self.create_if_absent(directory, file, content.clone()).await {
-            // Not every service or file system has this condition.
-            Err(error) if !matches!(error.trouble(), Some(Trouble::Passing | Trouble::Unreachable)) => {
-                self.put(directory, file, content, PutMode::Overwrite).await
-            }
+            // Not every service or file system supports conditional writes.
+            Err(error) if !error.is_outage() => self.put(directory, file, content, PutMode::Overwrite).await,
             other => other,
         }
     }
@@ -287,12 +287,12 @@ impl Store {
             Ok(true)
         };
         let lacks = Some(&self.learned.lacks_checksums);
-        self.ask(&format!("write {directory}/{file}"), lacks, put).await
+        self.retry(&format!("write {directory}/{file}"), lacks, put).await
     }
 
     /// Deletes those of the files that exist.
     pub(crate) async fn delete(&self, directory: &str, files: &[String]) -> Result<(), BackupError> {
-        for files in files.chunks(DELETES) {
+        for files in files.chunks(DELETE_BATCH_MAX) {
             let delete = |client: Client| async move {
                 let paths: Vec<_> = files.iter().map(|file| Ok(self.path(directory, file))).collect();
                 let mut results = client.delete_stream(stream::iter(paths).boxed());
@@ -307,22 +307,22 @@ impl Store {
                 Ok(())
             };
             let lacks = Some(&self.learned.lacks_bulk_deletes);
-            self.ask(&format!("delete in {directory}"), lacks, delete).await?;
+            self.retry(&format!("delete in {directory}"), lacks, delete)
+                .await?;
         }
         Ok(())
     }
 
-    /// Deletes the parts of files whose writers were killed at least this long ago. Only folders
-    /// have them, and no list shows them.
-    pub(crate) async fn delete_parts(&self, directory: &str, age: Duration) -> Result<(), BackupError> {
-        let deleted = self.opened.medium.delete_parts(directory, age).await;
+    /// Deletes the partial files of writers that were killed at least `age` ago. Only folders have
+    /// such files, and no listing shows them.
+    pub(crate) async fn delete_partial(&self, directory: &str, age: Duration) -> Result<(), BackupError> {
+        let deleted = self.opened.medium.delete_partial(directory, age).await;
         deleted.map_err(|source| self.failed(&format!("delete in {directory}"), source))
     }
 
-    /// Repeats a request until it succeeds, is refused for good, or the patience is over. `lacks`
-    /// is given for a request that not every service understands, and says whether this one is
-    /// known not to.
-    async fn ask<T, F>(
+    /// Retries a request until it succeeds, fails permanently, or times out. `lacks` is given for a
+    /// request that needs an optional feature, and says whether this service is known to lack it.
+    async fn retry<T, F>(
         &self,
         what: &str,
         lacks: Option<&AtomicBool>,
@@ -331,7 +331,7 @@ impl Store {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let mut attempts = self.patience.begin();
+        let mut attempts = self.retries.begin();
         loop {
             let mut error = match self.attempt(lacks, &request).await {
                 Ok(answer) => {
@@ -341,8 +341,8 @@ impl Store {
                 Err(error) => error,
             };
             // The address is right if it has worked before.
-            if error.trouble == Trouble::Unreachable && self.learned.has_answered.load(Ordering::Relaxed) {
-                error.trouble = Trouble::Passing;
+            if error.fault == Fault::Unreachable && self.learned.has_answered.load(Ordering::Relaxed) {
+                error.fault = Fault::Transient;
             }
             let error = self.failed(what, error);
             if !attempts.wait(&error).await {
@@ -360,21 +360,21 @@ impl Store {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let Opened { client, medium, .. } = &*self.opened;
+        let Backend { client, medium, .. } = &*self.opened;
         medium.check().await?;
-        let explain = |error: Error| medium.explain(&error);
+        let classify = |error: Error| medium.classify(&error);
         let Some((lacks, basic)) = lacks.zip(self.opened.basic_client.as_ref()) else {
-            return request(client.clone()).await.map_err(explain);
+            return request(client.clone()).await.map_err(classify);
         };
         if lacks.load(Ordering::Relaxed) {
-            return request(basic.clone()).await.map_err(explain);
+            return request(basic.clone()).await.map_err(classify);
         }
-        match request(client.clone()).await.map_err(explain) {
-            Err(first) if first.trouble == Trouble::Refused => {
-                let second = request(basic.clone()).await.map_err(explain);
+        match request(client.clone()).await.map_err(classify) {
+            Err(first) if first.fault == Fault::Refused => {
+                let second = request(basic.clone()).await.map_err(classify);
                 lacks.store(second.is_ok(), Ordering::Relaxed);
                 second.map_err(|second| {
-                    if second.trouble == first.trouble {
+                    if second.fault == first.fault {
                         first
                     } else {
                         second
@@ -386,7 +386,7 @@ impl Store {
     }
 
     fn note_version(&self, version: Option<&str>) {
-        // A bucket without versions sends either none or this word.
+        // A bucket without versioning sends no version, or `null`.
         if version.is_some_and(|version| !["", "null"].contains(&version)) {
             self.learned.keeps_versions.store(true, Ordering::Relaxed);
         }

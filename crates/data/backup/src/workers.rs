@@ -40,7 +40,7 @@ impl std::fmt::Debug for Workers {
 
 /// Runs a future as a task, so that it goes on while its caller does something else. Dropping the
 /// result cancels it.
-pub fn ahead<T: Send + 'static>(
+pub fn spawn_eager<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
 ) -> impl Future<Output = T> + Send {
     let (task, result) = future.remote_handle();

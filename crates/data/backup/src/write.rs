@@ -1,9 +1,9 @@
 //! Writes a backup: files of bounded size, then the manifest.
 //!
-//! Chunks pass four steps, which all work at the same time. They are checked in order, compressed
-//! on several threads, and gathered into files. Several files are then encrypted and stored at
-//! once. Each step holds only a few items, so a slow place slows the reading down. Files count as
-//! stored in their order, so the [`Progress`] never has a hole.
+//! Chunks go through a pipeline of four stages. They are verified in order, compressed on several
+//! threads, and batched into files. Several files are then encrypted and stored at once. Each stage
+//! holds only a few items, so a slow backup location slows the reading down. Files count as stored
+//! in their order, so the [`Progress`] never has a hole.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::key::{Cipher, Key};
 use crate::manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text, random_number};
 use crate::place::PROGRESS;
 use crate::progress::Progress;
-use crate::reserved::Reserved;
+use crate::reservation::Reservation;
 use crate::workers::Workers;
 use crate::{BackupError, frames};
 
@@ -27,7 +27,8 @@ use crate::{BackupError, frames};
 const FILE_BYTES: (u64, u64) = (64 << 10, 16 << 20);
 /// Number of files that are stored at the same time.
 const FILES_AT_ONCE: usize = 4;
-/// The progress lists all files. So it is stored only when it lacks one file in this many.
+/// The progress file lists all files, so it is rewritten only when the new files are at least one
+/// in this many.
 const PROGRESS_EVERY: usize = 100;
 
 /// What the node said about the state that it is sending.
@@ -64,21 +65,21 @@ pub struct Source {
 
 /// A backup that is being written. It is complete only after [`Writer::write`] has succeeded.
 pub struct Writer<'r> {
-    reserved: &'r Reserved<'r>,
+    reserved: &'r Reservation<'r>,
     key: Option<Key>,
     progress: Progress,
 }
 
-/// A chunk or a file, and what follows from the rows up to its end.
+/// A chunk or a file, with the bookmark or summary of the rows up to its end.
 struct Piece<T> {
     content: T,
-    end: End,
+    end: PieceEnd,
 }
 
-enum End {
+enum PieceEnd {
     /// More rows may follow.
     At(Bookmark),
-    /// It is the last piece.
+    /// This is the last piece, with the summary of all rows.
     Whole(RowsSummary),
 }
 
@@ -86,7 +87,7 @@ type Pieces<'s, T, E> = BoxStream<'s, Result<Piece<T>, E>>;
 
 impl<'r> Writer<'r> {
     /// Begins to write the backup with this name.
-    pub fn begin(reserved: &'r Reserved<'r>, source: Source, key: Option<&Key>) -> Self {
+    pub fn begin(reserved: &'r Reservation<'r>, source: Source, key: Option<&Key>) -> Self {
         let format = Format::at_level(source.feature_level);
         let shard = ShardCopy {
             shard: source.shard,
@@ -126,7 +127,7 @@ impl<'r> Writer<'r> {
     }
 
     /// Continues a backup. `key` must be the one that `progress` was read with.
-    pub fn resume(reserved: &'r Reserved<'r>, mut progress: Progress, key: Option<&Key>) -> Self {
+    pub fn resume(reserved: &'r Reservation<'r>, mut progress: Progress, key: Option<&Key>) -> Self {
         reached!("backup.resumed");
         if planted!("backup-resumed-with-a-hole") {
             progress.manifest.shards[0].files.pop();
@@ -155,18 +156,18 @@ impl<'r> Writer<'r> {
     ) -> Result<Manifest, E> {
         let (reserved, manifest) = (self.reserved, &self.progress.manifest);
         let (workers, shard) = (&reserved.place.workers, &manifest.shards[0]);
-        let format = Format::numbered(manifest.format);
+        let format = Format::from_number(manifest.format);
         let cipher = self.key.as_ref().zip(manifest.encryption.as_ref());
         let cipher = cipher.map(|(key, encryption)| Arc::new(key.cipher(encryption, shard.authenticated())));
         let mut recorded = shard.files.len();
 
-        let chunks = checked(chunks.boxed(), self.progress.bookmark.clone(), workers);
-        let files = gathered(packed(chunks, format, workers), manifest.bytes());
+        let chunks = verify_chunks(chunks.boxed(), self.progress.bookmark.clone(), workers);
+        let files = batch_files(compress_chunks(chunks, format, workers), manifest.bytes());
         let stored = files.zip(stream::iter(recorded..)).map(move |(file, number)| {
             let cipher = cipher.clone();
             async move {
                 let Piece { content, end } = file?;
-                let content = store(reserved, format, cipher, number, content).await?;
+                let content = store_file(reserved, format, cipher, number, content).await?;
                 Ok::<_, E>(Piece { content, end })
             }
         });
@@ -174,38 +175,36 @@ impl<'r> Writer<'r> {
         loop {
             let file = stored.next().await.expect("the last file ends the loop")?;
             match file.end {
-                End::At(bookmark) => self.progress.bookmark = bookmark,
-                End::Whole(summary) => return Ok(self.complete(file.content, summary).await?),
+                PieceEnd::At(bookmark) => self.progress.bookmark = bookmark,
+                PieceEnd::Whole(summary) => return Ok(self.complete(file.content, summary).await?),
             }
             let files = &mut self.progress.manifest.shards[0].files;
             files.push(file.content);
             if self.progress.kept_state.is_some() && (files.len() - recorded) * PROGRESS_EVERY >= files.len()
             {
                 recorded = files.len();
-                self.record().await?;
+                self.save_progress().await?;
             }
             crash_point!("backup.file-stored").await;
         }
     }
 
     /// Stores the progress.
-    async fn record(&self) -> Result<(), BackupError> {
-        let Reserved { place, name, .. } = self.reserved;
+    async fn save_progress(&self) -> Result<(), BackupError> {
+        let Reservation { place, name, .. } = self.reserved;
         self.reserved.check().await?;
         let (progress, key) = (self.progress.clone(), self.key.clone());
         let content = place.workers.run(move || progress.encode(key.as_ref())).await;
-        // At worst, another process continues from an earlier file.
-        let _ = place
-            .store
-            .briefly()
-            .rewrite(name, PROGRESS, content.into())
-            .await;
+        // If this write fails, a resumed backup merely continues from an earlier file.
+        let store = place.store.fail_fast();
+        let _ = store.rewrite(name, PROGRESS, content.into()).await;
         Ok(())
     }
 
-    /// The last file is no part of the progress, because nothing may follow it.
+    /// Stores the manifest. The last file is never part of the progress, because nothing may follow
+    /// it.
     async fn complete(&self, last: StoredFile, summary: RowsSummary) -> Result<Manifest, BackupError> {
-        let Reserved { place, name, .. } = self.reserved;
+        let Reservation { place, name, .. } = self.reserved;
         let mut manifest = self.progress.manifest.clone();
         let shard = &mut manifest.shards[0];
         shard.files.push(last);
@@ -219,16 +218,18 @@ impl<'r> Writer<'r> {
         }
         place.complete(&manifest).await?;
         if self.progress.kept_state().is_some() {
-            // The credentials may not allow this. The file is then deleted with the backup.
-            let _ = place.store.briefly().delete(name, &[PROGRESS.into()]).await;
+            // The credentials may not allow deleting. The progress file is then deleted with the
+            // backup.
+            let _ = place.store.fail_fast().delete(name, &[PROGRESS.into()]).await;
         }
         Ok(manifest)
     }
 }
 
-/// Checks the chunks that follow a bookmark. The node's last chunk covers only these, so one that
-/// covers the whole state takes its place. The result ends with that chunk or with an error.
-fn checked<'s, E: From<BackupError> + Send + 's>(
+/// Verifies the chunks that follow a bookmark. The node's final chunk summarizes only these, so it
+/// is replaced by one that summarizes the whole state. The stream ends with that chunk or with an
+/// error.
+fn verify_chunks<'s, E: From<BackupError> + Send + 's>(
     chunks: BoxStream<'s, Result<Bytes, E>>,
     after: Bookmark,
     workers: &'s Workers,
@@ -243,20 +244,20 @@ fn checked<'s, E: From<BackupError> + Send + 's>(
             let check = move || (checks.add(chunk).map(Option::<&Bookmark>::cloned), checks);
             let found;
             (found, checks) = workers.run(check).await;
-            if let Some(end) = found.map_err(BackupError::from)?.map(End::At) {
+            if let Some(end) = found.map_err(BackupError::from)?.map(PieceEnd::At) {
                 return Ok(Some((Piece { content, end }, Some((chunks, checks)))));
             }
         }
         let (summary, content) = checks.finish().map_err(BackupError::from)?;
-        let end = End::Whole(summary);
+        let end = PieceEnd::Whole(summary);
         Ok(Some((Piece { content, end }, None)))
     });
     pieces.boxed()
 }
 
-/// Gives chunks their stored form. An error keeps its place in the order, so the chunks before it
-/// are still stored.
-fn packed<'s, E: Send + 's>(
+/// Compresses chunks. An error keeps its position in the stream, so the chunks before it are still
+/// stored.
+fn compress_chunks<'s, E: Send + 's>(
     chunks: Pieces<'s, Bytes, E>,
     format: Format,
     workers: &'s Workers,
@@ -269,15 +270,15 @@ fn packed<'s, E: Send + 's>(
     chunks.map(pack).buffered(PARTS_AT_ONCE).boxed()
 }
 
-/// Gathers chunks into files. `bytes` is the size of the files before them.
-fn gathered<'s, E: Send + 's>(chunks: Pieces<'s, Bytes, E>, bytes: u64) -> Pieces<'s, Vec<Bytes>, E> {
+/// Batches chunks into files. `bytes` is the size of the files before them.
+fn batch_files<'s, E: Send + 's>(chunks: Pieces<'s, Bytes, E>, bytes: u64) -> Pieces<'s, Vec<Bytes>, E> {
     let files = stream::try_unfold((chunks, bytes), |(mut chunks, mut bytes)| async move {
         let full = bytes + (bytes / 8).clamp(FILE_BYTES.0, FILE_BYTES.1);
         let mut content = Vec::new();
         while let Some(Piece { content: chunk, end }) = chunks.try_next().await? {
             bytes += chunk.len() as u64;
             content.push(chunk);
-            if bytes >= full || matches!(end, End::Whole(_)) || unlucky!("backup.file-ends-early") {
+            if bytes >= full || matches!(end, PieceEnd::Whole(_)) || unlucky!("backup.file-ends-early") {
                 return Ok(Some((Piece { content, end }, (chunks, bytes))));
             }
         }
@@ -287,8 +288,8 @@ fn gathered<'s, E: Send + 's>(chunks: Pieces<'s, Bytes, E>, bytes: u64) -> Piece
 }
 
 /// Encrypts and stores the file with this number.
-async fn store(
-    reserved: &Reserved<'_>,
+async fn store_file(
+    reserved: &Reservation<'_>,
     format: Format,
     cipher: Option<Arc<Cipher>>,
     number: usize,
@@ -297,7 +298,7 @@ async fn store(
     let name = reserved.file_name(number);
     let nonce = (cipher.is_some() && format != Format::Plain).then(random_number);
     let seal = move || {
-        let mut content = frames::joined(&chunks);
+        let mut content = frames::join(&chunks);
         drop(chunks);
         if let Some(cipher) = cipher {
             cipher.encrypt(number as u32, nonce.unwrap_or(0), &mut content);
@@ -310,7 +311,7 @@ async fn store(
         };
         (file, content)
     };
-    let Reserved { place, name, .. } = reserved;
+    let Reservation { place, name, .. } = reserved;
     let (file, content) = place.workers.run(seal).await;
     place.store.write(name, &file.name, content.into()).await?;
     Ok(file)

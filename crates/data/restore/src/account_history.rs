@@ -60,9 +60,9 @@ pub struct Scratch {
 /// Who has made a change, and when.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Author {
-    /// The log clock.
+    /// The log clock at the change.
     pub time: Millis,
-    /// `None`: releases before 0.3.0 did not store it.
+    /// The caller's name. `None`: releases before 0.3.0 did not store it.
     pub caller: Option<String>,
     /// The actor that the caller named. It may be empty.
     pub actor: String,
@@ -103,9 +103,9 @@ pub(crate) struct AccountHistory {
     root: Option<RootKeys>,
     /// When the cluster whose log is being read diverged from the restored state.
     pub(crate) fork: Millis,
-    /// The number of that log. All but the first are those of successors.
+    /// The number of the log that is being read. All logs but the first are those of successors.
     pub(crate) log: usize,
-    /// The entry that is being read.
+    /// The index of the log entry that is being read.
     index: u64,
     /// For each successor, the entry that it was restored to. `None`: that entry is not after the
     /// restored state.
@@ -176,7 +176,7 @@ impl AccountHistory {
         self.key_error.as_deref().unwrap_or(otherwise)
     }
 
-    /// The rows that were written later.
+    /// A view of the temporary store, which has the rows written after the restored state.
     pub(crate) fn view(&self) -> Arc<dyn View> {
         self.scratch.engine.view().into()
     }
@@ -216,7 +216,7 @@ impl AccountHistory {
     }
 
     /// Like [`Self::row`], for a sealed row. `None`: its data key is not open.
-    fn opened<K: Kind<Key = AccountId, Value: Default>>(
+    fn decrypted_row<K: Kind<Key = AccountId, Value: Default>>(
         &self,
         view: Option<&Arc<dyn View>>,
         realm: &SharedRealm,
@@ -267,7 +267,7 @@ impl AccountHistory {
         realm: &SharedRealm,
         id: &AccountId,
     ) -> Result<Option<Vec<Credential>>, EngineError> {
-        self.opened::<kind::Credentials>(view, realm, id)
+        self.decrypted_row::<kind::Credentials>(view, realm, id)
     }
 
     pub(crate) fn put(&self, family: Family, key: Bytes, value: Bytes) -> Result<(), EngineError> {
@@ -319,13 +319,13 @@ impl AccountHistory {
 
     /// The credentials that a merge in this view has brought to the survivor. `None`: that is not
     /// known, because the merge is final or the key is not open.
-    pub(crate) fn brought(
+    pub(crate) fn moved_credentials(
         &self,
         view: &Arc<dyn View>,
         realm: &SharedRealm,
         (merged, survivor): (&AccountId, &AccountId),
     ) -> Result<Option<Vec<Credential>>, EngineError> {
-        let remains = self.opened::<kind::Remains>(Some(view), realm, survivor)?;
+        let remains = self.decrypted_row::<kind::Remains>(Some(view), realm, survivor)?;
         let own = remains
             .into_iter()
             .flatten()
@@ -339,7 +339,7 @@ impl AccountHistory {
 }
 
 /// Whether `all` has a restriction with the code of `other` that does not end earlier.
-pub(crate) fn lasts_as_long(all: &[Restriction], other: &Restriction) -> bool {
+pub(crate) fn covers_restriction(all: &[Restriction], other: &Restriction) -> bool {
     let end = |one: &Restriction| one.expire_time.unwrap_or(Millis(u64::MAX));
     all.iter()
         .any(|one| one.code == other.code && end(one) >= end(other))
@@ -348,7 +348,7 @@ pub(crate) fn lasts_as_long(all: &[Restriction], other: &Restriction) -> bool {
 /// Adds those of `others` that `all` lacks, or has with an earlier end.
 pub(crate) fn add_stricter(all: &mut Vec<Restriction>, others: &[Restriction]) {
     for other in others {
-        if !lasts_as_long(all, other) {
+        if !covers_restriction(all, other) {
             all.retain(|one| one.code != other.code);
             all.push(other.clone());
         }
@@ -364,7 +364,7 @@ fn is_sealed<T>(read: &Result<T, EngineError>) -> bool {
 }
 
 /// The last change of each caller and actor, oldest first.
-pub(crate) fn distinct(mut all: Vec<Author>) -> Vec<Author> {
+pub(crate) fn latest_per_author(mut all: Vec<Author>) -> Vec<Author> {
     all.sort_by_key(|one| one.time);
     let last = all
         .into_iter()

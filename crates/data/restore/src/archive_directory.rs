@@ -4,13 +4,14 @@
 use std::sync::Arc;
 
 use holdfast_backup::{
-    BackupError, Format, Keys, Ledger, Life, LogArchive, LogContent, LogFile, Obstacle, Place, Stop, Stops,
+    BackupError, Format, Keys, Ledger, Liveness, LogArchive, LogContent, LogFile, Place, RefusalKind,
+    StopRecord, StopRecords,
 };
 use holdfast_consensus::{Amending, LogPosition, Survivor, archived_command, stored_entries};
 use holdfast_machine::{Body, State};
 use holdfast_storage::engine::{Engine, View};
 
-use crate::support::{SHARD, local};
+use crate::support::{SHARD, local_error};
 
 /// A file ends once it has this many bytes, before compression.
 const FILE_BYTES: usize = 32 << 20;
@@ -30,22 +31,22 @@ pub async fn archive_rest(
 ) -> Result<bool, BackupError> {
     let (id, places) = (survivor.cluster_id.to_string(), std::slice::from_ref(place));
     let archive = LogArchive::new(place, &id);
-    let (Some(life), Some(end)) = (Life::find(places, &id).await?, archive.newest(None, 0).await?) else {
-        return Err(Obstacle::Input.because(
+    let (Some(life), Some(end)) = (Liveness::find(places, &id).await?, archive.newest(None, 0).await?) else {
+        return Err(RefusalKind::Input.because(
             format!("{} has no archived log of cluster {id}", place.shown()),
-            "name the place in that node's [backup]; without one, use `holdfast recover`",
+            "name the location in that node's [backup]; without one, use `holdfast recover`",
         ));
     };
     life.require_key(keys)?;
     archive.require_key(&end, keys).await?;
-    let whole = Amending::of_survivor(copy, SHARD).await.map_err(local)?;
+    let whole = Amending::of_survivor(copy, SHARD).await.map_err(local_error)?;
     let (view, state, ledger) = (whole.view(), whole.state(), Ledger::new(place, &id));
     ledger.complete(&*view, state.stamp.millis(), keys).await?;
     complete_log(&archive, &*view, state, keys).await?;
     let end = archive.newest(Some(&end), 0).await?.unwrap_or(end);
     let last = survivor.last_log;
     if (end.last_term, end.last) < (last.term, last.index) || !ledger.has_all_of(&*view).await? {
-        return Err(Obstacle::State.because(
+        return Err(RefusalKind::State.because(
             format!(
                 "{} ends with other entries than node {} has",
                 place.shown(),
@@ -54,17 +55,17 @@ pub async fn archive_rest(
             "use `holdfast recover` on this directory",
         ));
     }
-    let stop = Stop {
+    let stop = StopRecord {
         // A later leader may have replaced the entries after the archive's end.
         log_index: last.index.min(end.last),
         log_time: state.stamp.millis(),
         is_whole_log: true,
         voter_sets: survivor.voter_sets.clone(),
     };
-    let stops = Stops::new(place, &id);
-    stops.note(survivor.node_id, &stop).await?;
-    stops.share().await?;
-    Ok(Life::find(places, &id)
+    let stops = StopRecords::new(place, &id);
+    stops.record(survivor.node_id, &stop).await?;
+    stops.grant_access().await?;
+    Ok(Liveness::find(places, &id)
         .await?
         .is_some_and(|life| life.stop().is_some()))
 }
@@ -88,7 +89,7 @@ pub(crate) async fn complete_log(
         archive.write(&file, &content, format, key).await?;
         end = file;
     }
-    archive.share().await
+    archive.grant_access().await
 }
 
 /// The entries after this file. If the log is purged beyond it, the archive gets a gap.

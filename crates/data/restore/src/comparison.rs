@@ -13,8 +13,8 @@ use holdfast_types::{
 use serde::Serialize;
 
 use crate::account_history::{
-    AccountHistory, Action, Author, GroupState, MergeGroup, SharedRealm, Step, claim_of, distinct,
-    has_same_secret, is_still_accepted, last_use, lasts_as_long, use_times,
+    AccountHistory, Action, Author, GroupState, MergeGroup, SharedRealm, Step, claim_of, covers_restriction,
+    has_same_secret, is_still_accepted, last_use, latest_per_author, use_times,
 };
 use crate::sparing::Sparing;
 
@@ -128,9 +128,9 @@ impl Finding {
 
 /// The findings about the restrictions, the credentials or the identifiers of one account.
 #[derive(Default)]
-pub(crate) struct Found {
+pub(crate) struct AccountFindings {
     pub(crate) findings: Vec<Finding>,
-    /// Whether its credentials cannot be opened.
+    /// Whether the account's credentials cannot be decrypted.
     pub(crate) is_sealed: bool,
 }
 
@@ -141,7 +141,7 @@ pub(crate) fn findings<'t>(
     view: Arc<dyn View>,
     sparing: &'t Sparing,
     now: Millis,
-) -> impl Iterator<Item = Result<Found, EngineError>> + 't {
+) -> impl Iterator<Item = Result<AccountFindings, EngineError>> + 't {
     let rows = |family| {
         let rows = later.scan(family, Bound::Unbounded, Bound::Unbounded, Direction::Forward);
         rows.map(move |row| (family, row))
@@ -151,10 +151,10 @@ pub(crate) fn findings<'t>(
         .chain(rows(Family::Search))
         .map(
             move |(family, row)| match AccountComparison::of(history, sparing, &view, &row?.0)? {
-                Some(compared) if family == Family::Account => compared.restrictions(&view, now),
-                Some(compared) if family == Family::Search => Ok(compared.identifiers()),
-                Some(compared) => compared.credentials(&view),
-                None => Ok(Found::default()),
+                Some(compared) if family == Family::Account => compared.diff_restrictions(&view, now),
+                Some(compared) if family == Family::Search => Ok(compared.diff_identifiers()),
+                Some(compared) => compared.diff_credentials(&view),
+                None => Ok(AccountFindings::default()),
             },
         )
 }
@@ -171,7 +171,7 @@ impl Attribution {
     /// `None` if none of the steps has an author.
     fn of<'s>(steps: impl IntoIterator<Item = &'s Step>) -> Option<Self> {
         let steps = Vec::from_iter(steps);
-        let authors = distinct(steps.iter().flat_map(|step| step.authors.clone()).collect());
+        let authors = latest_per_author(steps.iter().flat_map(|step| step.authors.clone()).collect());
         let is_spared = steps.iter().all(|step| step.is_spared);
         (!authors.is_empty()).then_some(Attribution { authors, is_spared })
     }
@@ -335,20 +335,20 @@ impl<'t> AccountComparison<'t> {
 
     /// Finds the restrictions in force that the restored account lacks or ends earlier, and the
     /// restored ones that were lifted.
-    fn restrictions(&self, view: &Arc<dyn View>, now: Millis) -> Result<Found, EngineError> {
+    fn diff_restrictions(&self, view: &Arc<dyn View>, now: Millis) -> Result<AccountFindings, EngineError> {
         let restored = &self.restored.restrictions;
         let (id, starts) = (&self.holders[0], &self.history.starts);
         let first = self
             .group
-            .first(|id| self.history.restrictions_in(view, self.realm, id))?;
-        let last = self.group.last(&first, starts, GroupState::apply_actual);
-        let real = match self.merged.is_some() && *last.person(id) == self.restored.id {
+            .initial_state(|id| self.history.restrictions_in(view, self.realm, id))?;
+        let last = self.group.final_state(&first, starts, GroupState::apply_actual);
+        let real = match self.merged.is_some() && *last.last_survivor(id) == self.restored.id {
             // The survivor has a comparison of its own.
             true => Vec::new(),
             false => last.restrictions(id),
         };
         let wanted = self.group.restrictions(id, &real, &first, starts);
-        let mistakes = real.iter().filter(|one| !lasts_as_long(&wanted, one));
+        let mistakes = real.iter().filter(|one| !covers_restriction(&wanted, one));
         let all = wanted
             .iter()
             .map(|one| (one, false))
@@ -357,7 +357,9 @@ impl<'t> AccountComparison<'t> {
         let mut name = |change, one: &Restriction, attribution| {
             findings.push(self.finding(change, Some(Part::Restriction(one.clone())), attribution));
         };
-        for (new, is_spared) in all.filter(|(new, _)| new.stands_at(now) && !lasts_as_long(restored, new)) {
+        for (new, is_spared) in
+            all.filter(|(new, _)| new.is_in_force(now) && !covers_restriction(restored, new))
+        {
             let steps = || self.group.steps().filter(|step| step.is_spared == is_spared);
             let attribution = Attribution::of(steps().filter(|step| step.sets(&new.code).is_some()))
                 .or_else(|| Attribution::of(steps().filter(|step| is_merge(step))));
@@ -366,13 +368,13 @@ impl<'t> AccountComparison<'t> {
         }
         for old in restored
             .iter()
-            .filter(|old| old.stands_at(now) && !lasts_as_long(&real, old))
+            .filter(|old| old.is_in_force(now) && !covers_restriction(&real, old))
         {
             let lifts = |step: &Step| {
                 step.is_about(&old.code) && matches!(step.action, Action::Restrict { lifts: true, .. })
             };
             if let Some(attribution) = self.attribution(lifts) {
-                let is_spared = lasts_as_long(&wanted, old);
+                let is_spared = covers_restriction(&wanted, old);
                 name(
                     Change::Lifted,
                     old,
@@ -383,7 +385,7 @@ impl<'t> AccountComparison<'t> {
                 );
             }
         }
-        Ok(Found {
+        Ok(AccountFindings {
             findings,
             is_sealed: false,
         })
@@ -391,7 +393,7 @@ impl<'t> AccountComparison<'t> {
 
     /// Finds the removed identifiers. An address may belong to a stranger by now, who could use it
     /// to reset the password.
-    fn identifiers(&self) -> Found {
+    fn diff_identifiers(&self) -> AccountFindings {
         let removed = self.restored.identifiers.iter().filter_map(|one| {
             let attribution = Attribution::of(
                 self.group
@@ -403,7 +405,7 @@ impl<'t> AccountComparison<'t> {
                 attribution,
             ))
         });
-        Found {
+        AccountFindings {
             findings: removed.collect(),
             is_sealed: false,
         }
@@ -411,14 +413,16 @@ impl<'t> AccountComparison<'t> {
 
     fn restored_credentials(&self, view: &Arc<dyn View>) -> Result<Option<Vec<Credential>>, EngineError> {
         match &self.merged {
-            Some(id) => self.history.brought(view, self.realm, (id, &self.restored.id)),
+            Some(id) => self
+                .history
+                .moved_credentials(view, self.realm, (id, &self.restored.id)),
             None => self
                 .history
                 .credentials(Some(view), self.realm, &self.restored.id),
         }
     }
 
-    fn credentials(&self, view: &Arc<dyn View>) -> Result<Found, EngineError> {
+    fn diff_credentials(&self, view: &Arc<dyn View>) -> Result<AccountFindings, EngineError> {
         let restored = self.restored_credentials(view)?;
         let credential_holders = self.credential_holders()?;
         let holder = credential_holders.last().copied().unwrap_or(&self.last.id);
@@ -427,7 +431,7 @@ impl<'t> AccountComparison<'t> {
             let attribution = Some(self.credential_authors(None)).filter(|one| !one.authors.is_empty());
             let changed =
                 attribution.map(|attribution| self.finding(Change::CredentialsChanged, None, attribution));
-            return Ok(Found {
+            return Ok(AccountFindings {
                 findings: Vec::from_iter(changed),
                 is_sealed: self.merged.is_none(),
             });
@@ -483,7 +487,7 @@ impl<'t> AccountComparison<'t> {
         {
             name(Change::Added, new, None);
         }
-        Ok(Found {
+        Ok(AccountFindings {
             findings: found,
             is_sealed: false,
         })

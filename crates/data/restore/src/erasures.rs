@@ -1,6 +1,6 @@
-//! Re-applies [later erasures](Later) to a restored state before its cluster exists: purges,
-//! withdrawals of consent, deletion requests, their undoing, and legal holds. `final_states`
-//! computes what must change, and `realm_writer` changes it with the account rules.
+//! Re-applies [later erasures](LaterErasures) to a restored state before its cluster exists:
+//! purges, withdrawals of consent, deletion requests, their undoing, and legal holds.
+//! `final_states` computes what must change, and `realm_writer` changes it with the account rules.
 //!
 //! A person may have had other accounts at the restored point in time than at the purge, so merges
 //! are handled first. An account that was later merged into the purged one is purged too. A merge
@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_accounts::{DueAction, Reinstatement, Versioned, View as _};
-use holdfast_backup::{BackupError, Later};
+use holdfast_backup::{BackupError, LaterErasures};
 use holdfast_consensus::Amending;
 use holdfast_keys::Keyring;
 use holdfast_machine::{Body, Mutation};
@@ -30,7 +30,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::ledger::{self, Stages};
 use holdfast_storage::schema::{self, RowView, audit, due};
 use holdfast_types::{
-    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall, Bucket, Deletion, Erasure,
+    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPosition, AuditedCall, Bucket, Deletion, Erasure,
     Feature, Millis, Realm, RealmNumber,
 };
 
@@ -41,7 +41,7 @@ use self::realm_writer::{Edit, RealmWriter};
 
 /// The most decisions in one row of the audit log, or in one change of the ledger.
 const DECISIONS_AT_ONCE: usize = 500;
-/// The caller of the changes.
+/// The caller name under which a restore makes its changes.
 const CALLER: &str = "holdfast";
 
 /// The erasures to re-apply, and the operator's decisions about them.
@@ -49,10 +49,10 @@ pub(crate) struct ErasureReplay<'e> {
     /// The cluster that had the state.
     pub(crate) cluster_id: &'e str,
     /// The later ledger entries. The operator has accepted any gaps in them.
-    pub(crate) later: &'e Later,
+    pub(crate) later: &'e LaterErasures,
     /// The names of the accounts and realms that stay although they were deleted or purged.
     pub(crate) spared: &'e BTreeSet<String>,
-    /// The accounts and realms whose erasure was removed from `later` by a spared line.
+    /// The accounts and realms whose erasure was removed from `later` by a spared line of the plan.
     pub(crate) exemptions: &'e [Exemption],
     /// For how long nothing is purged and no rule for retention applies, in milliseconds.
     pub(crate) pause_ms: u64,
@@ -70,7 +70,7 @@ pub(crate) struct ErasureReplay<'e> {
 
 /// The erasures that a restore has re-applied.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Repeated {
+pub struct Reapplied {
     /// The accounts that were purged.
     pub accounts: u64,
     /// The realms whose purge has begun.
@@ -95,14 +95,14 @@ pub struct Repeated {
     pub unmerged: BTreeMap<String, String>,
 }
 
-impl Repeated {
+impl Reapplied {
     fn count(&mut self, before: Option<Deletion>, after: Option<Deletion>) {
         self.deletions += u64::from(before.is_none() && after.is_some());
         self.undeletions += u64::from(before.is_some() && after.is_none());
     }
 }
 
-/// Why a step failed.
+/// Why an erasure could not be re-applied.
 #[derive(Debug, thiserror::Error)]
 enum ReplayFailure {
     #[error(transparent)]
@@ -128,9 +128,10 @@ impl ErasureReplay<'_> {
     /// # Errors
     /// If the disk fails, a key is missing, or the rules refuse a change. The state must then not
     /// be used.
-    pub(crate) async fn apply(&self, state: &mut Amending) -> Result<Repeated, BackupError> {
+    pub(crate) async fn apply(&self, state: &mut Amending) -> Result<Reapplied, BackupError> {
         let applied = self.apply_all(state).await;
-        applied.map_err(|error| BackupError::Erasures(format!("later erasures cannot be repeated: {error}")))
+        applied
+            .map_err(|error| BackupError::Erasures(format!("later erasures cannot be re-applied: {error}")))
     }
 
     /// Re-applies a restriction, a revocation or the removal of an identifier. Call it after
@@ -149,25 +150,25 @@ impl ErasureReplay<'_> {
             }
             let edit = Edit::Reinstate(account.clone(), change);
             RealmWriter::new(self, state, realm)
-                .take(edit, Millis(0), &mut Repeated::default())
+                .apply_edit(edit, Millis(0), &mut Reapplied::default())
                 .await
         };
         let failed = |error| {
             BackupError::Erasures(format!(
-                "a later restriction or revocation cannot be repeated: {error}"
+                "a later restriction or revocation cannot be re-applied: {error}"
             ))
         };
         protected.await.map_err(failed)
     }
 
-    async fn apply_all(&self, state: &mut Amending) -> Result<Repeated, ReplayFailure> {
+    async fn apply_all(&self, state: &mut Amending) -> Result<Reapplied, ReplayFailure> {
         self.undo_clock_leap(state).await?;
-        let (then, mut repeated) = (state.state().stamp.millis(), Repeated::default());
+        let (then, mut repeated) = (state.state().stamp.millis(), Reapplied::default());
         let fork = (self.cluster_id.to_owned(), ledger::last(&*state.view())?);
-        if let Some(level) = self.feature().map(Feature::level) {
+        if let Some(level) = self.needed_feature().map(Feature::level) {
             state.apply(Body::RaiseFeatureLevel { level }, then).await?;
         }
-        let (all, mut edits) = (realms(&*state.view())?, Vec::new());
+        let (all, mut edits) = (unpurged_realms(&*state.view())?, Vec::new());
         // All merges are undone first, while the log clock has not passed their deadlines.
         for realm in &all {
             let spared = subjects(&realm.value, self.spared);
@@ -192,15 +193,15 @@ impl ErasureReplay<'_> {
         edits.sort_by_key(|(time, ..)| *time);
         for (time, realm, edit) in edits {
             RealmWriter::new(self, state, realm)
-                .take(edit, self.plausible_time(time), &mut repeated)
+                .apply_edit(edit, self.plausible_time(time), &mut repeated)
                 .await?;
         }
         self.advance_past_ledger(state).await?;
-        self.pause(state, &mut repeated).await?;
+        self.postpone_purges(state, &mut repeated).await?;
         // Related clusters must learn what was spared, so those entries count as the new cluster's
         // own.
         let inherited = ledger::last(&*state.view())?;
-        self.note_spared(state).await?;
+        self.record_spared(state).await?;
         let mut stages = ledger::stages(&*state.view())?;
         let paused_until = if self.pause_ms > 0 {
             self.now.plus(self.pause_ms).0
@@ -221,13 +222,13 @@ impl ErasureReplay<'_> {
             ..Stages::default()
         };
         state.apply(Body::Mutate(stages.mutation()), then).await?;
-        self.audit(state).await?;
+        self.audit_decisions(state).await?;
         Ok(repeated)
     }
 
     /// The newest feature that the changes need. The cluster that wrote an entry already had its
     /// feature.
-    fn feature(&self) -> Option<Feature> {
+    fn needed_feature(&self) -> Option<Feature> {
         let of_entries = self.later.entries.iter().map(|entry| match entry.erasure {
             Erasure::Deleted { .. }
             | Erasure::Undeleted(_)
@@ -242,7 +243,7 @@ impl ErasureReplay<'_> {
             .max()
     }
 
-    /// The changes in a realm, with their times.
+    /// The edits that give a realm and its accounts their final states, each with its time.
     fn edits(&self, realm: &Realm, final_states: &FinalStates) -> Vec<(Millis, Edit)> {
         let mut edits = withdrawals::edits(self.later, realm, &final_states.merges);
         // No later restore reads the related cluster's entry again, so the new ledger must keep it.
@@ -255,7 +256,7 @@ impl ErasureReplay<'_> {
             if let Some(time) = final_state.purged {
                 edits.extend(
                     final_states
-                        .person(account)
+                        .merged_accounts(account)
                         .into_iter()
                         .map(|one| (time, Edit::Purge(one))),
                 );
@@ -285,14 +286,18 @@ impl ErasureReplay<'_> {
 
     /// Moves the purges that are due before the end of the pause to its end, so that each deletion
     /// can be undone until then. Without a pause, it only counts them.
-    async fn pause(&self, state: &mut Amending, repeated: &mut Repeated) -> Result<(), ReplayFailure> {
+    async fn postpone_purges(
+        &self,
+        state: &mut Amending,
+        repeated: &mut Reapplied,
+    ) -> Result<(), ReplayFailure> {
         let purge_time = self.now.plus(self.pause_ms);
         let put_off = |deletion: Deletion| Deletion {
             purge_time,
             ..deletion
         };
         let mut due = due_purges(&*state.view(), purge_time)?;
-        for realm in realms(&*state.view())? {
+        for realm in unpurged_realms(&*state.view())? {
             let accounts = due.remove(&realm.value.number).unwrap_or_default();
             let own = realm.value.deletion.filter(|one| one.purge_time <= purge_time);
             let count = accounts.len() as u64 + u64::from(own.is_some());
@@ -302,25 +307,25 @@ impl ErasureReplay<'_> {
             }
             repeated.postponed += count;
             for account in accounts {
-                let stored = RowView::new(state.view(), realm.clone()).standing(&account)?;
+                let stored = RowView::new(state.view(), realm.clone()).account_header(&account)?;
                 let change = Reinstatement {
                     deletion: stored.map(|row| row.value.deletion.map(put_off)),
                     ..Reinstatement::default()
                 };
                 RealmWriter::new(self, state, &realm)
-                    .take(Edit::Reinstate(account, change), Millis(0), repeated)
+                    .apply_edit(Edit::Reinstate(account, change), Millis(0), repeated)
                     .await?;
             }
             if own.is_some() {
                 RealmWriter::new(self, state, &realm)
-                    .take(Edit::Realm(own.map(put_off)), Millis(0), repeated)
+                    .apply_edit(Edit::Realm(own.map(put_off)), Millis(0), repeated)
                     .await?;
             }
         }
         Ok(())
     }
 
-    async fn note_spared(&self, state: &mut Amending) -> Result<(), ReplayFailure> {
+    async fn record_spared(&self, state: &mut Amending) -> Result<(), ReplayFailure> {
         // These entries must sort after those that they overrule, even if this clock is behind.
         let newest = self
             .later
@@ -328,7 +333,7 @@ impl ErasureReplay<'_> {
             .last()
             .map(|entry| self.plausible_time(entry.stamp.millis().plus(1)));
         let time = self.now.max(newest.unwrap_or_default());
-        for realm in realms(&*state.view())? {
+        for realm in unpurged_realms(&*state.view())? {
             let mut spared: Vec<_> = subjects(&realm.value, self.spared)
                 .into_iter()
                 .map(Erasure::Spared)
@@ -347,7 +352,7 @@ impl ErasureReplay<'_> {
     }
 
     /// Records the operator's decisions.
-    async fn audit(&self, state: &mut Amending) -> Result<(), ReplayFailure> {
+    async fn audit_decisions(&self, state: &mut Amending) -> Result<(), ReplayFailure> {
         if !state.state().has(Feature::AuditLog) {
             return Ok(());
         }
@@ -379,7 +384,7 @@ impl ErasureReplay<'_> {
                 reason: self.actor.reason.clone(),
                 ..AuditedCall::default()
             };
-            let place = AuditPlace {
+            let place = AuditPosition {
                 time: self.now.plus(row),
                 node: 0,
                 kind: AuditKind::Act,
@@ -402,7 +407,7 @@ impl ErasureReplay<'_> {
     }
 }
 
-/// See [`Repeated::unmerged`].
+/// See [`Reapplied::unmerged`].
 fn unmerged(rows: &RowView, final_states: &FinalStates) -> Result<Vec<(String, String)>, EngineError> {
     let name = |account: &AccountId| name_of(rows.realm(), &Some(account.clone()));
     let mut found = Vec::new();
@@ -413,7 +418,7 @@ fn unmerged(rows: &RowView, final_states: &FinalStates) -> Result<Vec<(String, S
             .or(final_states.shared.get(&account))
             && (change.deletion.flatten().is_some() || change.holds.values().any(Option::is_some))
             && rows
-                .standing(&account)?
+                .account_header(&account)?
                 .is_some_and(|row| row.value.merge.is_none())
         {
             found.push((name(&account), name(survivor)));
@@ -423,7 +428,7 @@ fn unmerged(rows: &RowView, final_states: &FinalStates) -> Result<Vec<(String, S
 }
 
 /// The realms whose purge has not begun.
-fn realms(view: &dyn View) -> Result<Vec<Arc<Versioned<Realm>>>, EngineError> {
+fn unpurged_realms(view: &dyn View) -> Result<Vec<Arc<Versioned<Realm>>>, EngineError> {
     let mut all: Vec<_> = schema::realm::all(view).collect::<Result<_, _>>()?;
     all.retain(|realm| realm.value.deletion.is_none_or(|one| !one.purged));
     Ok(all.into_iter().map(Arc::new).collect())

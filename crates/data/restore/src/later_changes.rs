@@ -7,8 +7,8 @@ mod related_clusters;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_backup::{BackupError, Life};
-use holdfast_consensus::{Amending, LogPosition, Moment};
+use holdfast_backup::{BackupError, Liveness};
+use holdfast_consensus::{Amending, LogPosition, PointInTime};
 use holdfast_machine::State;
 use holdfast_markers::reached;
 use holdfast_storage::engine::View;
@@ -19,17 +19,17 @@ use crate::account_history::{AccountHistory, RestorePoint};
 use crate::comparison::{self, Outcome};
 use crate::erasures::ErasureReplay;
 use crate::log_reader::LogReader;
-use crate::options::Surroundings;
-use crate::preflight::Asked;
-use crate::report::{Changes, Ending};
+use crate::options::RestoreHost;
+use crate::preflight::Preflight;
+use crate::report::{ArchiveEnd, Changes};
 
 /// The changes after a restored state, as far as the logs have been read.
 pub(crate) struct LaterChanges<'a> {
-    asked: &'a Asked<'a>,
+    preflight: &'a Preflight<'a>,
     /// The restored state, before any change is re-applied.
     pub(crate) view: Arc<dyn View>,
     since: Millis,
-    /// The last entry of the state, if it is wanted as the newest.
+    /// The last log index of the restored state, if the newest state was asked for.
     newest_index: Option<u64>,
     /// The log of the state's cluster, followed by those of its successors.
     logs: Vec<LogReader<'a>>,
@@ -48,17 +48,17 @@ pub(crate) struct LaterChanges<'a> {
 
 impl<'a> LaterChanges<'a> {
     pub(crate) fn after(
-        asked: &'a Asked<'a>,
+        preflight: &'a Preflight<'a>,
         (view, state, position): (Arc<dyn View>, State, LogPosition),
     ) -> Self {
-        let (kin, since) = (&asked.kin, state.stamp.millis());
+        let (kin, since) = (&preflight.kin, state.stamp.millis());
         let successors = kin
             .successors
             .iter()
             .filter(|id| kin.lineage.relatives.get(*id) != Some(&false));
         let mut logs = vec![LogReader::after(kin, state, position)];
         let mut starts = Vec::new();
-        for descent in successors.filter_map(|id| asked.generations.descent(id)) {
+        for descent in successors.filter_map(|id| preflight.generations.descent(id)) {
             let parent = logs.iter().position(|log| log.cluster_id() == descent.from);
             let fork = parent.map_or(since, |log| logs[log].fork).min(descent.log_time);
             let index = descent.log_index;
@@ -67,10 +67,10 @@ impl<'a> LaterChanges<'a> {
             logs.push(LogReader::of_successor(kin, descent, fork));
         }
         LaterChanges {
-            asked,
+            preflight,
             view,
             since,
-            newest_index: asked.origin.newest().map(|_| position.index),
+            newest_index: preflight.origin.newest().map(|_| position.index),
             logs,
             relatives: Vec::new(),
             starts,
@@ -91,22 +91,22 @@ impl<'a> LaterChanges<'a> {
     }
 
     /// Returns the history, and creates an empty one if there is none yet.
-    pub(crate) async fn open(
+    pub(crate) async fn open_history(
         &mut self,
-        surroundings: &mut dyn Surroundings,
+        host: &mut dyn RestoreHost,
     ) -> Result<&mut AccountHistory, BackupError> {
         let history = match self.history.take() {
             Some(history) => history,
             None => {
-                let root = self.asked.order.root.keys.clone();
+                let root = self.preflight.options.root.keys.clone();
                 let mut history =
-                    AccountHistory::new(surroundings.scratch()?, self.view.clone(), self.since, root).await?;
+                    AccountHistory::new(host.scratch()?, self.view.clone(), self.since, root).await?;
                 history.starts.clone_from(&self.starts);
                 // A successor that was restored to an earlier point in time may use the keys of the
                 // backup.
-                history.open_keys(&self.asked.metadata.meta).await?;
+                history.open_keys(&self.preflight.metadata.meta).await?;
                 for (at, log) in self.logs.iter().enumerate().skip(1) {
-                    if !Box::pin(self.read_start(&mut history, at, log.cluster_id(), surroundings)).await? {
+                    if !Box::pin(self.read_start(&mut history, at, log.cluster_id(), host)).await? {
                         break;
                     }
                     history.stored_starts = at;
@@ -124,12 +124,12 @@ impl<'a> LaterChanges<'a> {
         history: &mut AccountHistory,
         log: usize,
         id: &str,
-        surroundings: &mut dyn Surroundings,
+        host: &mut dyn RestoreHost,
     ) -> Result<bool, BackupError> {
-        let kin = &self.asked.kin;
+        let kin = &self.preflight.kin;
         let read = async {
             for place in &kin.places {
-                let start = holdfast_backup::Start::new(place, id);
+                let start = holdfast_backup::StartRecord::new(place, id);
                 let Some(files) = start.files().await? else {
                     continue;
                 };
@@ -146,7 +146,7 @@ impl<'a> LaterChanges<'a> {
         match read.await {
             // As with a damaged log file, continue: the restore may be the remedy for the damage.
             Err(error) if !error.is_outage() => {
-                surroundings.note(format!(
+                host.note(format!(
                     "warning: what cluster {id} began with is worked out from the logs: {error}"
                 ));
                 Ok(false)
@@ -161,18 +161,18 @@ impl<'a> LaterChanges<'a> {
         &mut self,
         view: Arc<dyn View>,
         is_known: bool,
-        ending: &Ending,
-        surroundings: &mut dyn Surroundings,
+        ending: &ArchiveEnd,
+        host: &mut dyn RestoreHost,
     ) -> Result<(), BackupError> {
-        let (order, successors) = (self.asked.order, self.starts.len());
-        let (Some(place), Some(key)) = (&self.asked.new_place, &order.archives_with) else {
+        let (options, successors) = (self.preflight.options, self.starts.len());
+        let (Some(place), Some(key)) = (&self.preflight.new_place, &options.archives_with) else {
             return Ok(());
         };
-        let start = holdfast_backup::Start::new(place, &order.new_id());
-        let mut writer = start.begin(key.as_ref(), surroundings.now()).await?;
+        let start = holdfast_backup::StartRecord::new(place, &options.new_id());
+        let mut writer = start.begin(key.as_ref(), host.now()).await?;
         let last = self.logs.last().filter(|_| !ending.is_complete);
         let open_end = last.map(|log| (log.cluster_id().to_owned(), log.last_index()));
-        let history = Box::pin(self.open(surroundings)).await?;
+        let history = Box::pin(self.open_history(host)).await?;
         if !is_known || history.stored_starts < successors {
             return writer.abandon().await;
         }
@@ -181,23 +181,20 @@ impl<'a> LaterChanges<'a> {
     }
 
     /// Reads what was archived since the last call.
-    pub(crate) async fn read_new_files(
-        &mut self,
-        surroundings: &mut dyn Surroundings,
-    ) -> Result<(), BackupError> {
+    pub(crate) async fn read_new_files(&mut self, host: &mut dyn RestoreHost) -> Result<(), BackupError> {
         for at in 0..self.logs.len() {
-            if !self.logs[at].find().await? {
+            if !self.logs[at].list_files().await? {
                 continue;
             }
             if self.history.is_none() {
-                surroundings.note(
+                host.note(
                     "reading the archived log for later restrictions and changes of credentials".into(),
                 );
-                self.open(surroundings).await?;
+                self.open_history(host).await?;
             }
             if let Some(history) = &mut self.history {
                 (history.log, history.fork) = (at, self.logs[at].fork);
-                self.logs[at].read_into(history, Moment::Newest).await?;
+                self.logs[at].read_into(history, PointInTime::Newest).await?;
                 history.note_end(self.logs[at].cluster_id(), self.logs[at].last_index());
             }
         }
@@ -217,13 +214,13 @@ impl<'a> LaterChanges<'a> {
             unknown.extend(log.problems.iter().map(|flaw| format!("{of}{flaw}")));
             if at == 0 && !log.is_archived {
                 unknown.push("no archived log continues this state".to_owned());
-            } else if !log.is_archived && Life::find(&self.asked.kin.places, id).await?.is_some() {
+            } else if !log.is_archived && Liveness::find(&self.preflight.kin.places, id).await?.is_some() {
                 unknown.push(format!("{of}it has run, but has no archived log"));
             }
             let descents = self
                 .logs
                 .iter()
-                .filter_map(|one| self.asked.generations.descent(one.cluster_id()));
+                .filter_map(|one| self.preflight.generations.descent(one.cluster_id()));
             let taken = descents
                 .filter(|one| one.from == id)
                 .map(|one| one.log_index)
@@ -235,8 +232,8 @@ impl<'a> LaterChanges<'a> {
                 ));
             }
         }
-        unknown.extend(self.asked.kin.gaps.iter().cloned());
-        unknown.extend(self.others().await?.into_iter().map(|(id, sign)| {
+        unknown.extend(self.preflight.kin.gaps.iter().cloned());
+        unknown.extend(self.unread_clusters().await?.into_iter().map(|(id, sign)| {
             format!("cluster {id} {sign}; if it has served the same people, its changes are not listed")
         }));
         unknown.extend(self.unknown.iter().cloned());
@@ -248,41 +245,41 @@ impl<'a> LaterChanges<'a> {
                 .rfind(|log| log.is_archived)
                 .map_or(self.since, LogReader::time),
             unknown,
-            ending: self.ending().await?,
+            ending: self.archive_end().await?,
         })
     }
 
     /// Whether the log archive of the last cluster that has run is complete.
-    async fn ending(&self) -> Result<Ending, BackupError> {
+    async fn archive_end(&self) -> Result<ArchiveEnd, BackupError> {
         for log in self.logs.iter().rev() {
             let id = log.cluster_id();
-            let Some(life) = Life::find(&self.asked.kin.places, id).await? else {
+            let Some(life) = Liveness::find(&self.preflight.kin.places, id).await? else {
                 continue;
             };
             let reached = self.newest_index.unwrap_or(log.last_index());
             let has_stop = life.stop().is_some_and(|stop| stop.log_index <= reached);
             // A successor whose backup location is lost may have acknowledged more writes.
-            let is_read = log.is_archived && log.problems.is_empty() && self.asked.kin.gaps.is_empty();
-            return Ok(Ending {
+            let is_read = log.is_archived && log.problems.is_empty() && self.preflight.kin.gaps.is_empty();
+            return Ok(ArchiveEnd {
                 cluster_id: id.to_owned(),
                 archive: log.is_archived.then(|| life.place().shown().to_owned()),
                 is_complete: is_read && self.unknown.is_empty() && (has_stop || self.fenced.contains(id)),
             });
         }
-        Ok(Ending {
-            cluster_id: self.asked.origin.cluster_id().to_owned(),
-            ..Ending::default()
+        Ok(ArchiveEnd {
+            cluster_id: self.preflight.origin.cluster_id().to_owned(),
+            ..ArchiveEnd::default()
         })
     }
 
     /// The clusters that may have served later, but whose logs are not read.
-    async fn others(&self) -> Result<BTreeMap<String, &'static str>, BackupError> {
-        let (kin, mut others) = (&self.asked.kin, BTreeMap::new());
+    async fn unread_clusters(&self) -> Result<BTreeMap<String, &'static str>, BackupError> {
+        let (kin, mut others) = (&self.preflight.kin, BTreeMap::new());
         for place in &kin.places {
             // A successor can serve for hours before its first backup is complete, so bootstraps
             // count too.
-            for id in place.founded_after(self.since).await? {
-                others.entry(id).or_insert("was founded later");
+            for id in place.bootstrapped_after(self.since).await? {
+                others.entry(id).or_insert("was bootstrapped later");
             }
             for manifest in place
                 .list()
@@ -298,7 +295,7 @@ impl<'a> LaterChanges<'a> {
                 }
             }
         }
-        let answers = kin.lineage.answers(&ledger::stages(&*self.view)?.value);
+        let answers = kin.lineage.decisions(&ledger::stages(&*self.view)?.value);
         let logs = || self.logs.iter().chain(&self.relatives);
         let is_read = |id: &String| logs().any(|log| log.cluster_id() == id);
         others.retain(|id, _| !is_read(id) && answers.get(id) != Some(&false));
@@ -311,17 +308,17 @@ impl<'a> LaterChanges<'a> {
         mut self,
         state: &mut Amending,
         erasure_replay: Option<&ErasureReplay<'_>>,
-        surroundings: &mut dyn Surroundings,
+        host: &mut dyn RestoreHost,
     ) -> Result<Changes, BackupError> {
         let has_news = Box::pin(self.find_relatives()).await?;
         let mut changes = self.coverage().await?;
-        Box::pin(self.compare(state, erasure_replay, &mut changes, surroundings)).await?;
+        Box::pin(self.compare(state, erasure_replay, &mut changes, host)).await?;
         if erasure_replay.is_some() {
             let is_known = changes.unknown.is_empty() && !has_news;
-            Box::pin(self.store_start(state.view(), is_known, &changes.ending, surroundings)).await?;
+            Box::pin(self.store_start(state.view(), is_known, &changes.ending, host)).await?;
         }
-        Box::pin(self.read_relatives(state, erasure_replay, &mut changes, surroundings)).await?;
-        surroundings.found_all(&changes)?;
+        Box::pin(self.read_relatives(state, erasure_replay, &mut changes, host)).await?;
+        host.found_all(&changes)?;
         Ok(changes)
     }
 
@@ -331,12 +328,17 @@ impl<'a> LaterChanges<'a> {
         state: &mut Amending,
         erasure_replay: Option<&ErasureReplay<'_>>,
         changes: &mut Changes,
-        surroundings: &mut dyn Surroundings,
+        host: &mut dyn RestoreHost,
     ) -> Result<(), BackupError> {
         if let Some(history) = &self.history {
-            let (later, now, mut sealed) = (history.view(), surroundings.now(), 0);
-            for found in comparison::findings(history, &*later, state.view(), &self.asked.order.sparing, now)
-            {
+            let (later, now, mut sealed) = (history.view(), host.now(), 0);
+            for found in comparison::findings(
+                history,
+                &*later,
+                state.view(),
+                &self.preflight.options.sparing,
+                now,
+            ) {
                 let found = found?;
                 sealed += u64::from(found.is_sealed);
                 for mut finding in found.findings {
@@ -354,7 +356,7 @@ impl<'a> LaterChanges<'a> {
                         .counts
                         .entry((finding.outcome, finding.change))
                         .or_default() += 1;
-                    surroundings.found(&finding)?;
+                    host.found(&finding)?;
                 }
             }
             changes.unknown.extend((sealed > 0).then(|| {

@@ -21,7 +21,7 @@
 //! | `comparison` | compares each restored account with its last version |
 //! | `report`, `options` | the output and the input of a restore |
 //! | `sessions`, `root_key` | ends sessions and codes; opens or replaces the data keys |
-//! | `metadata`, `preflight` | [`Asked`]: the checks before the copy |
+//! | `metadata`, `preflight` | [`Preflight`]: the checks before the copy |
 //! | `later_changes` | reads the logs of all later generations, and re-applies their changes |
 //! | `plan` | writes the plan, and checks an edited one |
 //! | `restoring` | [`Restore`]: all steps in their order. Start reading here |
@@ -49,12 +49,12 @@ mod support;
 pub use account_history::{Author, Scratch};
 pub use archive_directory::archive_rest;
 pub use comparison::{Change, Finding, OUTDATED, Outcome, Part};
-pub use erasures::{Loss, Repeated, losses};
+pub use erasures::{Loss, Reapplied, losses};
 pub use load::{RestoreStep, restore};
 pub use newest_state::require_newest;
-pub use options::{Order, Origin, Purpose, RootKeyChoice, Surroundings};
-pub use preflight::Asked;
-pub use report::{Changes, Ended, Ending, Erased, Report};
+pub use options::{Origin, Purpose, RestoreHost, RestoreOptions, RootKeyChoice};
+pub use preflight::Preflight;
+pub use report::{ArchiveEnd, Changes, EndedSessions, ErasureReport, Report};
 pub use restoring::Restore;
 pub use root_key::open_keys;
 pub use sparing::Sparing;

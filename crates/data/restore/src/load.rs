@@ -7,31 +7,31 @@ use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_backup::{
-    BackupError, Chosen, Continuation, Keys, LogArchive, LogFile, Manifest, Place, Reader, ShardCopy, ahead,
-    digest_text, time_text,
+    BackupError, ChosenBackup, Continuation, Keys, LogArchive, LogFile, Manifest, Place, Reader, ShardCopy,
+    digest_text, spawn_eager, time_text,
 };
-use holdfast_consensus::{Moment, Needed, Replay, Replayed, Restoration, Restored};
+use holdfast_consensus::{Needed, PointInTime, Replay, Replayed, Restoration, Restored};
 use holdfast_markers::reached;
 use holdfast_storage::engine::Engine;
 use holdfast_types::{Millis, ShardId};
 
 /// Number of log files that are read at the same time.
-const READS: usize = 4;
+const READS_AT_ONCE: usize = 4;
 /// The log clock may be this far ahead of the time in the name of a log file.
-const SLACK_MS: u64 = 1_000;
+const CLOCK_SLACK_MS: u64 = 1_000;
 
 /// A step of a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestoreStep {
-    /// An earlier attempt has loaded this many bytes of the backup's files.
+    /// An earlier attempt has already loaded this many bytes of the backup's files.
     Found(u64),
     /// This many more bytes of the backup's files are loaded.
     Loaded(u64),
     /// The archived log is applied up to the entry `index`. It ends with the entry `last`.
     Applied {
-        /// The last entry that was read.
+        /// The index of the last entry that was read.
         index: u64,
-        /// The last entry of the archive.
+        /// The index of the last entry in the log archive.
         last: u64,
     },
 }
@@ -41,14 +41,14 @@ pub enum RestoreStep {
 /// which must not be before the backup. `progress` is told of each step.
 ///
 /// No node can start with the result until a cluster is bootstrapped from it, see
-/// [`Restored::found`](holdfast_consensus::Restored::found).
+/// [`Restored::bootstrap`](holdfast_consensus::Restored::bootstrap).
 ///
 /// # Errors
 /// If a file cannot be read, or the archived log has a gap or ends before the point in time.
 pub async fn restore(
     place: &Place,
     manifest: &Manifest,
-    until: Option<Moment>,
+    until: Option<PointInTime>,
     keys: &Keys,
     engine: Arc<dyn Engine>,
     mut progress: impl FnMut(RestoreStep),
@@ -65,7 +65,7 @@ pub async fn restore(
         None => None,
     };
     let mut restored = load(place, manifest, keys, engine.clone(), &mut progress).await?;
-    if has_passed(&restored, until.unwrap_or(Moment::Index(position.index))) {
+    if has_passed(&restored, until.unwrap_or(PointInTime::Index(position.index))) {
         restored.forget().await?;
         restored = load(place, manifest, keys, engine, &mut progress).await?;
     }
@@ -87,9 +87,9 @@ pub async fn restore(
     let files = log.files.into_iter().filter(|file| file.last >= applied);
     let reads = files.map(|file| {
         let (archive, keys) = (archive.clone(), keys.clone());
-        ahead(async move { Ok::<_, BackupError>((file.last, archive.read(file, &keys).await?)) })
+        spawn_eager(async move { Ok::<_, BackupError>((file.last, archive.read(file, &keys).await?)) })
     });
-    let mut contents = stream::iter(reads).buffered(READS).boxed();
+    let mut contents = stream::iter(reads).buffered(READS_AT_ONCE).boxed();
     while !replay.is_done() {
         let Some((index, content)) = contents.try_next().await? else {
             break;
@@ -127,8 +127,8 @@ pub(crate) struct ArchiveReach {
 impl ArchiveReach {
     /// Fails if the point in time cannot be reached, or the keys do not fit the first or the last
     /// file.
-    pub(crate) async fn of(chosen: &Chosen, keys: &Keys) -> Result<Self, BackupError> {
-        let Chosen {
+    pub(crate) async fn of(chosen: &ChosenBackup, keys: &Keys) -> Result<Self, BackupError> {
+        let ChosenBackup {
             place,
             manifest,
             until,
@@ -146,23 +146,23 @@ impl ArchiveReach {
         reach.has_log = !files.is_empty();
         let log = Continuation::after(shard.log_index, &files);
         require_reachable(place, &log, until, manifest, shard)?;
-        if let Moment::Time(time) = until {
+        if let PointInTime::Time(time) = until {
             reach.doubt = require_reachable(
                 place,
                 &log,
-                Moment::Time(time.plus(SLACK_MS + 1)),
+                PointInTime::Time(time.plus(CLOCK_SLACK_MS + 1)),
                 manifest,
                 shard,
             )
             .err();
         }
-        let has_moment = |file: &&LogFile| match until {
-            Moment::Index(index) => file.last >= index,
-            Moment::Time(time) => file.time > time,
-            Moment::Newest => false,
+        let has_target = |file: &&LogFile| match until {
+            PointInTime::Index(index) => file.last >= index,
+            PointInTime::Time(time) => file.time > time,
+            PointInTime::Newest => false,
         };
-        let last = log.files.iter().find(has_moment).or(log.files.last());
-        if let Some(last) = last.filter(|_| until != Moment::Index(shard.log_index)) {
+        let last = log.files.iter().find(has_target).or(log.files.last());
+        if let Some(last) = last.filter(|_| until != PointInTime::Index(shard.log_index)) {
             (reach.index, reach.time) = (last.last, last.time);
             archive.require_key(&log.files[0], keys).await?;
             archive.require_key(last, keys).await?;
@@ -187,11 +187,11 @@ pub(crate) async fn begin(manifest: &Manifest, engine: Arc<dyn Engine>) -> Resul
 }
 
 /// Whether an earlier attempt has applied entries after this point in time.
-fn has_passed(restored: &Restored, moment: Moment) -> bool {
+fn has_passed(restored: &Restored, moment: PointInTime) -> bool {
     restored.replayed().is_some_and(|last| match moment {
-        Moment::Index(index) => last.index > index,
-        Moment::Time(time) => restored.state().stamp.millis() > time,
-        Moment::Newest => false,
+        PointInTime::Index(index) => last.index > index,
+        PointInTime::Time(time) => restored.state().stamp.millis() > time,
+        PointInTime::Newest => false,
     })
 }
 
@@ -242,20 +242,20 @@ async fn load(
 fn require_reachable(
     place: &Place,
     log: &Continuation,
-    until: Moment,
+    until: PointInTime,
     manifest: &Manifest,
     shard: &ShardCopy,
 ) -> Result<(), BackupError> {
     let last = log.files.last();
     let last_index = last.map_or(shard.log_index, |last| last.last);
     let is_reached = match until {
-        Moment::Index(index) => index <= last_index,
+        PointInTime::Index(index) => index <= last_index,
         // The exact times are in the entries, which have not been read yet.
-        Moment::Time(time) => last
+        PointInTime::Time(time) => last
             .map(|last| last.time)
             .or(shard.time())
-            .is_none_or(|end| time <= end.plus(SLACK_MS)),
-        Moment::Newest => log.gap.is_none(),
+            .is_none_or(|end| time <= end.plus(CLOCK_SLACK_MS)),
+        PointInTime::Newest => log.gap.is_none(),
     };
     match log.gap {
         _ if is_reached => Ok(()),

@@ -6,8 +6,8 @@
 //! effect, as nearly all do.
 
 use bytes::Bytes;
-use holdfast_backup::{BackupError, Descent, Kin, LogArchive, LogContent, LogFile};
-use holdfast_consensus::{LogPosition, Moment, archived_command};
+use holdfast_backup::{BackupError, ClusterFamily, LogArchive, LogContent, LogFile, Provenance};
+use holdfast_consensus::{LogPosition, PointInTime, archived_command};
 use holdfast_machine::{ApplyError, Body, Command, SequencedRow, State, Tables, apply};
 use holdfast_storage::engine::EngineError;
 use holdfast_types::{Family, Millis};
@@ -24,7 +24,7 @@ pub(crate) trait Sink {
 }
 
 pub(crate) struct LogReader<'k> {
-    kin: &'k Kin,
+    kin: &'k ClusterFamily,
     cluster_id: String,
     /// The files with unread entries in order, each with the index of its backup location.
     files: Vec<(LogFile, usize)>,
@@ -48,7 +48,7 @@ pub(crate) struct LogReader<'k> {
 
 impl<'k> LogReader<'k> {
     /// Reads the entries that follow this state.
-    pub(crate) fn after(kin: &'k Kin, state: State, last: LogPosition) -> Self {
+    pub(crate) fn after(kin: &'k ClusterFamily, state: State, last: LogPosition) -> Self {
         LogReader {
             kin,
             cluster_id: kin.lineage.cluster_id.clone(),
@@ -73,7 +73,7 @@ impl<'k> LogReader<'k> {
     }
 
     /// Reads the whole log of a successor, that is, a cluster that has replaced the restored one.
-    pub(crate) fn of_successor(kin: &'k Kin, descent: &Descent, fork: Millis) -> Self {
+    pub(crate) fn of_successor(kin: &'k ClusterFamily, descent: &Provenance, fork: Millis) -> Self {
         let start = LogPosition {
             term: descent.log_term,
             index: 0,
@@ -87,8 +87,8 @@ impl<'k> LogReader<'k> {
     }
 
     /// Reads the entries after `index` of another cluster that has served the same accounts.
-    pub(crate) fn of_relative(kin: &'k Kin, cluster_id: String, index: u64, fork: Millis) -> Self {
-        // The term of that entry is not known.
+    pub(crate) fn of_relative(kin: &'k ClusterFamily, cluster_id: String, index: u64, fork: Millis) -> Self {
+        // The term of the entry at `index` is not known.
         let last = LogPosition {
             term: u64::MAX,
             index,
@@ -120,13 +120,13 @@ impl<'k> LogReader<'k> {
     }
 
     /// Lists the files that were not read yet. Returns whether there are any.
-    pub(crate) async fn find(&mut self) -> Result<bool, BackupError> {
+    pub(crate) async fn list_files(&mut self) -> Result<bool, BackupError> {
         self.files.clear();
         for (number, place) in self.kin.places.iter().enumerate() {
             let files = LogArchive::new(place, &self.cluster_id).files().await;
             for file in self.skip_if_unreadable(files)?.unwrap_or_default() {
-                self.is_archived |= file.last >= self.last.index || self.lacks(&file);
-                if self.lacks(&file) {
+                self.is_archived |= file.last >= self.last.index || self.has_unread(&file);
+                if self.has_unread(&file) {
                     self.files.push((file, number));
                 }
             }
@@ -135,13 +135,13 @@ impl<'k> LogReader<'k> {
         Ok(!self.files.is_empty())
     }
 
-    fn lacks(&self, file: &LogFile) -> bool {
-        follows(file.last, file.last_term, self.last)
+    fn has_unread(&self, file: &LogFile) -> bool {
+        is_unread(file.last, file.last_term, self.last)
     }
 
     fn note_problem(&mut self, why: String) {
         self.is_exact = false;
-        // The files after a fence are read in a second round.
+        // Avoid duplicates, because the files are listed again after the fence is raised.
         if !self.problems.contains(&why) {
             self.problems.push(why);
         }
@@ -161,10 +161,14 @@ impl<'k> LogReader<'k> {
     }
 
     /// Gives the sink the rows of each entry in the listed files, up to a point in time.
-    pub(crate) async fn read_into(&mut self, sink: &mut impl Sink, until: Moment) -> Result<(), BackupError> {
+    pub(crate) async fn read_into(
+        &mut self,
+        sink: &mut impl Sink,
+        until: PointInTime,
+    ) -> Result<(), BackupError> {
         for (file, place) in std::mem::take(&mut self.files) {
             // Files may overlap.
-            if !self.lacks(&file) {
+            if !self.has_unread(&file) {
                 continue;
             }
             let archive = LogArchive::new(&self.kin.places[place], &self.cluster_id);
@@ -182,7 +186,7 @@ impl<'k> LogReader<'k> {
         &mut self,
         content: LogContent,
         sink: &mut impl Sink,
-        until: Moment,
+        until: PointInTime,
     ) -> Result<bool, BackupError> {
         let mut previous_term = content.previous_term;
         for entry in &content.entries {
@@ -192,13 +196,13 @@ impl<'k> LogReader<'k> {
                 return Ok(true);
             };
             let term = std::mem::replace(&mut previous_term, position.term);
-            if !follows(position.index, position.term, self.last) {
+            if !is_unread(position.index, position.term, self.last) {
                 continue;
             }
             let is_later = match until {
-                Moment::Newest => false,
-                Moment::Index(index) => position.index > index,
-                Moment::Time(time) => command
+                PointInTime::Newest => false,
+                PointInTime::Index(index) => position.index > index,
+                PointInTime::Time(time) => command
                     .as_ref()
                     .is_some_and(|one| self.state.clock_after(one).millis() > time),
             };
@@ -259,7 +263,7 @@ impl<'k> LogReader<'k> {
             self.state.epoch = command.epoch;
         }
         let (index, rows) = (self.last.index, Vec::new());
-        let mut tables = Written { sink, rows };
+        let mut tables = RowCollector { sink, rows };
         let applied = apply(&mut self.state, &mut tables, index, &command);
         self.time = if self.is_exact {
             self.state.stamp.millis()
@@ -279,7 +283,7 @@ impl<'k> LogReader<'k> {
 
 /// Whether a state that ends at `last` lacks an entry. A survivor's log may end with entries that
 /// a later leader has replaced.
-fn follows(index: u64, term: u64, last: LogPosition) -> bool {
+fn is_unread(index: u64, term: u64, last: LogPosition) -> bool {
     index > last.index || term > last.term
 }
 
@@ -293,12 +297,12 @@ enum GuardReadError {
 }
 
 /// Collects the rows that the state machine writes for one entry.
-struct Written<'s, S> {
+struct RowCollector<'s, S> {
     sink: &'s S,
     rows: Vec<SequencedRow>,
 }
 
-impl<S: Sink> Tables for Written<'_, S> {
+impl<S: Sink> Tables for RowCollector<'_, S> {
     type Error = GuardReadError;
 
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, GuardReadError> {

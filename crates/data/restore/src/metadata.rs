@@ -4,7 +4,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use holdfast_backup::{BackupError, Keys, Kin, Reader, Rows, search};
+use holdfast_backup::{BackupError, ClusterFamily, Keys, Reader, Rows, search};
 use holdfast_consensus::LogPosition;
 use holdfast_machine::{SequencedRow, State, layout};
 use holdfast_storage::engine::{Direction, EngineError, Row, View};
@@ -12,7 +12,7 @@ use holdfast_types::{Family, Millis};
 
 use crate::log_reader::{LogReader, Sink};
 use crate::options::Origin;
-use crate::support::{SHARD, local};
+use crate::support::{SHARD, local_error};
 
 #[derive(Clone)]
 pub(crate) struct Metadata {
@@ -25,7 +25,7 @@ pub(crate) struct Metadata {
 }
 
 impl Metadata {
-    pub(crate) async fn of(origin: &Origin, keys: &Keys) -> Result<Self, BackupError> {
+    pub(crate) async fn read(origin: &Origin, keys: &Keys) -> Result<Self, BackupError> {
         let mut meta = Rows::default();
         let (position, log_end) = match origin {
             Origin::Backup(chosen) => {
@@ -60,20 +60,20 @@ impl Metadata {
         let state = stored.map_or(Ok(State::new(SHARD)), |bytes| State::decode(&bytes));
         Ok(Metadata {
             meta,
-            state: state.map_err(local)?,
+            state: state.map_err(local_error)?,
             position,
             log_end,
         })
     }
 
     /// The metadata at the wanted point in time. `self` is that of the backup or the survivor.
-    pub(crate) async fn at_target(&self, origin: &Origin, kin: &Kin) -> Result<Self, BackupError> {
+    pub(crate) async fn at_target(&self, origin: &Origin, kin: &ClusterFamily) -> Result<Self, BackupError> {
         let mut metadata = self.clone();
         if let Origin::Backup(chosen) = origin
             && let Some(until) = chosen.until
         {
             let mut log = LogReader::after(kin, metadata.state, metadata.position);
-            log.find().await?;
+            log.list_files().await?;
             Box::pin(log.read_into(&mut metadata.meta, until)).await?;
             (metadata.state, metadata.position) = log.end();
         }

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use holdfast_backup::{BackupError, Chosen, Kin, Life, Obstacle, SCHEDULED, time_text};
-use holdfast_consensus::Moment;
+use holdfast_backup::{
+    BackupError, ChosenBackup, ClusterFamily, Liveness, RefusalKind, SCHEDULED, time_text,
+};
+use holdfast_consensus::PointInTime;
 
 use crate::load::ArchiveReach;
 
@@ -14,8 +16,8 @@ const LAG_MIN: Duration = Duration::from_secs(30);
 ///
 /// # Errors
 /// Also if a location is unreachable, or the archived log has a gap.
-pub async fn require_newest(kin: &Kin, chosen: &Chosen) -> Result<(), BackupError> {
-    if chosen.until != Some(Moment::Newest) {
+pub async fn require_newest(kin: &ClusterFamily, chosen: &ChosenBackup) -> Result<(), BackupError> {
+    if chosen.until != Some(PointInTime::Newest) {
         return Ok(());
     }
     let reach = ArchiveReach::of(chosen, &kin.keys).await?;
@@ -24,14 +26,14 @@ pub async fn require_newest(kin: &Kin, chosen: &Chosen) -> Result<(), BackupErro
 }
 
 pub(crate) fn require_no_successor(
-    kin: &Kin,
-    chosen: &Chosen,
+    kin: &ClusterFamily,
+    chosen: &ChosenBackup,
     reach: &ArchiveReach,
 ) -> Result<(), BackupError> {
     match kin
         .successors
         .last()
-        .filter(|_| chosen.until == Some(Moment::Newest))
+        .filter(|_| chosen.until == Some(PointInTime::Newest))
     {
         None => Ok(()),
         Some(newest) => Err(not_newest(
@@ -48,15 +50,15 @@ pub(crate) fn require_no_successor(
 /// Fails if a ledger shows that this cluster, or one restored from it, ran after the state. A
 /// restore without `--replace` or `--copy` records no generation, so only the ledgers reveal it.
 pub(crate) async fn require_no_later_activity(
-    kin: &Kin,
-    chosen: &Chosen,
+    kin: &ClusterFamily,
+    chosen: &ChosenBackup,
     reach: &ArchiveReach,
 ) -> Result<(), BackupError> {
-    let (id, all) = (&kin.lineage.cluster_id, Life::all(&kin.places).await?);
-    let Some(own) = all.get(id).filter(|_| chosen.until == Some(Moment::Newest)) else {
+    let (id, all) = (&kin.lineage.cluster_id, Liveness::all(&kin.places).await?);
+    let Some(own) = all.get(id).filter(|_| chosen.until == Some(PointInTime::Newest)) else {
         return Ok(());
     };
-    let silent_at = own.log_clock().plus(own.silence().as_millis() as u64);
+    let silent_at = own.log_clock().plus(own.timeout().as_millis() as u64);
     for (other, life) in &all {
         let counts = kin.lineage.relatives.get(other).or(kin.lineage.stored.get(other));
         let is_later = match counts {
@@ -76,7 +78,7 @@ pub(crate) async fn require_no_later_activity(
     }
     let lag = match reach.has_log {
         true => LAG_MIN.max(own.interval() * 5),
-        false if chosen.manifest.name.starts_with(SCHEDULED) => own.silence(),
+        false if chosen.manifest.name.starts_with(SCHEDULED) => own.timeout(),
         // Without a log archive, the operator expects only the state at the time of the backup.
         false => return Ok(()),
     };
@@ -94,7 +96,7 @@ pub(crate) async fn require_no_later_activity(
 }
 
 fn not_newest(why: String, advice: &str, reach: &ArchiveReach) -> BackupError {
-    Obstacle::State.because(
+    RefusalKind::State.because(
         format!("the state of {} is not the newest: {why}", time_text(reach.time)),
         format!(
             "{advice}; --to-index {} takes this state nevertheless",

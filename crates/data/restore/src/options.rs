@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_backup::{BackupError, Chosen, Key};
-use holdfast_consensus::{Moment, NewCluster, Survivor};
+use holdfast_backup::{BackupError, ChosenBackup, Key};
+use holdfast_consensus::{NewCluster, PointInTime, Survivor};
 use holdfast_keys::RootKeys;
 use holdfast_storage::engine::{Engine, View};
 use holdfast_types::{Actor, Millis};
@@ -21,7 +21,7 @@ pub enum Purpose {
     /// A copy for tests. It writes nothing to the original's backup location, and no restore of the
     /// original re-applies its erasures.
     Copy,
-    /// It replaces the newest generation.
+    /// The new cluster replaces the newest generation.
     Replace,
 }
 
@@ -38,7 +38,7 @@ pub struct RootKeyChoice {
 
 /// The options of a restore.
 #[derive(Debug, Clone)]
-pub struct Order {
+pub struct RestoreOptions {
     /// The new cluster.
     pub new: NewCluster,
     /// The backup location in the new cluster's configuration.
@@ -69,10 +69,10 @@ pub struct Order {
     pub root: RootKeyChoice,
 }
 
-impl Order {
+impl RestoreOptions {
     /// The default options: no purpose, and nothing spared or accepted.
     pub fn new(new: NewCluster) -> Self {
-        Order {
+        RestoreOptions {
             new,
             new_place: None,
             archives_with: None,
@@ -98,14 +98,14 @@ impl Order {
 /// Where the state comes from.
 pub enum Origin {
     /// A backup and the archived log.
-    Backup(Box<Chosen>),
+    Backup(Box<ChosenBackup>),
     /// A stopped node.
     Survivor {
-        /// The id of its cluster.
+        /// The id of the node's cluster.
         cluster_id: String,
-        /// What its directory says about its log.
+        /// What the node's data directory says about its Raft log.
         survivor: Survivor,
-        /// Its applied rows.
+        /// The rows that the node has applied.
         view: Arc<dyn View>,
     },
 }
@@ -121,9 +121,9 @@ impl Origin {
     }
 
     /// The chosen backup, if the whole archived log is to be replayed after it.
-    pub(crate) fn newest(&self) -> Option<&Chosen> {
+    pub(crate) fn newest(&self) -> Option<&ChosenBackup> {
         match self {
-            Origin::Backup(chosen) if chosen.until == Some(Moment::Newest) => Some(chosen),
+            Origin::Backup(chosen) if chosen.until == Some(PointInTime::Newest) => Some(chosen),
             _ => None,
         }
     }
@@ -137,15 +137,15 @@ impl Origin {
     }
 }
 
-/// What a restore needs from the program around it.
-pub trait Surroundings {
+/// What a restore needs from the program that runs it: a clock, a temporary store and output.
+pub trait RestoreHost {
     /// The time now.
     fn now(&self) -> Millis;
 
     /// A temporary store for the later changes, so that memory use does not grow with the log.
     ///
     /// # Errors
-    /// If it cannot be made.
+    /// If the store cannot be created.
     fn scratch(&mut self) -> Result<Scratch, BackupError>;
 
     /// Shows the progress of the copy.

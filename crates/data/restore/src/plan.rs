@@ -9,16 +9,18 @@ mod lines;
 
 use std::io::Write;
 
-use holdfast_backup::{BackupError, Obstacle};
+use holdfast_backup::{BackupError, RefusalKind};
 use holdfast_types::Millis;
 
-use crate::options::{Purpose, Surroundings};
-use crate::preflight::Asked;
+use crate::options::{Purpose, RestoreHost};
+use crate::preflight::Preflight;
 use crate::report::Changes;
-use crate::sparing::{ALWAYS, ERASED, Line, NAME, REPEAT, SPARE, UNDELETED, topic, wrong_line};
-use crate::support::local;
+use crate::sparing::{
+    ERASED, PlanLine, UNDELETED, VERB_ALWAYS, VERB_NAME, VERB_REPEAT, VERB_SPARE, topic, wrong_line,
+};
+use crate::support::local_error;
 
-impl Asked<'_> {
+impl Preflight<'_> {
     /// Writes the plan. Returns the number of its lines, and how complete it is.
     ///
     /// # Errors
@@ -26,47 +28,47 @@ impl Asked<'_> {
     pub async fn write_plan(
         &self,
         out: &mut dyn Write,
-        surroundings: &mut dyn Surroundings,
+        host: &mut dyn RestoreHost,
     ) -> Result<(u64, Changes), BackupError> {
-        let (sparing, mut count) = (&self.order.sparing, 0);
-        let now = surroundings.now();
-        let replaces = self.order.purpose == Some(Purpose::Replace);
+        let (sparing, mut count) = (&self.options.sparing, 0);
+        let now = host.now();
+        let replaces = self.options.purpose == Some(Purpose::Replace);
         writeln!(
             out,
-            "# What happened after the restored moment in cluster {} and its replacements.\n\
-             # To take a mistake back, change the first word of its lines to `{SPARE}`, and restore with --with-plan FILE.\n\
+            "# What happened after the restored point in time in cluster {} and its successors.\n\
+             # To take a mistake back, change the first word of its lines to `{VERB_SPARE}`, and restore with --with-plan FILE.\n\
              # Of the lines about one thing, the last that is not spared counts.\n\
-             # `{ALWAYS}` cannot be spared. `{NAME}` is repeated only with --replace. Deleting a line spares nothing.",
+             # `{VERB_ALWAYS}` cannot be spared. `{VERB_NAME}` is re-applied only with --replace. Deleting a line spares nothing.",
             self.origin.cluster_id()
         )
-        .map_err(local)?;
-        let write = |line: Line| {
+        .map_err(local_error)?;
+        let write = |line: PlanLine| {
             let verb = match topic(&line.what).as_deref() {
-                None => ALWAYS,
+                None => VERB_ALWAYS,
                 Some(topic)
                     if sparing.covers(&line)
-                        || (topic == ERASED && self.order.spared.contains(&line.name)) =>
+                        || (topic == ERASED && self.options.spared.contains(&line.name)) =>
                 {
-                    SPARE
+                    VERB_SPARE
                 }
-                Some(topic) if [ERASED, UNDELETED].contains(&topic) || replaces => REPEAT,
-                Some(_) => NAME,
+                Some(topic) if [ERASED, UNDELETED].contains(&topic) || replaces => VERB_REPEAT,
+                Some(_) => VERB_NAME,
             };
             count += 1;
-            writeln!(out, "{verb} {line}").map_err(local)
+            writeln!(out, "{verb} {line}").map_err(local_error)
         };
-        let coverage = Box::pin(self.each_line(surroundings, now, write)).await?;
+        let coverage = Box::pin(self.each_line(host, now, write)).await?;
         for why in coverage.unknown.iter().chain([&coverage.end()]) {
-            writeln!(out, "# {}", why.replace('\n', " ")).map_err(local)?;
+            writeln!(out, "# {}", why.replace('\n', " ")).map_err(local_error)?;
         }
-        out.flush().map_err(local)?;
+        out.flush().map_err(local_error)?;
         Ok((count, coverage))
     }
 
     /// Computes the plan again, and checks that it contains every line and actor that the operator
     /// has marked.
-    pub(crate) async fn check_sparing(&self, surroundings: &mut dyn Surroundings) -> Result<(), BackupError> {
-        let sparing = &self.order.sparing;
+    pub(crate) async fn check_sparing(&self, host: &mut dyn RestoreHost) -> Result<(), BackupError> {
+        let sparing = &self.options.sparing;
         if sparing.is_empty() {
             return Ok(());
         }
@@ -77,8 +79,8 @@ impl Asked<'_> {
             unseen.retain(|actor| !later.spared_actors.contains(actor));
         }
         let (mut shared, mut nameless) = (0_u64, 0_u64);
-        let find = |line: Line| {
-            let Some(mark) = line.mark() else { return Ok(()) };
+        let find = |line: PlanLine| {
+            let Some(mark) = line.key() else { return Ok(()) };
             unknown.remove(&mark);
             let mut has_actor = false;
             for author in line
@@ -96,16 +98,16 @@ impl Asked<'_> {
             Ok(())
         };
         // A restriction may have ended since the plan was made.
-        Box::pin(self.each_line(surroundings, Millis(0), find)).await?;
+        Box::pin(self.each_line(host, Millis(0), find)).await?;
         if let Some(((name, ..), number)) = unknown.iter().min_by_key(|(_, number)| **number) {
             return Err(wrong_line(
                 *number,
-                &format!("{name} has no such change at that time after the restored moment"),
+                &format!("{name} has no such change at that time after the restored point in time"),
             ));
         }
         if let Some(actor) = unseen.first() {
-            return Err(Obstacle::Input.because(
-                format!("--spare-by-actor: {actor:?} has made no change that this restore would repeat"),
+            return Err(RefusalKind::Input.because(
+                format!("--spare-by-actor: {actor:?} has made no change that this restore would re-apply"),
                 "--plan FILE shows the actors",
             ));
         }
@@ -120,7 +122,7 @@ impl Asked<'_> {
             ),
         ] {
             if count > 0 {
-                surroundings.note(format!("warning: {count} {what}; --plan FILE shows them"));
+                host.note(format!("warning: {count} {what}; --plan FILE shows them"));
             }
         }
         Ok(())

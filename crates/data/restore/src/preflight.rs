@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_backup::{
-    BackupError, Descent, Generations, Kin, Known, Later, Life, LogArchive, Obstacle, Place, shell_word,
-    time_text,
+    BackupError, ClusterFamily, Generations, LaterErasures, Liveness, LogArchive, Place, Provenance,
+    RefusalKind, StateScope, shell_quote, time_text,
 };
 use holdfast_consensus::LogPosition;
 use holdfast_storage::engine::View;
@@ -15,15 +15,15 @@ use serde_json::{Value, json};
 use crate::load::ArchiveReach;
 use crate::metadata::Metadata;
 use crate::newest_state::{require_no_later_activity, require_no_successor};
-use crate::options::{Order, Origin, Purpose, Surroundings};
-use crate::root_key::Secrets;
+use crate::options::{Origin, Purpose, RestoreHost, RestoreOptions};
+use crate::root_key::DataKeys;
 
 /// A restore that has passed the read-only checks.
-pub struct Asked<'o> {
-    pub(crate) order: &'o Order,
+pub struct Preflight<'o> {
+    pub(crate) options: &'o RestoreOptions,
     pub(crate) origin: Origin,
     pub(crate) generations: Generations,
-    pub(crate) kin: Kin,
+    pub(crate) kin: ClusterFamily,
     /// The meta family of the backup or the survivor.
     pub(crate) metadata: Metadata,
     /// The new cluster's backup location, if the restore has a purpose to record there.
@@ -36,33 +36,35 @@ pub struct Asked<'o> {
     pub(crate) decisions: Vec<Value>,
 }
 
-impl<'o> Asked<'o> {
+impl<'o> Preflight<'o> {
     /// Runs all checks that do not need the restored state. It writes nothing.
     ///
     /// # Errors
     /// If a check fails, or a backup location is unreachable.
-    pub async fn ask(
-        order: &'o Order,
+    pub async fn check(
+        options: &'o RestoreOptions,
         origin: Origin,
         mut generations: Generations,
-        surroundings: &mut dyn Surroundings,
+        host: &mut dyn RestoreHost,
     ) -> Result<Self, BackupError> {
-        let kin = generations.kin(origin.cluster_id(), &order.relatives).await?;
+        let kin = generations
+            .family(origin.cluster_id(), &options.relatives)
+            .await?;
         let mut reach = match &origin {
             Origin::Backup(chosen) => Some(ArchiveReach::of(chosen, &kin.keys).await?),
             Origin::Survivor { .. } => None,
         };
         if let (Origin::Backup(chosen), Some(reach)) = (&origin, &mut reach) {
             require_no_successor(&kin, chosen, reach)?;
-            // A refusal after the copy would leave a claim behind.
-            if let Some(error) = reach.doubt.take().filter(|_| order.purpose.is_some()) {
+            // Fail now, because a refusal after the copy would leave a claim on the old cluster.
+            if let Some(error) = reach.doubt.take().filter(|_| options.purpose.is_some()) {
                 return Err(error);
             }
         }
-        let metadata = Metadata::of(&origin, &kin.keys).await?;
+        let metadata = Metadata::read(&origin, &kin.keys).await?;
         let latest = reach.as_ref().map_or(metadata.time(), |reach| reach.time);
-        let mut asked = Asked {
-            order,
+        let mut preflight = Preflight {
+            options,
             origin,
             generations,
             kin,
@@ -72,55 +74,55 @@ impl<'o> Asked<'o> {
             copy_of: Vec::new(),
             decisions: Vec::new(),
         };
-        let later = asked
-            .ledgers(Known::EarlierMeta(latest), &asked.metadata.meta)
+        let later = preflight
+            .ledgers(StateScope::EarlierMeta(latest), &preflight.metadata.meta)
             .await?;
-        if let Some(purpose) = order.purpose {
-            Box::pin(asked.check_purpose(purpose, &later)).await?;
+        if let Some(purpose) = options.purpose {
+            Box::pin(preflight.check_purpose(purpose, &later)).await?;
         }
-        if let (Origin::Backup(chosen), Some(reach)) = (&asked.origin, &reach) {
-            match require_no_later_activity(&asked.kin, chosen, reach).await {
+        if let (Origin::Backup(chosen), Some(reach)) = (&preflight.origin, &reach) {
+            match require_no_later_activity(&preflight.kin, chosen, reach).await {
                 // Scripts for earlier releases pass neither `--replace` nor `--copy`, and must keep
                 // working.
-                Err(BackupError::Refused(one)) if order.purpose.is_none() => {
-                    surroundings.note(format!("warning: {}", one.why))
+                Err(BackupError::Refused(one)) if options.purpose.is_none() => {
+                    host.note(format!("warning: {}", one.why))
                 }
                 other => other?,
             }
         }
-        if let Some(warning) = asked.warn_if_location_is_ahead().await? {
-            surroundings.note(warning);
+        if let Some(warning) = preflight.warn_if_location_is_ahead().await? {
+            host.note(warning);
         }
-        asked.require_same_attempt()?;
-        Box::pin(asked.try_root_key(&later)).await?;
-        Ok(asked)
+        preflight.require_same_attempt()?;
+        Box::pin(preflight.try_root_key(&later)).await?;
+        Ok(preflight)
     }
 
     /// Warns of each old cluster that did not shut down cleanly. The report says so too, but only
     /// after a copy that may take hours.
     pub(crate) async fn warn_of_unclean_shutdowns(
         &self,
-        surroundings: &mut dyn Surroundings,
+        host: &mut dyn RestoreHost,
     ) -> Result<(), BackupError> {
         for id in self
             .replaces
             .keys()
             .filter(|_| matches!(self.origin, Origin::Backup(_)))
         {
-            if let Some(life) = Life::find(&self.kin.places, id).await?
+            if let Some(life) = Liveness::find(&self.kin.places, id).await?
                 && life.stop().is_none()
             {
-                surroundings.note(format!(
-                    "cluster {id} has not stopped in order, so its place may lack its last changes; if it no longer \
+                host.note(format!(
+                    "cluster {id} has not shut down cleanly, so its backup location may lack its last changes; if it no longer \
                      runs, first run `holdfast backup archive {} DATA_DIR` for each directory that is left",
-                    shell_word(life.place().shown())
+                    shell_quote(life.place().shown())
                 ));
             }
         }
         Ok(())
     }
 
-    pub(crate) fn later_generations(&self) -> impl Iterator<Item = &Descent> {
+    pub(crate) fn later_generations(&self) -> impl Iterator<Item = &Provenance> {
         self.kin
             .successors
             .iter()
@@ -128,27 +130,31 @@ impl<'o> Asked<'o> {
     }
 
     /// Reads the ledgers. Fails if erasures may be missing, unless the operator has accepted that.
-    pub(crate) async fn ledgers(&self, known: Known, view: &dyn View) -> Result<Later, BackupError> {
-        let (mut later, order) = (Box::pin(self.kin.ledgers(known, view)).await?, self.order);
+    pub(crate) async fn ledgers(
+        &self,
+        known: StateScope,
+        view: &dyn View,
+    ) -> Result<LaterErasures, BackupError> {
+        let (mut later, options) = (Box::pin(self.kin.ledgers(known, view)).await?, self.options);
         if let Some(gap) = self
             .kin
             .gaps
             .first()
-            .filter(|_| !order.accepts_gaps && !order.without_fence)
+            .filter(|_| !options.accepts_gaps && !options.without_fence)
         {
-            let option = match order.purpose {
+            let option = match options.purpose {
                 Some(Purpose::Replace) => "--no-fence",
                 _ => "--accept-missing-erasures",
             };
-            return Err(Obstacle::State.because(
+            return Err(RefusalKind::State.because(
                 format!("erased and banned people might come back: {gap}"),
                 format!(
-                    "--ledger PLACE names a place that has moved, and --key-file FILE another key; if it is lost for \
+                    "--ledger PLACE names a location that has moved, and --key-file FILE another key; if it is lost for \
                      good, add {option} --reason TEXT"
                 ),
             ));
         }
-        if let Some(doubt) = later.doubt(order.accepts_gaps) {
+        if let Some(doubt) = later.doubt(options.accepts_gaps) {
             return Err(doubt.into());
         }
         later.gaps.extend(self.kin.gaps.iter().cloned());
@@ -157,47 +163,47 @@ impl<'o> Asked<'o> {
 
     /// Whether the data keys must be open: the restore changes accounts, or its cluster is meant to
     /// serve at once.
-    pub(crate) fn needs_secrets(&self, later: &Later) -> bool {
-        let order = self.order;
-        order.purpose.is_some() || later.has_changes() || order.pause_ms > 0 || !order.spared.is_empty()
+    pub(crate) fn needs_secrets(&self, later: &LaterErasures) -> bool {
+        let options = self.options;
+        options.purpose.is_some() || later.has_changes() || options.pause_ms > 0 || !options.spared.is_empty()
     }
 
-    async fn try_root_key(&self, later: &Later) -> Result<(), BackupError> {
-        let (order, is_needed) = (self.order, self.needs_secrets(later));
-        match Secrets::of(&self.metadata.meta, order, is_needed).await {
+    async fn try_root_key(&self, later: &LaterErasures) -> Result<(), BackupError> {
+        let (options, is_needed) = (self.options, self.needs_secrets(later));
+        match DataKeys::open(&self.metadata.meta, options, is_needed).await {
             // A survivor's unapplied entries may change the keys, and the full check follows within
             // seconds.
             _ if matches!(self.origin, Origin::Survivor { .. }) => Ok(()),
             // The keys may have changed between the backup and the point in time.
-            Err(_) if order.root.keys.is_some() => {
+            Err(_) if options.root.keys.is_some() => {
                 let then = self.metadata.at_target(&self.origin, &self.kin).await?;
-                Secrets::of(&then.meta, order, is_needed).await.map(drop)
+                DataKeys::open(&then.meta, options, is_needed).await.map(drop)
             }
             tried => tried.map(drop),
         }
     }
 
-    async fn check_purpose(&mut self, purpose: Purpose, later: &Later) -> Result<(), BackupError> {
+    async fn check_purpose(&mut self, purpose: Purpose, later: &LaterErasures) -> Result<(), BackupError> {
         let (stages, own) = (
             ledger::stages(&self.metadata.meta)?.value,
             self.origin.cluster_id().to_owned(),
         );
-        let answers = self.kin.lineage.answers(&stages);
+        let answers = self.kin.lineage.decisions(&stages);
         let is_open = |id: &&String| {
             let is_told = self.kin.joined.contains(*id) || self.generations.mentions(id);
             !is_told && !answers.contains_key(*id) && !stages.ancestors.contains(id)
         };
         if let Some(other) = later.related.iter().find(is_open) {
-            let last = Life::find(&self.kin.places, other)
+            let last = Liveness::find(&self.kin.places, other)
                 .await?
                 .map(|life| time_text(life.log_clock()));
-            return Err(Obstacle::State.because(
+            return Err(RefusalKind::State.because(
                 format!(
                     "cluster {other} is related to this one by a restore that did not say what it was for. It has run \
                      until {}",
                     last.as_deref().unwrap_or("an unknown time")
                 ),
-                format!("add --erasures-of {other} if it has served people, or --not-erasures-of {other} if it was a test; no later restore asks again"),
+                format!("add --erasures-of {other} if it has served real users, or --not-erasures-of {other} if it was a test; no later restore asks again"),
             ));
         }
         let mut originals = BTreeSet::from_iter(stages.copy_of.clone());
@@ -210,14 +216,16 @@ impl<'o> Asked<'o> {
             Purpose::Replace => Box::pin(self.find_replaced(&stages, &originals, &answers, later)).await?,
         }
         self.copy_of = originals.into_iter().collect();
-        if let Some(name) = &self.order.new_place {
+        if let Some(name) = &self.options.new_place {
             let place = Place::open(name).map_err(|error| {
-                Obstacle::Input.because(
-                    format!("the place in the configuration cannot be used: {error}"),
+                RefusalKind::Input.because(
+                    format!("the backup location in the configuration cannot be used: {error}"),
                     "create it, or correct the configuration",
                 )
             })?;
-            let place = self.new_place.insert(place.like(self.kin.places.first()));
+            let place = self
+                .new_place
+                .insert(place.configured_as(self.kin.places.first()));
             place.refuse_copy_of(&self.copy_of).await?;
         }
         Ok(())
@@ -231,16 +239,17 @@ impl<'o> Asked<'o> {
         stages: &Stages,
         originals: &BTreeSet<String>,
         answers: &BTreeMap<String, bool>,
-        later: &Later,
+        later: &LaterErasures,
     ) -> Result<(), BackupError> {
         for head in &self.kin.heads {
-            let home = self.generations.home(head).await?;
+            let home = self.generations.fence_location(head).await?;
             // A cluster that never had a backup location does not check for a fence.
             if home.is_some() || stages.is_kept || head != self.origin.cluster_id() {
                 self.replaces.insert(head.clone(), home);
             }
         }
-        // A restore without a purpose may have taken over from one of these.
+        // A restore without `--replace` or `--copy` may have taken over from a related successor,
+        // so those are fenced too.
         let is_replacement =
             |id: &&String| self.generations.descent(id).is_some() && self.generations.originals(id).is_none();
         let replacements = later.related.iter().filter(is_replacement);
@@ -252,23 +261,23 @@ impl<'o> Asked<'o> {
         {
             if self.generations.has_no_successor(old)
                 && answers.get(old) != Some(&false)
-                && let Some(home) = self.generations.home(old).await?
+                && let Some(home) = self.generations.fence_location(old).await?
             {
                 self.replaces.insert(old.clone(), Some(home));
             }
         }
         if let Some(other) = self
-            .order
+            .options
             .running
             .iter()
             .find(|id| !self.replaces.contains_key(*id))
         {
             let replaced = Vec::from_iter(self.replaces.keys().cloned()).join(" and ");
-            return Err(Obstacle::Input.because(
+            return Err(RefusalKind::Input.because(
                 format!(
                     "--fence: this restore does not replace cluster {other}, but {}",
                     if replaced.is_empty() {
-                        "none with a place"
+                        "none with a backup location"
                     } else {
                         &replaced
                     }
@@ -279,7 +288,7 @@ impl<'o> Asked<'o> {
         self.require_newest_survivor()?;
         let replaced = Vec::from_iter(self.replaces.keys());
         self.decisions
-            .push(json!({ "replace": replaced, "fence": !self.order.without_fence }));
+            .push(json!({ "replace": replaced, "fence": !self.options.without_fence }));
         self.require_keys_of_logs().await
     }
 
@@ -295,7 +304,7 @@ impl<'o> Asked<'o> {
             .kin
             .places
             .iter()
-            .filter(|_| self.order.purpose == Some(Purpose::Replace))
+            .filter(|_| self.options.purpose == Some(Purpose::Replace))
         {
             let (archive, own) = (LogArchive::new(place, cluster_id), survivor.last_log.index);
             let warning = |what: &str, end: u64| {
@@ -323,8 +332,8 @@ impl<'o> Asked<'o> {
     /// operator may have chosen it by mistake.
     fn require_newest_survivor(&self) -> Result<(), BackupError> {
         match (&self.origin, self.kin.successors.last()) {
-            (Origin::Survivor { cluster_id, .. }, Some(newest)) if !self.order.running.contains(newest) => {
-                Err(Obstacle::State.because(
+            (Origin::Survivor { cluster_id, .. }, Some(newest)) if !self.options.running.contains(newest) => {
+                Err(RefusalKind::State.because(
                     format!(
                         "this node's state is not the newest: cluster {cluster_id} was replaced, and {newest} is the \
                          newest generation"
@@ -342,12 +351,12 @@ impl<'o> Asked<'o> {
         let line = [&self.kin.lineage.cluster_id]
             .into_iter()
             .chain(&self.kin.successors);
-        for cluster_id in line.filter(|_| !self.order.accepts_gaps) {
+        for cluster_id in line.filter(|_| !self.options.accepts_gaps) {
             for place in &self.kin.places {
                 let archive = LogArchive::new(place, cluster_id);
                 if let Some(newest) = archive.newest(None, self.metadata.position.index).await? {
                     archive.require_key(&newest, &self.kin.keys).await.map_err(|error| match error {
-                        BackupError::Key(why) => Obstacle::Input.because(
+                        BackupError::Key(why) => RefusalKind::Input.because(
                             format!("the later bans of cluster {cluster_id} cannot be read: {why}"),
                             "add that key with --key-file FILE; if it is lost, add --accept-missing-erasures --reason TEXT",
                         ),
@@ -361,15 +370,18 @@ impl<'o> Asked<'o> {
 
     /// Fails if the options contradict what an earlier attempt has recorded for this cluster ID.
     fn require_same_attempt(&self) -> Result<(), BackupError> {
-        let (id, place) = (self.order.new_id(), self.new_place.as_ref().map(Place::location));
+        let (id, place) = (
+            self.options.new_id(),
+            self.new_place.as_ref().map(Place::location),
+        );
         let Some(earlier) = self.generations.earlier_attempt(&id) else {
             return Ok(());
         };
         // Later restores learn from the first attempt's record what was spared.
-        let sparing = &self.order.sparing;
+        let sparing = &self.options.sparing;
         let spares_more = sparing.has_lines() || !sparing.actors.is_subset(&earlier.spared_actors);
         if spares_more && !earlier.has_spared_lines && !earlier.is_copy {
-            return Err(Obstacle::Input.because(
+            return Err(RefusalKind::Input.because(
                 format!("cluster.id: {id} was already restored with fewer changes spared"),
                 "take a new id from `uuidgen`",
             ));
@@ -378,12 +390,12 @@ impl<'o> Asked<'o> {
             true => (Purpose::Copy, "--copy"),
             false => (Purpose::Replace, "--replace"),
         };
-        if self.order.purpose == Some(purpose) && earlier.place == place {
+        if self.options.purpose == Some(purpose) && earlier.place == place {
             return Ok(());
         }
-        Err(Obstacle::Input.because(
+        Err(RefusalKind::Input.because(
             format!(
-                "cluster.id: {id} was already restored with {word} and the place {}",
+                "cluster.id: {id} was already restored with {word} and the backup location {}",
                 earlier.place.as_deref().unwrap_or("none")
             ),
             "keep both, or take a new id from `uuidgen`",
@@ -395,10 +407,10 @@ impl<'o> Asked<'o> {
         &self,
         position: LogPosition,
         log_time: Millis,
-        later: &Later,
+        later: &LaterErasures,
         now: Millis,
-    ) -> Option<Descent> {
-        let is_copy = self.order.purpose? == Purpose::Copy;
+    ) -> Option<Provenance> {
+        let is_copy = self.options.purpose? == Purpose::Copy;
         let replaced = self
             .replaces
             .keys()
@@ -408,9 +420,9 @@ impl<'o> Asked<'o> {
         let location =
             |(id, home): (&String, &Option<Place>)| (id.clone(), home.as_ref().map(Place::location));
         let mut relatives = self.kin.lineage.stored.clone();
-        relatives.extend(self.order.relatives.clone().into_iter().chain(tests));
-        Some(Descent {
-            cluster_id: self.order.new_id(),
+        relatives.extend(self.options.relatives.clone().into_iter().chain(tests));
+        Some(Provenance {
+            cluster_id: self.options.new_id(),
             place: self.new_place.as_ref().map(Place::location),
             is_copy,
             generation: if is_copy { 1 } else { replaced.unwrap_or(1) + 1 },
@@ -424,8 +436,8 @@ impl<'o> Asked<'o> {
             log_term: position.term,
             log_time,
             replaces: self.replaces.iter().map(location).collect(),
-            spared_actors: self.order.sparing.actors.clone(),
-            has_spared_lines: self.order.sparing.has_lines(),
+            spared_actors: self.options.sparing.actors.clone(),
+            has_spared_lines: self.options.sparing.has_lines(),
             relatives,
         })
     }

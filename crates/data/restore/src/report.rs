@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_backup::{Descent, time_text};
+use holdfast_backup::{Provenance, time_text};
 use holdfast_consensus::LogPosition;
 use holdfast_types::{Millis, RealmId, SessionReach};
 
 use crate::comparison::{Change, Outcome};
-use crate::erasures::Repeated;
+use crate::erasures::Reapplied;
 
 /// What a restore has done.
 #[derive(Debug, Clone)]
@@ -21,20 +21,20 @@ pub struct Report {
     /// Whether a digest from the old cluster has verified the restored state.
     pub is_proven: bool,
     /// The later erasures.
-    pub erased: Erased,
+    pub erased: ErasureReport,
     /// The later restrictions and changes of credentials.
     pub changes: Changes,
     /// The new cluster's generation and origin. `None`: it has no purpose.
-    pub descent: Option<Descent>,
+    pub descent: Option<Provenance>,
     /// `None`: the restored sessions and one-time codes stay valid.
-    pub ended: Option<Ended>,
+    pub ended: Option<EndedSessions>,
     /// Whether the clusters that it replaces have a fence.
     pub is_fenced: bool,
 }
 
 /// The sessions and one-time codes that a restore has ended.
 #[derive(Debug, Clone)]
-pub struct Ended {
+pub struct EndedSessions {
     /// For each realm, the collections in which sessions were ended, and those in which they were
     /// not.
     pub realms: Vec<(RealmId, SessionReach)>,
@@ -44,7 +44,7 @@ pub struct Ended {
 
 /// What a restore has done about later erasures.
 #[derive(Debug, Clone)]
-pub struct Erased {
+pub struct ErasureReport {
     /// All erasures until this time are known, apart from the gaps.
     pub known_until: Millis,
     /// Whether any ledger was found.
@@ -52,7 +52,7 @@ pub struct Erased {
     /// Whether the old cluster's ledger also records deletion requests and legal holds.
     pub has_requests: bool,
     /// The erasures that were re-applied.
-    pub repeated: Repeated,
+    pub repeated: Reapplied,
     /// Nothing is purged before this time.
     pub paused_until: Option<Millis>,
     /// Whether all credentials, codes, items and consents were given up.
@@ -68,20 +68,20 @@ pub struct Erased {
 /// What a restore has found in the archived log after its state.
 #[derive(Debug, Clone, Default)]
 pub struct Changes {
-    /// The numbers of findings.
+    /// The number of findings for each outcome and kind of change.
     pub counts: BTreeMap<(Outcome, Change), u64>,
     /// The time of the last entry that was read, or else of the state.
     pub known_until: Millis,
     /// Why changes may be missing.
     pub unknown: Vec<String>,
     /// Whether more may have happened after `known_until`.
-    pub ending: Ending,
+    pub ending: ArchiveEnd,
 }
 
 /// Whether the log archive of the last cluster that has run is complete.
 #[derive(Debug, Clone, Default)]
-pub struct Ending {
-    /// The ID of that cluster.
+pub struct ArchiveEnd {
+    /// The ID of the last cluster that has run.
     pub cluster_id: String,
     /// The backup location with its archived log.
     pub archive: Option<String>,

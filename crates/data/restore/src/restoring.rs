@@ -3,9 +3,9 @@
 //!
 //! | step | what it does | what it writes |
 //! |---|---|---|
-//! | [`Asked::ask`] | runs the checks that do not need the restored state | nothing |
-//! | [`Asked::write_plan`] | lists the later changes and their authors | the plan |
-//! | [`Asked::prepare`] | checks the spared changes and the fence | a probe file |
+//! | [`Preflight::check`] | runs the checks that do not need the restored state | nothing |
+//! | [`Preflight::write_plan`] | lists the later changes and their authors | the plan |
+//! | [`Preflight::prepare`] | checks the spared changes and the fence | a probe file |
 //! | [`Restore::carry_out`] | claims, copies, fences, re-applies later changes, bootstraps | the rest |
 
 mod old_location;
@@ -13,8 +13,8 @@ mod old_location;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use holdfast_backup::{BackupError, Chosen, Descent, Fence, Known, Later, Obstacle};
-use holdfast_consensus::{Amending, LogPosition, Restored, found_from_survivor};
+use holdfast_backup::{BackupError, ChosenBackup, Fence, LaterErasures, Provenance, RefusalKind, StateScope};
+use holdfast_consensus::{Amending, LogPosition, Restored, bootstrap_from_survivor};
 use holdfast_machine::State;
 use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::Engine;
@@ -24,16 +24,16 @@ use serde_json::json;
 use crate::erasures::{ErasureReplay, Exemption};
 use crate::later_changes::LaterChanges;
 use crate::load::{self, ArchiveReach, RestoreStep, restore};
-use crate::options::{Origin, Purpose, Surroundings};
-use crate::preflight::Asked;
-use crate::report::{Erased, Report};
-use crate::root_key::Secrets;
+use crate::options::{Origin, Purpose, RestoreHost};
+use crate::preflight::Preflight;
+use crate::report::{ErasureReport, Report};
+use crate::root_key::DataKeys;
 use crate::sessions;
-use crate::support::{SHARD, local};
+use crate::support::{SHARD, local_error};
 
 /// A restore that has passed all checks that are possible before the copy.
 pub struct Restore<'o> {
-    asked: Asked<'o>,
+    preflight: Preflight<'o>,
     fence: Option<Fence>,
 }
 
@@ -49,37 +49,40 @@ struct CopiedState {
 
 /// The later erasures that will be re-applied, and the operator's exceptions.
 struct PendingErasures {
-    later: Later,
+    later: LaterErasures,
     spared: BTreeSet<String>,
     exemptions: Vec<Exemption>,
-    secrets: Secrets,
+    secrets: DataKeys,
 }
 
-impl<'o> Asked<'o> {
+impl<'o> Preflight<'o> {
     /// Checks the spared changes. Also checks that the old clusters can be fenced, and that they
     /// have stopped or the operator has named them.
     ///
     /// # Errors
     /// If a check fails. Nothing has changed then.
-    pub async fn prepare(mut self, surroundings: &mut dyn Surroundings) -> Result<Restore<'o>, BackupError> {
-        let (order, mut fence) = (self.order, None);
-        if order.purpose == Some(Purpose::Replace) {
+    pub async fn prepare(mut self, host: &mut dyn RestoreHost) -> Result<Restore<'o>, BackupError> {
+        let (options, mut fence) = (self.options, None);
+        if options.purpose == Some(Purpose::Replace) {
             self.later_generations()
-                .try_for_each(|later| order.sparing.require_decision(later))?;
+                .try_for_each(|later| options.sparing.require_decision(later))?;
         }
-        if !self.replaces.is_empty() && !order.without_fence {
-            let possible = self.generations.fence(&self.replaces, &order.new_id()).await?;
-            fence.insert(possible).require_stopped(&order.running).await?;
+        if !self.replaces.is_empty() && !options.without_fence {
+            let possible = self.generations.fence(&self.replaces, &options.new_id()).await?;
+            fence.insert(possible).require_stopped(&options.running).await?;
         }
-        self.warn_of_unclean_shutdowns(surroundings).await?;
+        self.warn_of_unclean_shutdowns(host).await?;
         if let Some(place) = &self.new_place {
             place.require_writable().await?;
         }
-        Box::pin(self.check_sparing(surroundings)).await?;
-        self.decisions.extend(order.sparing.decisions());
+        Box::pin(self.check_sparing(host)).await?;
+        self.decisions.extend(options.sparing.decisions());
         self.decisions
-            .extend(order.keeps_sessions.then(|| json!({ "keep_sessions": true })));
-        Ok(Restore { asked: self, fence })
+            .extend(options.keeps_sessions.then(|| json!({ "keep_sessions": true })));
+        Ok(Restore {
+            preflight: self,
+            fence,
+        })
     }
 }
 
@@ -92,72 +95,72 @@ impl Restore<'_> {
     pub async fn carry_out(
         self,
         engine: Arc<dyn Engine>,
-        surroundings: &mut dyn Surroundings,
+        host: &mut dyn RestoreHost,
     ) -> Result<Report, BackupError> {
-        let mut copied = Box::pin(self.copy(engine, surroundings)).await?;
-        Box::pin(self.catch_up(&mut copied, surroundings)).await?;
+        let mut copied = Box::pin(self.copy(engine, host)).await?;
+        Box::pin(self.catch_up(&mut copied, host)).await?;
         let mut later_changes = self.later_changes(&copied);
-        Box::pin(later_changes.read_new_files(surroundings)).await?;
-        let pending = Box::pin(self.read_erasures(&later_changes, surroundings)).await?;
-        let descent = self.asked.descent(
+        Box::pin(later_changes.read_new_files(host)).await?;
+        let pending = Box::pin(self.read_erasures(&later_changes, host)).await?;
+        let descent = self.preflight.descent(
             copied.position,
             copied.state.stamp.millis(),
             &pending.later,
-            surroundings.now(),
+            host.now(),
         );
         if let Some(fence) = &self.fence {
             // The old cluster may have been started during the copy.
-            fence.require_stopped(&self.asked.order.running).await?;
+            fence.require_stopped(&self.preflight.options.running).await?;
         }
-        if let Some((place, descent)) = self.asked.new_place.as_ref().zip(descent.as_ref()) {
-            self.asked.generations.write_origin(place, descent).await?;
+        if let Some((place, descent)) = self.preflight.new_place.as_ref().zip(descent.as_ref()) {
+            self.preflight.generations.write_origin(place, descent).await?;
         }
         let Some((fence, ready)) = self.fence.as_ref().zip(descent.clone()) else {
-            return Box::pin(self.finish(copied, pending, later_changes, descent, surroundings)).await;
+            return Box::pin(self.finish(copied, pending, later_changes, descent, host)).await;
         };
         fence.raise(&ready).await?;
         reached!("restore.fence-raised");
         let rest = async {
-            let last_writes = fence.await_last_writes(|text| surroundings.note(text)).await?;
-            if Box::pin(self.catch_up(&mut copied, surroundings)).await? {
+            let last_writes = fence.await_last_writes(|text| host.note(text)).await?;
+            if Box::pin(self.catch_up(&mut copied, host)).await? {
                 later_changes = self.later_changes(&copied);
             }
             later_changes.unknown.extend(last_writes.warnings);
             later_changes.fenced = last_writes.confirmed;
             Box::pin(
-                self.asked
-                    .complete_old_location(&*later_changes.view, &copied.state, surroundings),
+                self.preflight
+                    .complete_old_location(&*later_changes.view, &copied.state, host),
             )
             .await?;
             let mut pending = pending;
             if !planted!("last-erasures-not-read") {
                 drop(pending);
-                Box::pin(later_changes.read_new_files(surroundings)).await?;
-                pending = Box::pin(self.read_erasures(&later_changes, surroundings)).await?;
+                Box::pin(later_changes.read_new_files(host)).await?;
+                pending = Box::pin(self.read_erasures(&later_changes, host)).await?;
             }
-            Box::pin(self.finish(copied, pending, later_changes, descent, surroundings)).await
+            Box::pin(self.finish(copied, pending, later_changes, descent, host)).await
         };
         let report = Box::pin(rest).await;
-        report.inspect_err(|_| surroundings.note(format!("warning: {}", fence.standing())))
+        report.inspect_err(|_| host.note(format!("warning: {}", fence.lift_hint())))
     }
 
     async fn copy(
         &self,
         engine: Arc<dyn Engine>,
-        surroundings: &mut dyn Surroundings,
+        host: &mut dyn RestoreHost,
     ) -> Result<CopiedState, BackupError> {
         if let Some(fence) = &self.fence {
-            if let Origin::Backup(chosen) = &self.asked.origin {
+            if let Origin::Backup(chosen) = &self.preflight.origin {
                 // Check the directory first, so that a wrong one leaves no claim on the old
                 // cluster.
                 load::begin(&chosen.manifest, engine.clone()).await?;
             }
-            fence.claim(surroundings.now()).await?;
+            fence.claim(host.now()).await?;
         }
-        let Origin::Backup(chosen) = &self.asked.origin else {
+        let Origin::Backup(chosen) = &self.preflight.origin else {
             let survivor = Amending::of_survivor(engine.clone(), SHARD)
                 .await
-                .map_err(local)?;
+                .map_err(local_error)?;
             return Ok(CopiedState {
                 engine,
                 restored: None,
@@ -166,17 +169,17 @@ impl Restore<'_> {
                 is_proven: true,
             });
         };
-        self.replay(chosen, engine, |step| surroundings.step(step)).await
+        self.replay(chosen, engine, |step| host.step(step)).await
     }
 
     /// Loads the backup and replays the log. It continues where an earlier call has ended.
     async fn replay(
         &self,
-        chosen: &Chosen,
+        chosen: &ChosenBackup,
         engine: Arc<dyn Engine>,
         step: impl FnMut(RestoreStep),
     ) -> Result<CopiedState, BackupError> {
-        let keys = &self.asked.kin.keys;
+        let keys = &self.preflight.kin.keys;
         let replayed = restore(
             &chosen.place,
             &chosen.manifest,
@@ -200,15 +203,15 @@ impl Restore<'_> {
     async fn catch_up(
         &self,
         copied: &mut CopiedState,
-        surroundings: &mut dyn Surroundings,
+        host: &mut dyn RestoreHost,
     ) -> Result<bool, BackupError> {
-        let Some(chosen) = self.asked.origin.newest() else {
+        let Some(chosen) = self.preflight.origin.newest() else {
             return Ok(false);
         };
-        if ArchiveReach::of(chosen, &self.asked.kin.keys).await?.index <= copied.position.index {
+        if ArchiveReach::of(chosen, &self.preflight.kin.keys).await?.index <= copied.position.index {
             return Ok(false);
         }
-        surroundings.note("applying the log that was archived during this restore".into());
+        host.note("applying the log that was archived during this restore".into());
         copied.restored = None;
         *copied = self.replay(chosen, copied.engine.clone(), drop).await?;
         Ok(true)
@@ -216,7 +219,7 @@ impl Restore<'_> {
 
     fn later_changes(&self, copied: &CopiedState) -> LaterChanges<'_> {
         let view = copied.engine.view().into();
-        LaterChanges::after(&self.asked, (view, copied.state.clone(), copied.position))
+        LaterChanges::after(&self.preflight, (view, copied.state.clone(), copied.position))
     }
 
     /// Reads the later erasures from the ledgers. Fails if a ledger is incomplete, or the spared
@@ -224,47 +227,49 @@ impl Restore<'_> {
     async fn read_erasures(
         &self,
         later_changes: &LaterChanges<'_>,
-        surroundings: &mut dyn Surroundings,
+        host: &mut dyn RestoreHost,
     ) -> Result<PendingErasures, BackupError> {
-        let (order, view) = (self.asked.order, &later_changes.view);
-        let mut later = self.asked.ledgers(Known::All, &**view).await?;
-        let mut spared = order.spared.clone();
-        let (kept, exemptions) = order.sparing.amend(view, later_changes.history(), &mut later)?;
+        let (options, view) = (self.preflight.options, &later_changes.view);
+        let mut later = self.preflight.ledgers(StateScope::All, &**view).await?;
+        let mut spared = options.spared.clone();
+        let (kept, exemptions) = options
+            .sparing
+            .drop_spared(view, later_changes.history(), &mut later)?;
         spared.extend(kept);
-        let is_needed = self.asked.needs_secrets(&later) || !spared.is_empty();
+        let is_needed = self.preflight.needs_secrets(&later) || !spared.is_empty();
         let pending = PendingErasures {
-            secrets: Secrets::of(&**view, order, is_needed).await?,
+            secrets: DataKeys::open(&**view, options, is_needed).await?,
             later,
             spared,
             exemptions,
         };
-        let wrong = self.erasure_replay(&pending, surroundings).sparing_errors(view)?;
+        let wrong = self.erasure_replay(&pending, host).sparing_errors(view)?;
         let lines: Vec<_> = wrong
             .iter()
             .map(|(name, why)| format!("--spare: {name} {why}"))
             .collect();
         match lines.is_empty() {
             true => Ok(pending),
-            false => Err(Obstacle::Input.because(lines.join("\n"), "")),
+            false => Err(RefusalKind::Input.because(lines.join("\n"), "")),
         }
     }
 
     fn erasure_replay<'e>(
         &'e self,
         pending: &'e PendingErasures,
-        surroundings: &dyn Surroundings,
+        host: &dyn RestoreHost,
     ) -> ErasureReplay<'e> {
         ErasureReplay {
-            cluster_id: self.asked.origin.cluster_id(),
+            cluster_id: self.preflight.origin.cluster_id(),
             later: &pending.later,
             spared: &pending.spared,
             exemptions: &pending.exemptions,
-            pause_ms: self.asked.order.pause_ms,
-            actor: &self.asked.order.actor,
-            decisions: &self.asked.decisions,
-            copy_of: &self.asked.copy_of,
+            pause_ms: self.preflight.options.pause_ms,
+            actor: &self.preflight.options.actor,
+            decisions: &self.preflight.decisions,
+            copy_of: &self.preflight.copy_of,
             ring: &pending.secrets.ring,
-            now: surroundings.now(),
+            now: host.now(),
         }
     }
 
@@ -273,12 +278,12 @@ impl Restore<'_> {
     async fn record_final_state(
         &self,
         copied: &CopiedState,
-        descent: &mut Descent,
+        descent: &mut Provenance,
     ) -> Result<(), BackupError> {
         (descent.log_index, descent.log_term) = (copied.position.index, copied.position.term);
         descent.log_time = copied.state.stamp.millis();
-        if let Some(place) = &self.asked.new_place {
-            self.asked.generations.revise_origin(place, descent).await?;
+        if let Some(place) = &self.preflight.new_place {
+            self.preflight.generations.revise_origin(place, descent).await?;
         }
         match &self.fence {
             Some(fence) => fence.revise(descent).await,
@@ -292,40 +297,39 @@ impl Restore<'_> {
         copied: CopiedState,
         pending: PendingErasures,
         later_changes: LaterChanges<'_>,
-        mut descent: Option<Descent>,
-        surroundings: &mut dyn Surroundings,
+        mut descent: Option<Provenance>,
+        host: &mut dyn RestoreHost,
     ) -> Result<Report, BackupError> {
         if let Some(descent) = &mut descent {
             Box::pin(self.record_final_state(&copied, descent)).await?;
         }
-        let order = self.asked.order;
+        let options = self.preflight.options;
         let mut state = match &copied.restored {
             Some(restored) => restored.amend(copied.position).await?,
             None => Amending::of_survivor(copied.engine.clone(), SHARD)
                 .await
-                .map_err(local)?,
+                .map_err(local_error)?,
         };
         let secrets_given_up = pending
             .secrets
-            .apply(&mut state, &pending.later, order, surroundings)
+            .apply(&mut state, &pending.later, options, host)
             .await?;
-        let erasure_replay = self.erasure_replay(&pending, surroundings);
+        let erasure_replay = self.erasure_replay(&pending, host);
         let repeated = Box::pin(erasure_replay.apply(&mut state)).await?;
-        let repeats = order.purpose == Some(Purpose::Replace) && !planted!("replacement-lifts-bans");
+        let repeats = options.purpose == Some(Purpose::Replace) && !planted!("replacement-lifts-bans");
         let changes =
-            Box::pin(later_changes.finish(&mut state, repeats.then_some(&erasure_replay), surroundings))
-                .await?;
-        let ended = match order.keeps_sessions || planted!("restore-keeps-sessions") {
+            Box::pin(later_changes.finish(&mut state, repeats.then_some(&erasure_replay), host)).await?;
+        let ended = match options.keeps_sessions || planted!("restore-keeps-sessions") {
             true => None,
             false => Some(sessions::end_all(&mut state).await?),
         };
         let (amended, now) = (state.position(), erasure_replay.now);
         drop(state);
         match copied.restored {
-            Some(restored) => restored.found(&order.new, amended).await?,
-            None => found_from_survivor(&*copied.engine, SHARD, &order.new)
+            Some(restored) => restored.bootstrap(&options.new, amended).await?,
+            None => bootstrap_from_survivor(&*copied.engine, SHARD, &options.new)
                 .await
-                .map_err(local)?,
+                .map_err(local_error)?,
         }
         let log_time = copied.state.stamp.millis();
         // The ledger's own time is that of the leader's last regular copy. After a clean shutdown,
@@ -336,7 +340,7 @@ impl Restore<'_> {
             log_time,
             state_digest: copied.state.digest,
             is_proven: copied.is_proven,
-            erased: Erased {
+            erased: ErasureReport {
                 known_until: pending
                     .later
                     .known_until
@@ -346,7 +350,7 @@ impl Restore<'_> {
                 has_ledger: pending.later.known_until.is_some(),
                 has_requests: copied.state.has(Feature::RequestsInLedger),
                 repeated,
-                paused_until: (order.pause_ms > 0).then(|| now.plus(order.pause_ms)),
+                paused_until: (options.pause_ms > 0).then(|| now.plus(options.pause_ms)),
                 secrets_given_up,
                 spared: pending.spared,
                 saved: pending.exemptions.into_iter().map(|one| one.name).collect(),

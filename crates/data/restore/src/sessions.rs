@@ -8,13 +8,14 @@ use holdfast_markers::planted;
 use holdfast_storage::schema::realm;
 use holdfast_types::{Feature, Millis, SessionReach};
 
-use crate::report::Ended;
-use crate::support::local;
+use crate::report::EndedSessions;
+use crate::support::local_error;
 
-/// This changes the rows of the realms, so it must follow all changes of accounts.
-pub(crate) async fn end_all(state: &mut Amending) -> Result<Ended, BackupError> {
+/// Ends all sessions and codes. This changes the rows of the realms, so it must follow all changes
+/// of accounts.
+pub(crate) async fn end_all(state: &mut Amending) -> Result<EndedSessions, BackupError> {
     let all: Vec<_> = realm::all(&*state.view()).collect::<Result<_, _>>()?;
-    let mut ended = Ended {
+    let mut ended = EndedSessions {
         realms: Vec::new(),
         is_upgraded: state.state().has(Feature::CodeGenerations),
     };
@@ -29,11 +30,11 @@ pub(crate) async fn end_all(state: &mut Amending) -> Result<Ended, BackupError> 
             true => one.value.code_generation,
             false => state.state().stamp.0.max(one.value.code_generation + 1),
         };
-        let mutation = realm::end_sessions(one, generation).map_err(local)?;
+        let mutation = realm::end_sessions(one, generation).map_err(local_error)?;
         state
             .apply(Body::Mutate(mutation), Millis(0))
             .await
-            .map_err(local)?;
+            .map_err(local_error)?;
         let reach = SessionReach::of_realm(&one.value.config);
         ended.realms.push((one.value.id.clone(), reach));
     }

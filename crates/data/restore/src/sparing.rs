@@ -6,7 +6,7 @@ mod erasures;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use holdfast_backup::{BackupError, Descent, Obstacle, parse_time, time_text};
+use holdfast_backup::{BackupError, Provenance, RefusalKind, parse_time, time_text};
 use holdfast_storage::engine::EngineError;
 use holdfast_types::{AccountId, Millis, Realm};
 use serde_json::{Value, json};
@@ -14,28 +14,28 @@ use serde_json::{Value, json};
 pub(crate) use self::erasures::{LedgerEvent, lifecycle_event, lines_of};
 use crate::account_history::{AccountHistory, Action, Author, Step};
 
-pub(crate) const SPARE: &str = "spare";
-pub(crate) const REPEAT: &str = "repeat";
+pub(crate) const VERB_SPARE: &str = "spare";
+pub(crate) const VERB_REPEAT: &str = "repeat";
 /// The first word of a line that cannot be spared.
-pub(crate) const ALWAYS: &str = "always";
+pub(crate) const VERB_ALWAYS: &str = "always";
 /// The first word of a line that only a restore with `--replace` re-applies.
-pub(crate) const NAME: &str = "name";
-/// A deletion and its purge are one decision.
+pub(crate) const VERB_NAME: &str = "name";
+/// The topic of both a deletion and its purge, which are one decision.
 pub(crate) const ERASED: &str = "erased";
 pub(crate) const UNDELETED: &str = "undeleted";
 
 /// A line of the plan: one later change.
-pub(crate) struct Line {
-    /// The account or the realm.
+pub(crate) struct PlanLine {
+    /// The resource name of the account or realm.
     pub(crate) name: String,
     /// Such as `deleted`, `credentials` or `restricted:fraud`.
     pub(crate) what: String,
     time: Millis,
-    /// One log entry may contain changes by several callers.
+    /// The authors of the change. One log entry may contain changes by several callers.
     pub(crate) authors: Vec<Author>,
 }
 
-impl Line {
+impl PlanLine {
     /// The line of a step. `None` for erasures, whose lines come from the ledgers, and for steps
     /// without an author.
     pub(crate) fn of(name: String, step: &Step) -> Option<Self> {
@@ -56,7 +56,7 @@ impl Line {
             | Action::Undelete
             | Action::Write { .. } => return None,
         };
-        Some(Line {
+        Some(PlanLine {
             name,
             what,
             time: step.time()?,
@@ -65,7 +65,7 @@ impl Line {
     }
 
     /// The key by which an edited plan names this line. `None`: the line cannot be spared.
-    pub(crate) fn mark(&self) -> Option<LineKey> {
+    pub(crate) fn key(&self) -> Option<LineKey> {
         Some((self.name.clone(), topic(&self.what)?, self.time))
     }
 }
@@ -92,7 +92,7 @@ pub(crate) fn topic(what: &str) -> Option<String> {
     }
 }
 
-impl fmt::Display for Line {
+impl fmt::Display for PlanLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} {}", self.name, self.what, time_text(self.time))?;
         // Callers choose these texts, so JSON keeps them on one line.
@@ -104,7 +104,7 @@ impl fmt::Display for Line {
 /// The later changes that the operator has marked as mistakes.
 #[derive(Debug, Clone, Default)]
 pub struct Sparing {
-    /// The changes of these actors.
+    /// The actors whose changes are all spared.
     pub actors: BTreeSet<String>,
     /// The marked lines, each with its number in the file.
     pub(crate) lines: BTreeMap<LineKey, usize>,
@@ -133,18 +133,20 @@ impl Sparing {
                 }
                 _ => {
                     return Err(wrong(format!(
-                        "it must have `{REPEAT}` or `{SPARE}`, a name, a change and a time"
+                        "it must have `{VERB_REPEAT}` or `{VERB_SPARE}`, a name, a change and a time"
                     )));
                 }
             };
             let time = parse_time(time).ok_or_else(|| wrong(format!("`{time}` is not a time")))?;
             match (verb.as_str(), topic(what)) {
-                (SPARE, Some(topic)) => drop(sparing.lines.insert((name.to_owned(), topic, time), number)),
-                (SPARE, None) => return Err(wrong(format!("the change `{what}` cannot be spared"))),
-                (REPEAT | ALWAYS | NAME, _) => {}
+                (VERB_SPARE, Some(topic)) => {
+                    drop(sparing.lines.insert((name.to_owned(), topic, time), number))
+                }
+                (VERB_SPARE, None) => return Err(wrong(format!("the change `{what}` cannot be spared"))),
+                (VERB_REPEAT | VERB_ALWAYS | VERB_NAME, _) => {}
                 _ => {
                     return Err(wrong(format!(
-                        "it begins with `{verb}`, not with `{REPEAT}` or `{SPARE}`"
+                        "it begins with `{verb}`, not with `{VERB_REPEAT}` or `{VERB_SPARE}`"
                     )));
                 }
             }
@@ -162,7 +164,7 @@ impl Sparing {
 
     /// Fails if the restore of a later generation spared changes, and the operator has not decided
     /// about them again.
-    pub(crate) fn require_decision(&self, later: &Descent) -> Result<(), BackupError> {
+    pub(crate) fn require_decision(&self, later: &Provenance) -> Result<(), BackupError> {
         let actors = later.spared_actors.difference(&self.actors);
         let spared: Vec<String> = actors
             .map(|actor| format!("the changes of the actor {}", json!(actor)))
@@ -171,9 +173,9 @@ impl Sparing {
         if self.has_plan || spared.is_empty() {
             return Ok(());
         }
-        Err(Obstacle::State.because(
+        Err(RefusalKind::State.because(
             format!(
-                "the restore that made cluster {} spared {}; repeating them may lift bans and deletions",
+                "the restore that made cluster {} spared {}; re-applying them may lift bans and deletions",
                 later.cluster_id,
                 spared.join(" and ")
             ),
@@ -181,10 +183,10 @@ impl Sparing {
         ))
     }
 
-    pub(crate) fn covers(&self, line: &Line) -> bool {
+    pub(crate) fn covers(&self, line: &PlanLine) -> bool {
         let is_of_actors =
             !line.authors.is_empty() && line.authors.iter().all(|one| self.actors.contains(&one.actor));
-        line.mark()
+        line.key()
             .is_some_and(|mark| is_of_actors || self.lines.contains_key(&mark))
     }
 
@@ -197,7 +199,8 @@ impl Sparing {
     ) -> Result<Vec<Step>, EngineError> {
         let mut steps = history.steps(realm, id)?;
         for step in steps.iter_mut().filter(|_| !self.is_empty()) {
-            step.is_spared = Line::of(name_of(realm, Some(id)), step).is_some_and(|line| self.covers(&line));
+            step.is_spared =
+                PlanLine::of(name_of(realm, Some(id)), step).is_some_and(|line| self.covers(&line));
         }
         Ok(steps)
     }
@@ -214,9 +217,9 @@ impl Sparing {
 }
 
 pub(crate) fn wrong_line(number: usize, why: &str) -> BackupError {
-    Obstacle::Input.because(
+    RefusalKind::Input.because(
         format!("line {number} of the plan is wrong: {why}"),
-        format!("change only first words, to `{SPARE}`; --plan FILE writes a new plan"),
+        format!("change only first words, to `{VERB_SPARE}`; --plan FILE writes a new plan"),
     )
 }
 

@@ -10,7 +10,7 @@ use holdfast_types::ShardId;
 pub(crate) const SHARD: ShardId = ShardId(0);
 
 /// A failure on this machine, as opposed to one of the backup location.
-pub(crate) fn local(error: impl ToString) -> BackupError {
+pub(crate) fn local_error(error: impl ToString) -> BackupError {
     BackupError::Local(error.to_string())
 }
 

@@ -9,22 +9,22 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use holdfast_node_base::budget::{self, Conditions, Lane, Steering};
+use holdfast_node_base::budget::{self, Conditions, Lane, Controller};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_base::metric_definitions::BULK_WIDTH;
 use holdfast_node_calls::audit;
 use holdfast_node_duties::runner::RunsOn::{EveryNode, Leader, UnfencedLeader};
-use holdfast_node_duties::runner::{Duty, RunsOn};
+use holdfast_node_duties::runner::{RunsOn, Task};
 use holdfast_node_duties::{
-    TICK, backups, certificates, due, expiry, fence, founding, indexing, log_clock, privacy, realms,
+    TICK, backups, bootstrap, certificates, due, expiry, fence, indexing, log_clock, privacy, realms,
     retention, scrubbing, stopping, upgrades,
 };
 use holdfast_node_members::{
-    applying, comparison, contacts, numbering, rebuilding, removal, roster, spares, zones,
+    auto_join, polling, reachability, node_id, rebuilding, removal, roster, standbys, zones,
 };
 use holdfast_node_observe::{Observer, health, logs, measuring};
-use holdfast_node_shard::{Shard, lookups};
+use holdfast_node_shard::{Shard, lookup_cache};
 use holdfast_node_transport::Health;
 use holdfast_node_write::{feature_level, sequencer};
 use tokio::task::JoinHandle;
@@ -37,61 +37,61 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(30);
 const SHORT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One round of a background task.
-type Round = for<'a> fn(&'a Observer, &'a Duty) -> BoxFuture<'a, Result<(), Failure>>;
+type Round = for<'a> fn(&'a Observer, &'a Task) -> BoxFuture<'a, Result<(), Failure>>;
 /// A background task: its name in status and metrics, the nodes that run it, the pause after a
 /// round, the lane of its steps, and the round.
-type DutySpec = (&'static str, RunsOn, Duration, fn() -> Lane, Round);
+type TaskSpec = (&'static str, RunsOn, Duration, fn() -> Lane, Round);
 
 #[rustfmt::skip]
-const DUTIES: &[DutySpec] = &[
+const TASKS: &[TaskSpec] = &[
     ("default_realm", Leader, SHORT_INTERVAL, Lane::deferrable,
-        |_, duty| founding::create_default_realm(&duty.writer).boxed()),
+        |_, task| bootstrap::create_default_realm(&task.writer).boxed()),
     ("log_clock", Leader, SHORT_INTERVAL, Lane::deferrable,
-        |_, duty| log_clock::keep(&duty.writer).boxed()),
+        |_, task| log_clock::advance(&task.writer).boxed()),
     ("due_changes", UnfencedLeader, DUE_INTERVAL, Lane::with_deadline,
-        |parts, duty| due::make_due(&parts.calls, duty).boxed()),
+        |parts, task| due::execute_all(&parts.calls, task).boxed()),
     ("session_expiry", UnfencedLeader, DUE_INTERVAL, Lane::with_deadline,
-        |parts, duty| due::expire_sessions(&parts.calls, duty).boxed()),
+        |parts, task| due::expire_sessions(&parts.calls, task).boxed()),
     ("realm_purges", UnfencedLeader, DUE_INTERVAL, Lane::with_deadline,
-        |_, duty| realms::purge_due(duty).boxed()),
+        |_, task| realms::purge_due(task).boxed()),
     ("retention", UnfencedLeader, DUE_INTERVAL, Lane::with_deadline,
-        |_, duty| privacy::retaining::lead(duty).boxed()),
+        |_, task| privacy::retaining::apply_rules(task).boxed()),
     ("search_indexes", Leader, TICK, Lane::deferrable,
-        |_, duty| indexing::sweep(duty).boxed()),
+        |_, task| indexing::build_indexes(task).boxed()),
     ("request_expiry", Leader, expiry::EXPIRE_INTERVAL, Lane::with_deadline,
-        |_, duty| expiry::expire(duty).boxed()),
+        |_, task| expiry::expire(task).boxed()),
     ("change_log_trim", Leader, TRIM_INTERVAL, Lane::with_deadline,
-        |_, duty| retention::trim(duty).boxed()),
+        |_, task| retention::trim_changes(task).boxed()),
     ("audit_log_trim", Leader, TRIM_INTERVAL, Lane::with_deadline,
-        |_, duty| retention::trim_audit_log(duty).boxed()),
+        |_, task| retention::trim_audit_log(task).boxed()),
     ("roster", Leader, TICK, Lane::deferrable,
-        |parts, _| roster::keep(&parts.members).boxed()),
+        |parts, _| roster::record_members(&parts.members).boxed()),
     ("leader_zone", Leader, TICK, Lane::deferrable,
-        |parts, _| zones::prefer(&parts.members).boxed()),
+        |parts, _| zones::move_to_preferred(&parts.members).boxed()),
     ("leader_handover", Leader, TICK, Lane::deferrable,
-        |parts, _| contacts::hand_over_if_unreachable(&parts.members).boxed()),
+        |parts, _| reachability::hand_over_if_unreachable(&parts.members).boxed()),
     ("rebuilt_nodes", Leader, TICK, Lane::deferrable,
         |parts, _| rebuilding::reintegrate(&parts.members).boxed()),
     ("upgrade", Leader, DUE_INTERVAL, Lane::deferrable,
-        |_, duty| feature_level::finalize_in_time(&duty.writer).boxed()),
+        |_, task| feature_level::finalize_if_due(&task.writer).boxed()),
     ("upgrade_counts", Leader, DUE_INTERVAL, Lane::deferrable,
-        |_, duty| upgrades::count_accounts(duty).boxed()),
+        |_, task| upgrades::count_accounts(task).boxed()),
     ("upgrade_passkeys", Leader, TICK, Lane::deferrable,
-        |_, duty| upgrades::claim_passkeys(duty).boxed()),
+        |_, task| upgrades::claim_passkeys(task).boxed()),
     ("keys", Leader, TICK, Lane::with_deadline,
-        |parts, duty| privacy::keys::lead(&parts.privacy, duty).boxed()),
+        |parts, task| privacy::keys::advance_rotation(&parts.privacy, task).boxed()),
     ("sealing", Leader, TICK, Lane::with_deadline,
-        |parts, duty| privacy::visit::lead(&parts.privacy, duty).boxed()),
+        |parts, task| privacy::visit::scan_rows(&parts.privacy, task).boxed()),
     ("log_redaction", Leader, TICK, Lane::with_deadline,
-        |parts, duty| privacy::rounds::order(&parts.privacy, duty).boxed()),
+        |parts, task| privacy::rounds::order_compaction(&parts.privacy, task).boxed()),
     ("pass_confirmation", Leader, TICK, Lane::deferrable,
-        |parts, _| privacy::rounds::confirm(&parts.privacy).boxed()),
+        |parts, _| privacy::rounds::confirm_clean(&parts.privacy).boxed()),
     ("pass", EveryNode, TICK, Lane::with_long_steps,
-        |parts, duty| privacy::pass::round(&parts.privacy, duty).boxed()),
+        |parts, task| privacy::compaction::run(&parts.privacy, task).boxed()),
     ("log_reach", EveryNode, DUE_INTERVAL, Lane::deferrable,
-        |parts, duty| logs::measure(parts, duty).boxed()),
+        |parts, task| logs::measure(parts, task).boxed()),
     ("scrubbing", EveryNode, TICK, Lane::deferrable,
-        |_, duty| scrubbing::round(duty).boxed()),
+        |_, task| scrubbing::scrub(task).boxed()),
 ];
 
 /// Starts all background tasks. A panic in one is fatal, because the node would slowly degrade
@@ -109,41 +109,41 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
     let mut tasks = Vec::new();
     let mut spawn =
         |what, task: BoxFuture<'static, ()>| tasks.push(tokio::spawn(node.fatal.clone().guard(what, task)));
-    for &(name, runs_on, pause, lane, round) in DUTIES {
-        let (parts, duty) = (parts.clone(), parts.duties.add(name, runs_on, lane(), writer));
+    for &(name, runs_on, pause, lane, round) in TASKS {
+        let (parts, task) = (parts.clone(), parts.duties.add(name, runs_on, lane(), writer));
         spawn(
             name,
-            async move { duty.repeat(pause, || round(&parts, &duty)).await }.boxed(),
+            async move { task.repeat(pause, || round(&parts, &task)).await }.boxed(),
         );
     }
-    spawn("the number of voters", spares::keep(calls.clone()).boxed());
+    spawn("the number of voters", standbys::maintain_voters(calls.clone()).boxed());
     spawn("the sequencer", sequencer::run(writer.clone()).boxed());
-    spawn("the budget", steer(shard.clone()).boxed());
-    spawn("the cache of lookups", lookups::expire(shard.clone()).boxed());
-    spawn("recovering", recover(shard.clone()).boxed());
+    spawn("the budget", steer_budget(shard.clone()).boxed());
+    spawn("the cache of lookups", lookup_cache::clear_periodically(shard.clone()).boxed());
+    spawn("recovering", await_recovery(shard.clone()).boxed());
     spawn("measuring", measuring::measure(parts.clone()).boxed());
     spawn(
         "telling its health",
         health::keep_up_to_date(parts.clone(), health.clone()).boxed(),
     );
-    spawn("comparing members", comparison::repeat(members.clone()).boxed());
+    spawn("comparing members", polling::poll_members(members.clone()).boxed());
     spawn(
         "checking its id",
-        numbering::ask_until_added(shard.clone()).boxed(),
+        node_id::recheck_until_added(shard.clone()).boxed(),
     );
-    spawn("asking to join", applying::apply(shard.clone()).boxed());
+    spawn("asking to join", auto_join::join_via_seeds(shard.clone()).boxed());
     spawn(
         "asking about its removal",
-        removal::ask_while_cut_off(shard.clone()).boxed(),
+        removal::poll_while_isolated(shard.clone()).boxed(),
     );
-    spawn("the audit log", audit::keep(calls.clone()).boxed());
+    spawn("the audit log", audit::flush_periodically(calls.clone()).boxed());
     spawn(
         "opening keys",
-        privacy::root_key::keep_open(shard.clone()).boxed(),
+        privacy::root_key::unwrap_keys(shard.clone()).boxed(),
     );
-    spawn("tokens", privacy::root_key::keep_tokens(shard.clone()).boxed());
+    spawn("tokens", privacy::root_key::renew_tokens(shard.clone()).boxed());
     if node.config.ledger_place().is_some() {
-        spawn("the ledger", privacy::ledger::keep(parts.privacy.clone()).boxed());
+        spawn("the ledger", privacy::ledger::run(parts.privacy.clone()).boxed());
         spawn("the fence", fence::watch(writer.clone()).boxed());
         spawn(
             "the note of the last stop",
@@ -168,24 +168,25 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
 
 /// Waits until this node has reapplied everything that was acknowledged before it started. It needs
 /// a leader for this, because its own log does not show which of the last entries were committed.
-async fn recover(shard: Arc<Shard>) {
+async fn await_recovery(shard: Arc<Shard>) {
     if shard.group.recovered().await {
         shard.node.lifecycle.advance(Phase::Serving);
     }
 }
 
 /// Adjusts the budget for bulk work once per period.
-async fn steer(shard: Arc<Shard>) {
-    let mut steering = Steering::default();
+async fn steer_budget(shard: Arc<Shard>) {
+    let mut steering = Controller::default();
     loop {
         let applied = shard.group.applied_index();
         tokio::time::sleep(budget::PERIOD).await;
         let conditions = Conditions {
             backlog: shard.engine.backlog(),
-            // Even an idle cluster has a few entries, for its clock and its audit log.
+            // Even an idle cluster applies a few entries per period, for its clock and its audit
+            // log.
             follows_changes: !shard.leadership().is_me && shard.group.applied_index() > applied + 2,
         };
-        steering.steer(&shard.node.budget, conditions);
+        steering.adjust_width(&shard.node.budget, conditions);
         metrics::gauge!(BULK_WIDTH).set(shard.node.budget.width());
     }
 }

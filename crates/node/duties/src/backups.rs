@@ -1,13 +1,14 @@
 //! Scheduled backups, if the configuration has `[backup]`.
 //!
-//! Nodes do not agree on who makes them. Each checks the log archive regularly (`archiver`), and
+//! Nodes do not agree on who makes backups. Each checks the log archive regularly (`archiver`), and
 //! continues it when its turn has come (`turn`). If two nodes archive the same entries, this costs
 //! a little time and nothing else. The node that archives the log also makes the full backups
-//! (`full`) when they are due (`due`). A node continues its own backup after an interruption
+//! (`full`) when they are due (`due`). A node resumes its own backup after an interruption
 //! (`copy`).
 //!
-//! Both read the key file again for everything that they write, so the key can be replaced while
-//! the node runs. A full backup then follows, so that the new key alone restores the newest state.
+//! The archiver and full backups read the key file again for everything that they write, so the key
+//! can be replaced while the node runs. A full backup then follows, so that the new key alone
+//! restores the newest state.
 
 mod alarm;
 mod archiver;
@@ -52,7 +53,7 @@ pub struct Backups {
     shard: Arc<Shard>,
     calls: Arc<Calls>,
     streams: Arc<Streams>,
-    archive: Archive,
+    archive: ArchiveStatus,
     /// The client of the backup location, once it could be opened.
     location: OnceLock<Place>,
 }
@@ -65,12 +66,12 @@ impl Backups {
             shard: streams.shard.clone(),
             calls: streams.calls.clone(),
             streams: streams.clone(),
-            archive: Archive::default(),
+            archive: ArchiveStatus::default(),
             location: OnceLock::new(),
         }
     }
 
-    /// The last moment that the archived log reaches, as far as this node knows.
+    /// The time of the newest archived log entry, as far as this node knows.
     pub fn archived_until(&self) -> Option<Millis> {
         self.archive.lock().end.as_ref().map(|end| end.time)
     }
@@ -102,25 +103,26 @@ impl Backups {
     }
 }
 
-/// How far the backups have come, and what keeps them from going on.
+/// The progress and the current errors of log archiving and full backups.
 #[derive(Debug, Default)]
-struct Archive(Mutex<State>);
+struct ArchiveStatus(Mutex<ArchiveState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct ArchiveState {
     /// The digest of the state after some log entries that are not archived yet.
     digests: VecDeque<(u64, [u8; 16])>,
     /// Whether this node archives the log.
     is_archiver: bool,
-    /// The file with the newest archived entry. It has this node's history.
+    /// The file with the newest archived entry, once it is known to match this node's log.
     end: Option<LogFile>,
-    /// The same file, even if this node has not compared it with its own log yet.
+    /// The file with the newest archived entry, even if this node has not compared it with its own
+    /// log yet.
     newest: Option<LogFile>,
     /// When this node first saw `newest`.
     newest_since: Option<Instant>,
     /// Since when the archive has been late without a break.
     late_since: Option<Instant>,
-    /// Why this node could not look at the archive or continue it the last time.
+    /// Why this node's last attempt to check or continue the archive failed.
     log_problem: Option<Problem>,
     /// Whether another node archives the log with another key.
     has_other_key: bool,
@@ -150,33 +152,33 @@ pub(crate) enum Problem {
     Purged(u64),
     #[error(
         "at entry {0}, the archive has another history than this cluster, so nothing is archived. The cluster was \
-         founded again, or its data was put back from copies. Delete no backup. If the archive has the right history, \
-         stop the nodes and restore it. Otherwise set backup.place to another place on all nodes"
+         bootstrapped again, or its data was put back from copies. Delete no backup. If the archive has the right history, \
+         stop the nodes and restore it. Otherwise set backup.place to another location on all nodes"
     )]
     OtherHistory(u64),
     #[error(
         "the archive is encrypted, but this node has no backup.key_file, so it takes no part in backups; set it, or \
-         set backup.place to another place on all nodes"
+         set backup.place to another location on all nodes"
     )]
     NoKey,
 }
 
 impl Problem {
-    /// Whether it does not pass by itself.
+    /// Whether the error is permanent until an operator acts.
     fn needs_operator(&self) -> bool {
         matches!(
             self,
             Problem::NoKey
                 | Problem::OtherHistory(_)
                 | Problem::Backup(
-                    BackupError::Key(_) | BackupError::OtherFounding { .. } | BackupError::OfOriginal { .. }
+                    BackupError::Key(_) | BackupError::OtherBootstrap { .. } | BackupError::OfOriginal { .. }
                 )
         )
     }
 }
 
 /// The key that is in the key file now.
-pub(super) fn present_key(section: &BackupSection) -> Result<Option<Key>, BackupError> {
+pub(super) fn current_key(section: &BackupSection) -> Result<Option<Key>, BackupError> {
     section.key_file.as_deref().map(read_key).transpose()
 }
 
@@ -195,8 +197,8 @@ fn full_interval(section: &BackupSection) -> Duration {
     }
 }
 
-/// Opens the configured folder or bucket, as soon as that is possible. Its files are compressed and
-/// encrypted on the threads for streams, with this priority.
+/// Opens the configured folder or bucket, and retries until that succeeds. Its files are compressed
+/// and encrypted on the threads for bulk work, with this priority.
 async fn open_place(backups: &Backups, section: &BackupSection, priority: Priority) -> Place {
     let streams = backups.streams.clone();
     let workers = Workers::new(move |work| {
@@ -216,18 +218,18 @@ async fn open_place(backups: &Backups, section: &BackupSection, priority: Priori
 /// starts nevertheless, and tries again.
 pub fn backup_warning(config: &Config) -> Option<String> {
     let section = config.backup.as_ref()?;
-    let error = present_key(section)
+    let error = current_key(section)
         .and_then(|_| Place::open(&section.place))
         .err()?;
     Some(format!("[backup]: {error}"))
 }
 
-impl Archive {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl ArchiveStatus {
+    fn lock(&self) -> MutexGuard<'_, ArchiveState> {
         self.0.lock()
     }
 
-    /// Notes how the last look at the archive ended. The log shows when trouble begins.
+    /// Records the result of the last check of the archive. Logs the first error of a series.
     fn note_log_problem(&self, problem: Option<Problem>) {
         let mut state = self.lock();
         // `Purged` is usual for a while after a snapshot.
@@ -250,7 +252,7 @@ impl Archive {
         }
     }
 
-    /// The last known digest after one of the entries from `first` to `last`, and its entry.
+    /// The last known state digest among the entries from `first` to `last`, with its log index.
     fn last_digest(&self, first: u64, last: u64) -> Option<(u64, [u8; 16])> {
         let state = self.lock();
         let digests = &state.digests;
@@ -279,7 +281,7 @@ impl Archive {
 
 /// Remembers the digest of the present state, and keeps the gauges up to date. Called every second.
 pub fn record(backups: &Backups) {
-    let running = backups.streams.running_backups.longest(backups.node.clock.now());
+    let running = backups.streams.running_backups.oldest_age(backups.node.clock.now());
     metrics::gauge!(BACKUP_RUNNING_SECONDS).set(running.as_secs_f64());
     let Some(section) = &backups.node.config.backup else {
         return;
@@ -302,7 +304,7 @@ mod tests {
 
     #[test]
     fn the_last_digest_within_a_file_is_found() {
-        let backups = Archive::default();
+        let backups = ArchiveStatus::default();
         for index in [3, 3, 7, 12] {
             backups.note_digest(index, [index as u8; 16]);
         }

@@ -35,7 +35,7 @@ const CLIENTS_NAMED_MAX: usize = 5;
 /// lacks a required name or usage, or is from another CA.
 pub fn check_certificates(config: &Config) -> Result<(), StartError> {
     SpanExporter::check(config)?;
-    let all = |tls: Tls| [tls.objections(), tls.unusable_issuer_files()].concat();
+    let all = |tls: Tls| [tls.certificate_errors(), tls.unusable_issuer_files()].concat();
     let objections = Tls::load(config)?.map_or_else(Vec::new, all);
     if objections.is_empty() {
         Ok(())
@@ -53,13 +53,13 @@ pub fn certificate_warnings(config: &Config) -> Result<Vec<String>, StartError> 
     let Some(tls) = Tls::load(config)? else {
         return Ok(Vec::new());
     };
-    let mut warnings = expiring(&tls, SystemClock.now());
+    let mut warnings = expiry_warnings(&tls, SystemClock.now());
     warnings.extend(tls.unnamed_hosts());
     Ok(warnings)
 }
 
 /// A message for each file with a certificate that expires soon, or with none that is valid.
-fn expiring(tls: &Tls, now: Millis) -> Vec<String> {
+fn expiry_warnings(tls: &Tls, now: Millis) -> Vec<String> {
     let expiries = tls.expiries();
     let warnings = expiries.iter().filter_map(|expiry| expiry.warning(now));
     warnings.chain(tls.clients_locked_out()).collect()
@@ -74,7 +74,7 @@ pub fn load(config: &Config) -> Result<Option<Tls>, TransportError> {
 }
 
 fn log_objections(tls: &Tls) {
-    for objection in tls.objections() {
+    for objection in tls.certificate_errors() {
         tracing::error!(
             objection,
             "other nodes or clients will reject this node's certificate"
@@ -87,7 +87,7 @@ pub async fn keep_up_to_date(shard: Arc<Shard>) {
     let Some(tls) = &shard.node.tls else { return };
     tokio::select! {
         biased;
-        () = async { tls.follow_issuers().await; std::future::pending().await } => {}
+        () = async { tls.refresh_issuers().await; std::future::pending().await } => {}
         () = follow_revocations(&shard, tls) => {}
         () = follow_files(&shard, tls) => {}
     }
@@ -124,7 +124,7 @@ async fn follow_files(shard: &Shard, tls: &Tls) {
             () = shard.node.read_certificates.notified() => true,
             () = tokio::time::sleep(POLL_INTERVAL) => false,
         };
-        match tls.read_again(asked).await {
+        match tls.reload(asked).await {
             Reload::Taken => {
                 reconnect(shard, tls);
                 tracing::info!("new connections use the certificates that were just read");
@@ -152,7 +152,7 @@ pub fn conditions(node: &Node) -> Vec<Condition> {
         let member = None;
         found.push(Condition { kind, member, what });
     };
-    let mut expiring = expiring(tls, node.clock.now());
+    let mut expiring = expiry_warnings(tls, node.clock.now());
     if tls.own_is_revoked() {
         expiring.push("the certificate in tls.cert is revoked".to_owned());
     }
@@ -175,11 +175,11 @@ pub fn conditions(node: &Node) -> Vec<Condition> {
         );
         raise(v1::AlarmKind::ClientCertificateExpires, what);
     }
-    let issuers = tls.issuer_troubles();
+    let issuers = tls.issuer_errors();
     if !issuers.is_empty() {
         raise(v1::AlarmKind::IssuerKeysUnreadable, issuers.join("; "));
     }
-    if let Some(why) = tls.refused() {
+    if let Some(why) = tls.reload_error() {
         let what = format!("the certificate files have changed, but the earlier ones stay in use: {why}");
         raise(v1::AlarmKind::CertificateRefused, what);
     }
@@ -196,6 +196,6 @@ pub fn record(node: &Node) {
         metrics::gauge!(CERTIFICATE_WARNING_SECONDS, "setting" => expiry.setting)
             .set(expiry.warning_s as f64);
     }
-    let refused = tls.refused().is_some();
+    let refused = tls.reload_error().is_some();
     metrics::gauge!(CERTIFICATE_FILES_REFUSED).set(f64::from(u8::from(refused)));
 }

@@ -28,16 +28,16 @@ use holdfast_types::{Bucket, Stamp};
 use holdfast_wire::status::Reason;
 use tokio::time::Instant;
 
-use self::pace::Pace;
+use self::pace::CleanupPacer;
 pub use self::sessions::expire_sessions;
-use super::runner::{Duty, is_temporary};
-use super::{PROPOSAL_TIMEOUT, tidying};
+use super::runner::{Task, is_temporary};
+use super::{PROPOSAL_TIMEOUT, item_cleanup};
 
 /// Number of due changes in one log entry.
 const CHANGES_PER_ENTRY: usize = 32;
 /// How many due changes a bulk thread reads at a time. Dispatching each one would cost more than
 /// reading its cached rows.
-const READ_TOGETHER: usize = 4;
+const READ_BATCH_ROWS: usize = 4;
 /// Roughly the most items that the cleanups in one log entry remove. Other writes wait behind it.
 const ITEMS_MAX: usize = 128;
 /// The most log entries that an urgent step has in flight.
@@ -49,19 +49,19 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Executes all due changes. Each round covers all buckets, so new deadlines in the first buckets
 /// do not starve the last ones. A cleanup of many items alternates with the other changes.
-pub async fn make_due(calls: &Calls, duty: &Duty) -> Result<(), Failure> {
-    let mut pace = Pace::new(calls.writer.items_written());
-    while round(calls, duty, &mut pace).await? {}
+pub async fn execute_all(calls: &Calls, task: &Task) -> Result<(), Failure> {
+    let mut pace = CleanupPacer::new(calls.writer.items_written());
+    while run_round(calls, task, &mut pace).await? {}
     Ok(())
 }
 
 /// Executes the due changes of all buckets once. Returns whether cleanups are unfinished or changes
 /// were deferred.
-async fn round(calls: &Calls, duty: &Duty, pace: &mut Pace) -> Result<bool, Failure> {
+async fn run_round(calls: &Calls, task: &Task, pace: &mut CleanupPacer) -> Result<bool, Failure> {
     let shard = &calls.shard;
     let (mut next, mut unfinished) = (Some(0), false);
     while let Some(first) = next {
-        let due = duty.read(move |input| {
+        let due = task.read(move |input| {
             // Cleanup also finishes purges and merges, so it does not wait for a clock jump to be
             // confirmed.
             let is_held =
@@ -75,12 +75,12 @@ async fn round(calls: &Calls, duty: &Duty, pace: &mut Pace) -> Result<bool, Fail
         // A bucket whose changes keep failing must not block the round.
         let cut = due.get(DUE_MAX - 1);
         next = cut.and_then(|last| Some(last.bucket.0.max(first.checked_add(1)?)));
-        match execute_due(calls, duty, pace, due).await {
+        match execute_due(calls, task, pace, due).await {
             Ok(has_more) => unfinished |= has_more,
             // If a failure ended the round, the last buckets might never be reached.
             Err(failure) => {
-                duty.note(Err(failure));
-                proposal::leading(shard)?;
+                task.record_error(Err(failure));
+                proposal::leader_term(shard)?;
                 tokio::time::sleep(RETRY_PAUSE).await;
                 unfinished = true;
             }
@@ -105,8 +105,8 @@ fn items_and_has_more(request: &Request) -> (usize, bool) {
 /// Executes these due changes for up to [`TIME_SLICE`]. Returns whether cleanups are unfinished.
 async fn execute_due(
     calls: &Calls,
-    duty: &Duty,
-    pace: &mut Pace,
+    task: &Task,
+    pace: &mut CleanupPacer,
     mut due: Vec<DueRow>,
 ) -> Result<bool, Failure> {
     let began = Instant::now();
@@ -123,7 +123,7 @@ async fn execute_due(
             // Realm-owned items share one deadline row, which may therefore need many steps.
             let steps = (urgent.unwrap_or(0) / rows.len()).clamp(1, pace.entries);
             unfinished
-                .extend(budget::urgent_if(urgent.is_some(), step(calls, duty, pace, rows, steps)).await?);
+                .extend(budget::urgent_if(urgent.is_some(), run_step(calls, task, pace, rows, steps)).await?);
         }
         due = unfinished;
     }
@@ -132,7 +132,7 @@ async fn execute_due(
 
 /// The due changes of one log entry.
 #[derive(Default)]
-struct Entry {
+struct DueBatch {
     rows: Vec<DueRow>,
     requests: Vec<Request>,
     /// How many items its cleanups remove.
@@ -140,18 +140,18 @@ struct Entry {
 }
 
 /// Executes one step for each row. Returns the rows of the cleanups that need more steps.
-async fn step(
+async fn run_step(
     calls: &Calls,
-    duty: &Duty,
-    pace: &mut Pace,
+    task: &Task,
+    pace: &mut CleanupPacer,
     rows: &[DueRow],
     steps: usize,
 ) -> Result<Vec<DueRow>, Failure> {
-    let entries = build_entries(calls, duty, rows, steps).await?;
+    let entries = build_entries(calls, task, rows, steps).await?;
     let cleanups = rows.len().max(entries.iter().map(|entry| entry.rows.len()).sum());
     let items = entries.iter().map(|entry| entry.items).sum();
     let at_once = if budget::is_urgent() { ENTRIES_MAX } else { 1 };
-    let executed = stream::iter(entries).map(|entry| execute(calls, duty, entry));
+    let executed = stream::iter(entries).map(|entry| execute_entry(calls, task, entry));
     let unfinished = executed.buffered(at_once).try_concat().await?;
     pace.end(cleanups, items);
     Ok(unfinished)
@@ -161,13 +161,13 @@ async fn step(
 /// nothing is left to do.
 async fn build_entries(
     calls: &Calls,
-    duty: &Duty,
+    task: &Task,
     rows: &[DueRow],
     steps: usize,
-) -> Result<Vec<Entry>, Failure> {
-    let turn = duty.turn().await;
-    let read = rows.chunks(READ_TOGETHER).map(<[DueRow]>::to_vec).map(|rows| {
-        duty.read(move |input| {
+) -> Result<Vec<DueBatch>, Failure> {
+    let turn = task.turn().await;
+    let read = rows.chunks(READ_BATCH_ROWS).map(<[DueRow]>::to_vec).map(|rows| {
+        task.read(move |input| {
             let now = input.state.stamp.era().at(input.sure_time);
             let request = |row| due_requests(&input.shard, &input.view, row, now, steps);
             rows.iter().map(request).collect::<Result<Vec<_>, _>>()
@@ -175,14 +175,14 @@ async fn build_entries(
     });
     let requests = join_all(read).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     drop(turn);
-    let (mut entries, mut orphans) = (Vec::<Entry>::new(), Mutation::default());
+    let (mut entries, mut orphans) = (Vec::<DueBatch>::new(), Mutation::default());
     for (requests, row) in requests.into_iter().flatten().zip(rows) {
         if requests.is_empty() {
             orphans.writes.push(row.removal());
         }
         for request in requests {
             let has_room =
-                |entry: &mut Entry| entry.items < ITEMS_MAX && entry.rows.len() < CHANGES_PER_ENTRY;
+                |entry: &mut DueBatch| entry.items < ITEMS_MAX && entry.rows.len() < CHANGES_PER_ENTRY;
             let mut entry = entries.pop_if(has_room).unwrap_or_default();
             entry.items += items_and_has_more(&request).0;
             entry.rows.push(row.clone());
@@ -191,37 +191,37 @@ async fn build_entries(
         }
     }
     if !orphans.writes.is_empty() {
-        let term = proposal::leading(&calls.shard)?;
+        let term = proposal::leader_term(&calls.shard)?;
         calls.writer.mutate(orphans, term).await?;
     }
     Ok(entries)
 }
 
 /// Executes one entry. Returns the rows of the cleanups that need more steps.
-async fn execute(calls: &Calls, duty: &Duty, entry: Entry) -> Result<Vec<DueRow>, Failure> {
-    let Entry { rows, requests, .. } = entry;
+async fn execute_entry(calls: &Calls, task: &Task, entry: DueBatch) -> Result<Vec<DueRow>, Failure> {
+    let DueBatch { rows, requests, .. } = entry;
     let has_more: Vec<bool> = requests
         .iter()
         .map(|request| items_and_has_more(request).1)
         .collect();
-    let _turn = duty.turn().await;
-    let call = Call::of_the_cluster(PROPOSAL_TIMEOUT);
+    let _turn = task.turn().await;
+    let call = Call::internal(PROPOSAL_TIMEOUT);
     let answers = write::run_all(&calls.writer, requests, call.deadline, None, ready(())).await?;
     let (mut unfinished, mut put_off) = (Vec::new(), Ok(()));
     for ((row, has_more), answer) in rows.into_iter().zip(has_more).zip(answers) {
         let goes_on = has_more && answer.is_ok();
-        put_off = put_off.and(record_result(calls, duty, &call, &row, answer));
+        put_off = put_off.and(record_result(calls, task, &call, &row, answer));
         unfinished.extend(goes_on.then_some(row));
     }
     put_off?;
-    duty.stepped(None);
+    task.count_step(None);
     Ok(unfinished)
 }
 
 /// Counts and reports the result of a due change. Fails if the round cannot continue.
 fn record_result(
     calls: &Calls,
-    duty: &Duty,
+    task: &Task,
     call: &Call,
     row: &DueRow,
     answer: Answer,
@@ -231,7 +231,7 @@ fn record_result(
         Ok(_) if action == DueAction::PurgeAccount => {
             reached!("background.purged");
             metrics::counter!(PURGED_ACCOUNTS_TOTAL).increment(1);
-            audit::purged_in_time(calls, call, row.realm, &row.key.subject);
+            audit::record_due_purge(calls, call, row.realm, &row.key.subject);
         }
         Ok(_) => {}
         // Both are transient: a merge's move of items ends soon, and a realm's purge deletes its
@@ -247,7 +247,7 @@ fn record_result(
             if action == DueAction::PurgeAccount {
                 metrics::counter!(PURGES_FAILED_TOTAL).increment(1);
             }
-            duty.note(Err(failure));
+            task.record_error(Err(failure));
         }
     }
     Ok(())
@@ -278,18 +278,18 @@ fn due_requests(
             "the time to undo the merge is over",
         ),
         DueAction::TidyItems => {
-            match schema::item::tidy_step(&**view, &shard.keys.ring, realm, account, now.millis())? {
+            match schema::item::cleanup_step(&**view, &shard.keys.ring, realm, account, now.millis())? {
                 Some(step) => (Operation::Tidy(step), ""),
                 None => return Ok(Vec::new()),
             }
         }
         DueAction::ExpireItems => {
-            let request = |step| tidying::request(row.realm, account, Operation::Expire(step), "");
+            let request = |step| item_cleanup::request(row.realm, account, Operation::Expire(step), "");
             return Ok(schema::expiry::steps(&**view, realm, now, steps)?
                 .into_iter()
                 .map(request)
                 .collect());
         }
     };
-    Ok(vec![tidying::request(row.realm, account, operation, reason)])
+    Ok(vec![item_cleanup::request(row.realm, account, operation, reason)])
 }

@@ -9,28 +9,29 @@ use holdfast_node_shard::Shard;
 use holdfast_storage::engine::{Direction, EngineError, View};
 use holdfast_types::{Bucket, Family, Millis};
 
-use super::runner::Duty;
+use super::runner::Task;
 use super::{all_realms, propose};
 
-/// Pause between two steps of expiry. All buckets are visited once in `EXPIRE * EXPIRE_STEPS`.
+/// Pause between two steps of expiry. All buckets are visited once in `EXPIRE_INTERVAL *
+/// EXPIRE_STEPS`.
 pub const EXPIRE_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Number of steps in which all buckets are visited.
 const EXPIRE_STEPS: u16 = 16;
 
 /// Expires request records, a range of buckets at a time.
-pub async fn expire(duty: &Duty) -> Result<(), Failure> {
+pub async fn expire(task: &Task) -> Result<(), Failure> {
     let width = Bucket::COUNT / EXPIRE_STEPS;
-    let step = (duty.rounds() % u64::from(EXPIRE_STEPS)) as u16;
+    let step = (task.rounds() % u64::from(EXPIRE_STEPS)) as u16;
     let (first, last) = (Bucket(step * width), Bucket(step * width + width - 1));
-    if let Some(before) = request_horizon(&duty.shard)?
-        && duty
+    if let Some(before) = request_horizon(&task.shard)?
+        && task
             .read(move |input| any_request_before(&*input.view, before, first, last))
             .await?
     {
-        let expiry = propose(&duty.shard, Body::ExpireRequests { before, first, last });
-        duty.writer.between_entries(expiry).await?;
-        duty.stepped(None);
+        let expiry = propose(&task.shard, Body::ExpireRequests { before, first, last });
+        task.writer.between_entries(expiry).await?;
+        task.count_step(None);
     }
     Ok(())
 }
@@ -74,7 +75,7 @@ fn request_horizon(shard: &Shard) -> Result<Option<Millis>, Failure> {
 #[cfg(test)]
 mod tests {
     use holdfast_storage::engine::{Batch, Engine};
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
 
     use super::*;
 

@@ -1,8 +1,9 @@
-//! Looks in the backup place whether a restore has replaced this cluster.
+//! Polls the backup location for a fence, which means that a restore has replaced this cluster.
 //!
-//! Each node looks before it serves, because the old cluster is often off during a restore. Later
-//! the leader looks, and stores what it finds, so that the fence outlasts an outage of the place.
-//! Only a file that lifts the fence ends it. A missing file does not, because a mount may be lost.
+//! Each node checks before it serves, because the old cluster is often off during a restore. Later
+//! the leader polls, and stores what it finds, so that the fence outlasts an outage of the backup
+//! location. Only a file that lifts the fence ends it. A missing file does not, because a mount may
+//! be lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,59 +20,59 @@ use tokio::time::Instant;
 use super::backups::read_key;
 use super::{TICK, privacy};
 
-/// The longest pause between two looks.
-const PAUSE: Duration = Duration::from_secs(10);
-/// A place that does not answer must not keep a node from starting.
-const FIRST_LOOK: Duration = Duration::from_secs(2);
+/// The longest pause between two polls for a fence.
+const POLL_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// A backup location that does not answer must not keep a node from starting.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the place says.
-enum Found {
+/// What the backup location says about a fence for this cluster.
+enum FenceStatus {
     Nothing,
     Fence(String),
-    /// The fence for this cluster was lifted.
+    /// The fence that this successor had raised was lifted.
     Lifted(String),
 }
 
-/// The look before the node serves.
-pub async fn look_first(shard: &Shard) {
-    // `watch` looks again, and reports a failure.
-    drop(tokio::time::timeout(FIRST_LOOK, look(shard, &mut None)).await);
+/// Checks for a fence once, before the node serves.
+pub async fn check_at_start(shard: &Shard) {
+    // `watch` checks again, and reports a failure.
+    drop(tokio::time::timeout(STARTUP_TIMEOUT, read_fence(shard, &mut None)).await);
 }
 
-/// Runs while the node does, if there is a place.
+/// Polls for a fence as long as the node runs, and stores changes while it leads.
 pub async fn watch(writer: Arc<Writer>) {
     let shard = &writer.shard;
-    let pause = PAUSE.min(shard.node.config.ledger_interval());
-    let (mut place, mut looked, mut has_failed) = (None, None::<Instant>, false);
+    let pause = POLL_PAUSE_MAX.min(shard.node.config.ledger_interval());
+    let (mut place, mut polled, mut has_failed) = (None, None::<Instant>, false);
     loop {
         tokio::time::sleep(TICK).await;
-        let leads = proposal::leading(shard).is_ok();
+        let leads = proposal::leader_term(shard).is_ok();
         let seen = shard.fence.lock().clone();
         if !leads && seen.successor.or(seen.doubt).is_none() {
-            looked = None;
+            polled = None;
             continue;
         }
-        if looked.is_some_and(|at| at.elapsed() < pause) {
+        if polled.is_some_and(|at| at.elapsed() < pause) {
             continue;
         }
-        looked = Some(Instant::now());
-        let found = look(shard, &mut place).await;
+        polled = Some(Instant::now());
+        let found = read_fence(shard, &mut place).await;
         if let (Err(error), false) = (&found, has_failed) {
             tracing::warn!(%error, "it cannot be checked whether a restore has replaced this cluster");
         }
         has_failed = found.is_err();
         if let (Ok(found), true) = (found, leads && shard.has(Feature::Erasures)) {
-            store(&writer, &found).await;
+            store_fence(&writer, &found).await;
         }
     }
 }
 
-async fn look(shard: &Shard, place: &mut Option<Place>) -> Result<Found, BackupError> {
+async fn read_fence(shard: &Shard, place: &mut Option<Place>) -> Result<FenceStatus, BackupError> {
     let config = &shard.node.config;
     let place = match (place, config.ledger_place()) {
-        (_, None) => return Ok(Found::Nothing),
+        (_, None) => return Ok(FenceStatus::Nothing),
         (Some(place), _) => place,
-        (place, Some(name)) => place.insert(Place::open(name)?.briefly()),
+        (place, Some(name)) => place.insert(Place::open(name)?.fail_fast()),
     };
     let key = config.ledger_key_file().map(read_key).transpose()?;
     let keys = key.map(Keys::from).unwrap_or_default();
@@ -84,26 +85,26 @@ async fn look(shard: &Shard, place: &mut Option<Place>) -> Result<Found, BackupE
         seen.doubt = read.as_ref().err().map(ToString::to_string);
     }
     Ok(match (read?, stored) {
-        (Some(successor), _) => Found::Fence(seen.successor.insert(successor).clone()),
+        (Some(successor), _) => FenceStatus::Fence(seen.successor.insert(successor).clone()),
         (None, Some(lifted)) => {
             seen.successor = None;
-            Found::Lifted(lifted)
+            FenceStatus::Lifted(lifted)
         }
-        (None, None) => Found::Nothing,
+        (None, None) => FenceStatus::Nothing,
     })
 }
 
-async fn store(writer: &Writer, found: &Found) {
+async fn store_fence(writer: &Writer, found: &FenceStatus) {
     let change = |stages: &mut ledger::Stages| match found {
-        Found::Fence(successor) => successor.clone_into(&mut stages.replaced_by),
-        Found::Lifted(successor) if stages.replaced_by == *successor => stages.replaced_by.clear(),
-        Found::Lifted(_) | Found::Nothing => {}
+        FenceStatus::Fence(successor) => successor.clone_into(&mut stages.replaced_by),
+        FenceStatus::Lifted(successor) if stages.replaced_by == *successor => stages.replaced_by.clear(),
+        FenceStatus::Lifted(_) | FenceStatus::Nothing => {}
     };
-    // If this fails, the next look stores it.
+    // If this write fails, it is retried after the next poll.
     drop(privacy::advance(writer, change).await);
 }
 
-/// The alarm about a fence.
+/// The alarm that a restore has fenced this cluster, or may have.
 pub fn condition(shard: &Shard) -> Option<Condition> {
     let doubt = shard.fence.lock().doubt.clone();
     let what = match shard.successor() {

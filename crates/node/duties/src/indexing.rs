@@ -12,7 +12,7 @@ use holdfast_node_write::proposal;
 use holdfast_storage::schema::sweep;
 use holdfast_types::{AccountId, Realm, RealmNumber};
 
-use super::runner::{Duty, ScanStep};
+use super::runner::{ScanStep, Task};
 use super::{all_realms, ratio_before};
 
 /// Number of steps in progress, if the budget allows it.
@@ -21,10 +21,10 @@ const CONCURRENT_STEPS: usize = 8;
 const READS_PER_STEP: usize = 4;
 
 /// Builds or drops the indexes of all realms that need it.
-pub async fn sweep(duty: &Duty) -> Result<(), Failure> {
-    for realm in all_realms(&duty.shard)? {
+pub async fn build_indexes(task: &Task) -> Result<(), Failure> {
+    for realm in all_realms(&task.shard)? {
         if realm.value.config.search.sweeping && realm.value.deletion.is_none() {
-            duty.note(sweep_realm(duty, realm.value.number).await);
+            task.record_error(sweep_realm(task, realm.value.number).await);
         }
     }
     Ok(())
@@ -32,20 +32,20 @@ pub async fn sweep(duty: &Duty) -> Result<(), Failure> {
 
 /// Scans one realm, and ends early if its rules change. The last write of a round is guarded by the
 /// realm's row, so no account is left out.
-async fn sweep_realm(duty: &Duty, number: RealmNumber) -> Result<(), Failure> {
-    let term = proposal::leading(&duty.shard)?;
-    while let Some(round) = duty.read(move |input| sweep::round(&*input.view, number)).await? {
+async fn sweep_realm(task: &Task, number: RealmNumber) -> Result<(), Failure> {
+    let term = proposal::leader_term(&task.shard)?;
+    while let Some(round) = task.read(move |input| sweep::round(&*input.view, number)).await? {
         let (realm, done) = (Arc::new(round.realm), Arc::new(AtomicUsize::new(0)));
         let steps = stream::iter(round.portions).enumerate().map(|(place, portion)| {
             let done = done.clone();
             let is_first = move || done.load(Ordering::Relaxed) == place;
-            index_accounts(duty, realm.clone(), portion.into(), is_first)
+            index_accounts(task, realm.clone(), portion.into(), is_first)
         });
         let mut steps = steps.buffered(CONCURRENT_STEPS);
         while steps.try_next().await?.is_some() {
             done.fetch_add(1, Ordering::Relaxed);
         }
-        if !duty.take(ScanStep::write(round.end), term).await? {
+        if !task.execute(ScanStep::write(round.end), term).await? {
             break;
         }
     }
@@ -55,17 +55,17 @@ async fn sweep_realm(duty: &Duty, number: RealmNumber) -> Result<(), Failure> {
 /// Writes the index rows of these accounts. Only the first unfinished portion reports its position,
 /// so that the progress does not jump back.
 async fn index_accounts(
-    duty: &Duty,
+    task: &Task,
     realm: Arc<Versioned<Realm>>,
     accounts: Arc<[AccountId]>,
     is_first: impl Fn() -> bool + Clone + Send + Sync + 'static,
 ) -> Result<(), Failure> {
-    let (shard, search) = (&duty.shard, &realm.value.config.search);
+    let (shard, search) = (&task.shard, &realm.value.config.search);
     if search.ready != search.fields {
         shard.node.require_disk_space()?;
     }
-    let (number, all, turn) = (realm.value.number, accounts.clone(), duty.turn().await);
-    let on_disk = duty
+    let (number, all, turn) = (realm.value.number, accounts.clone(), task.turn().await);
+    let on_disk = task
         .read(move |input| sweep::lists_on_disk(&*input.view, number, &all))
         .await?;
     // Prefetched, so that the steps find these rows in memory.
@@ -74,7 +74,7 @@ async fn index_accounts(
         fetched.map_err(|error| shard.stop_on_unreadable_row(&error))?;
     }
     drop(turn);
-    let visited = duty.scan(0, move |input, visited: &mut usize| {
+    let visited = task.scan(0, move |input, visited: &mut usize| {
         let Some(next) = accounts[*visited..]
             .chunks(input.shard.node.budget.step_accounts())
             .next()

@@ -1,9 +1,9 @@
-//! The background tasks of a node, called *duties* in code and metrics. `holdfast-node-background`
-//! schedules them, and `runner` runs them.
+//! The background tasks of a node, called *duties* in metrics and in the status.
+//! `holdfast-node-background` schedules them, and `runner` runs them.
 //!
-//! The leader creates the default realm (`founding`), advances the `log_clock`, executes scheduled
+//! The leader creates the default realm (`bootstrap`), advances the `log_clock`, executes scheduled
 //! changes (`due`), deletes old records (`expiry`, `retention`), removes and moves items
-//! (`tidying`), builds search indexes (`indexing`), purges `realms`, and migrates old data
+//! (`item_cleanup`), builds search indexes (`indexing`), purges `realms`, and migrates old data
 //! (`upgrades`). These tasks change data only through the log, and only in the term in which this
 //! node leads. So a deposed node that still believes that it leads does no harm.
 //!
@@ -13,12 +13,13 @@
 #![forbid(unsafe_code)]
 
 pub mod backups;
+pub mod bootstrap;
 pub mod certificates;
 pub mod due;
 pub mod expiry;
 pub mod fence;
-pub mod founding;
 pub mod indexing;
+pub mod item_cleanup;
 pub mod log_clock;
 pub mod privacy;
 pub mod realms;
@@ -26,7 +27,6 @@ pub mod retention;
 pub mod runner;
 pub mod scrubbing;
 pub mod stopping;
-pub mod tidying;
 pub mod upgrades;
 
 use std::time::Duration;
@@ -48,7 +48,7 @@ pub const TICK: Duration = Duration::from_secs(1);
 
 /// Proposes a separate log entry, bypassing the sequencer.
 async fn propose(shard: &Shard, body: Body) -> Result<(), Failure> {
-    let (term, deadline) = (proposal::leading(shard)?, Deadline::after(PROPOSAL_TIMEOUT));
+    let (term, deadline) = (proposal::leader_term(shard)?, Deadline::after(PROPOSAL_TIMEOUT));
     let proposed = proposal::propose_entry(shard, body, term, deadline).await;
     proposed.map(drop).map_err(|error| {
         reached!("background.proposal-failed");
@@ -58,7 +58,7 @@ async fn propose(shard: &Shard, body: Body) -> Result<(), Failure> {
 
 /// All realms.
 fn all_realms(shard: &Shard) -> Result<Vec<Versioned<Realm>>, Failure> {
-    shard.look(|view| schema::realm::all(view).collect())
+    shard.read_applied(|view| schema::realm::all(view).collect())
 }
 
 /// The fraction of a realm's accounts that sort before this one, estimated from its slot.

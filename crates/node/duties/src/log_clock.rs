@@ -54,7 +54,7 @@ pub struct Confirmed {
 }
 
 /// Keeps the log clock up to date. The leader calls this periodically.
-pub async fn keep(writer: &Writer) -> Result<(), Failure> {
+pub async fn advance(writer: &Writer) -> Result<(), Failure> {
     let shard = &*writer.shard;
     if shard.time().is_after_outage() {
         // The bootstrap time of a restored cluster may have become known since the last comparison.
@@ -211,7 +211,7 @@ impl<'s> ClockState<'s> {
 
     async fn propose(&self, body: Body, time: Millis) -> Result<(), Failure> {
         let (term, deadline) = (
-            proposal::leading_at_any_time(self.shard)?,
+            proposal::leader_term_in_outage(self.shard)?,
             Deadline::after(PROPOSAL_TIMEOUT),
         );
         let time = self.log.era().at(time);
@@ -237,7 +237,7 @@ fn confirm_time_ms(outage_ms: u64, wall: Millis) -> u64 {
 
 /// The alarm while the cluster's time is in doubt. Only the leader knows enough to raise it.
 pub fn condition(shard: &Shard) -> Option<Condition> {
-    const HELD: &str = "Purges, retention, the ends of quarantines and restrictions, and the deletion of old records \
+    const DEFERRED_WORK: &str = "Purges, retention, the ends of quarantines and restrictions, and the deletion of old records \
                         and backups";
     const COMMAND: &str = "run `holdfast cluster confirm-time`";
     let now = ClockState::of(shard).ok().filter(|_| shard.leadership().is_me)?;
@@ -248,7 +248,7 @@ pub fn condition(shard: &Shard) -> Option<Condition> {
             false => "finish the upgrade and ",
         };
         format!(
-            "the cluster's time is {} ahead of the nodes' wall clocks. {HELD} wait for the wall clocks. If these \
+            "the cluster's time is {} ahead of the nodes' wall clocks. {DEFERRED_WORK} wait for the wall clocks. If these \
              are wrong, correct them. If they are right, {upgrade}{COMMAND}",
             span_text(steady.lead_ms())
         )
@@ -266,7 +266,7 @@ pub fn condition(shard: &Shard) -> Option<Condition> {
             time => format!(", or wait until {}", time_text(Millis(time))),
         };
         format!(
-            "the nodes' wall clocks have moved {} ahead, and no node has seen that time pass. {HELD} are held back \
+            "the nodes' wall clocks have moved {} ahead, and no node has seen that time pass. {DEFERRED_WORK} are held back \
              by that much. If the wall clocks are wrong, correct them. If they are right, {COMMAND}{or_wait}",
             span_text(record.unconfirmed_ms)
         )

@@ -10,24 +10,24 @@ use holdfast_types::{Deletion, Realm};
 use holdfast_wire::status::Reason;
 
 use super::all_realms;
-use super::runner::{Duty, ScanStep};
+use super::runner::{ScanStep, Task};
 
 /// Purges the realms that are due. One that fails does not block the others.
-pub async fn purge_due(duty: &Duty) -> Result<(), Failure> {
-    let now = duty.shard.sure_time(&*duty.shard.group.view())?;
-    for realm in all_realms(&duty.shard)? {
+pub async fn purge_due(task: &Task) -> Result<(), Failure> {
+    let now = task.shard.sure_time(&*task.shard.group.view())?;
+    for realm in all_realms(&task.shard)? {
         if let Some(deletion) = realm.value.deletion.filter(|deletion| deletion.purge_time <= now) {
-            duty.note(purge(duty, &realm, deletion).await);
+            task.record_error(purge(task, &realm, deletion).await);
         }
     }
     Ok(())
 }
 
-async fn purge(duty: &Duty, realm: &Versioned<Realm>, deletion: Deletion) -> Result<(), Failure> {
-    let (shard, number) = (&duty.shard, realm.value.number);
-    let term = proposal::leading(shard)?;
+async fn purge(task: &Task, realm: &Versioned<Realm>, deletion: Deletion) -> Result<(), Failure> {
+    let (shard, number) = (&task.shard, realm.value.number);
+    let term = proposal::leader_term(shard)?;
     if !deletion.purged {
-        let usage = shard.look(|view| usage::of_realm(view, number))?;
+        let usage = shard.read_applied(|view| usage::of_realm(view, number))?;
         if usage.is_none_or(|usage| usage.held_accounts > 0) {
             let why = format!(
                 "the deleted realm {} is not purged, because it has legal holds; undo its deletion",
@@ -35,12 +35,12 @@ async fn purge(duty: &Duty, realm: &Versioned<Realm>, deletion: Deletion) -> Res
             );
             return Err(Failure::new(Reason::RealmDeleted, why));
         }
-        let begin = shard.look(|view| realm_purge::begin(view, realm, deletion))?;
-        if !duty.take(ScanStep::write(begin), term).await? {
+        let begin = shard.read_applied(|view| realm_purge::begin(view, realm, deletion))?;
+        if !task.execute(ScanStep::write(begin), term).await? {
             return Ok(());
         }
     }
-    duty.scan(Progress::default(), move |input, progress| {
+    task.scan(Progress::default(), move |input, progress| {
         let step = realm_purge::step(&*input.view, number, progress)?;
         // Search indexes come first, and their size is not known. The status then counts steps.
         let ratio = Some(progress.ratio()).filter(|ratio| *ratio > 0.0);

@@ -10,12 +10,12 @@ use holdfast_storage::schema::change::ChangeLog;
 use holdfast_types::{AuditKind, Millis};
 
 use super::propose;
-use super::runner::{Duty, ScanStep};
+use super::runner::{ScanStep, Task};
 
 const DAY_MS: u64 = 86_400_000;
 
 /// The progress row of an import is deleted if it has not changed for this long.
-const IMPORT_REST_MS: u64 = 30 * DAY_MS;
+const IMPORT_IDLE_MS: u64 = 30 * DAY_MS;
 
 /// Maximum number of imports deleted in one step.
 const IMPORTS_MAX: usize = 200;
@@ -24,11 +24,11 @@ const IMPORTS_MAX: usize = 200;
 const AUDIT_ROWS_MAX: usize = 500;
 
 /// Deletes the audit records that are too old, or that exceed the size limit of their kind.
-pub async fn trim_audit_log(duty: &Duty) -> Result<(), Failure> {
+pub async fn trim_audit_log(task: &Task) -> Result<(), Failure> {
     for kind in AuditKind::ALL {
-        let (days, mib) = duty.shard.node.config.audit.limits(kind);
+        let (days, mib) = task.shard.node.config.audit.limits(kind);
         // A step that is not full is the last, because a busy log always has more to delete.
-        let trimmed = duty.scan(false, move |input, is_done| {
+        let trimmed = task.scan(false, move |input, is_done| {
             if *is_done {
                 return Ok(None);
             }
@@ -48,8 +48,8 @@ pub async fn trim_audit_log(duty: &Duty) -> Result<(), Failure> {
 }
 
 /// Deletes changes that are no longer kept, and the progress of imports that have stopped.
-pub async fn trim(duty: &Duty) -> Result<(), Failure> {
-    let shard = &duty.shard;
+pub async fn trim_changes(task: &Task) -> Result<(), Failure> {
+    let shard = &task.shard;
     let by_entries = match shard.node.config.history.change_entries {
         0 => 0,
         limit => shard.group.index_before_newest(limit),
@@ -58,15 +58,15 @@ pub async fn trim(duty: &Duty) -> Result<(), Failure> {
         .group
         .view_at()
         .map_err(|error| shard.stop_on_unreadable_row(&error))?;
-    if let Some(index) = duty
+    if let Some(index) = task
         .read(move |input| first_kept(&*view, applied, by_entries, input.sure_time))
         .await?
     {
         let trim = propose(shard, Body::TrimChanges { index });
-        duty.writer.between_entries(trim).await?;
+        task.writer.between_entries(trim).await?;
     }
-    duty.scan((), |input, ()| {
-        let before = input.sure_time.minus(IMPORT_REST_MS);
+    task.scan((), |input, ()| {
+        let before = input.sure_time.minus(IMPORT_IDLE_MS);
         Ok(schema::import::forget(&*input.view, before, IMPORTS_MAX)?.map(ScanStep::write))
     })
     .await
@@ -109,7 +109,7 @@ mod tests {
     use holdfast_accounts::{ChangeEvent, ChangeKind};
     use holdfast_machine::{State, envelope, layout};
     use holdfast_storage::engine::{Batch, Engine};
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
     use holdfast_types::{AccountId, Actor, Family, Realm, RealmConfig, RealmId, RealmNumber, Stamp};
 
     use super::*;

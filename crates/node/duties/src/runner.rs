@@ -1,7 +1,7 @@
 //! Runs all background tasks, and handles leadership, threads, pauses, retries and errors for them.
 //!
-//! A background task (a [`Duty`]) is a *round* that is repeated after a pause. A round that scans
-//! many rows passes `Duty::scan` one function, which maps a view and a position to the next
+//! A background task (a [`Task`]) is a *round* that is repeated after a pause. A round that scans
+//! many rows passes `Task::scan` one function, which maps a view and a position to the next
 //! `ScanStep`. The runner computes the step within the budget for bulk work, proposes it, and
 //! recomputes it if a guard has failed. Each step and each error is recorded in the task's
 //! `report`.
@@ -32,17 +32,17 @@ use self::report::Report;
 use super::{PROPOSAL_TIMEOUT, TICK};
 
 /// A scan fails if the guards of one step fail this often.
-const REPEATS_MAX: u32 = 100;
+const CONFLICTS_MAX: u32 = 100;
 
 /// The background tasks of a node.
 #[derive(Default)]
-pub struct Duties(Mutex<Vec<Arc<Duty>>>);
+pub struct Tasks(Mutex<Vec<Arc<Task>>>);
 
-impl Duties {
+impl Tasks {
     /// Registers a background task. `name` appears in metrics and in the status, and `lane`
     /// throttles its steps.
-    pub fn add(&self, name: &'static str, runs_on: RunsOn, lane: Lane, writer: &Arc<Writer>) -> Arc<Duty> {
-        let duty = Arc::new(Duty {
+    pub fn add(&self, name: &'static str, runs_on: RunsOn, lane: Lane, writer: &Arc<Writer>) -> Arc<Task> {
+        let task = Arc::new(Task {
             shard: writer.shard.clone(),
             writer: writer.clone(),
             runs_on,
@@ -50,26 +50,26 @@ impl Duties {
             report: Mutex::new(Report::new(name)),
             has_planted_failure: AtomicBool::new(false),
         });
-        self.0.lock().push(duty.clone());
-        duty
+        self.0.lock().push(task.clone());
+        task
     }
 
     /// The status of the tasks that currently run on this node.
     pub fn status(&self) -> Vec<v1::DutyStatus> {
         let all = self.0.lock();
         all.iter()
-            .filter(|duty| duty.is_here())
-            .map(|duty| duty.report.lock().to_message())
+            .filter(|task| task.runs_here())
+            .map(|task| task.report.lock().to_message())
             .collect()
     }
 
     /// Sets the gauges, and returns the alarm about stuck tasks.
     pub fn condition(&self) -> Option<Condition> {
         let mut stuck = Vec::new();
-        for duty in self.0.lock().iter() {
-            let mut report = duty.report.lock();
-            if !duty.is_here() {
-                report.hand_over();
+        for task in self.0.lock().iter() {
+            let mut report = task.report.lock();
+            if !task.runs_here() {
+                report.clear_failures();
             }
             report.set_gauges();
             stuck.extend(report.why_stuck());
@@ -83,8 +83,8 @@ impl Duties {
 
     /// For tests: makes all rounds fail, or stops doing so.
     pub fn plant_failure(&self, is_planted: bool) {
-        for duty in self.0.lock().iter() {
-            duty.has_planted_failure.store(is_planted, Ordering::Relaxed);
+        for task in self.0.lock().iter() {
+            task.has_planted_failure.store(is_planted, Ordering::Relaxed);
         }
     }
 }
@@ -102,7 +102,7 @@ pub enum RunsOn {
 }
 
 /// One background task on this node.
-pub struct Duty {
+pub struct Task {
     pub(crate) shard: Arc<Shard>,
     /// The write path for the task's changes.
     pub writer: Arc<Writer>,
@@ -113,7 +113,7 @@ pub struct Duty {
 }
 
 /// The consistent snapshot from which a step is computed.
-pub struct Input {
+pub struct StepInput {
     /// The replica that the view belongs to.
     pub shard: Arc<Shard>,
     /// The applied rows.
@@ -152,8 +152,8 @@ impl ScanStep {
     }
 }
 
-impl Duty {
-    fn is_here(&self) -> bool {
+impl Task {
+    fn runs_here(&self) -> bool {
         self.runs_on == RunsOn::EveryNode || (self.shard.leadership().is_me && !self.is_fenced())
     }
 
@@ -183,7 +183,7 @@ impl Duty {
                 if ended.as_ref().is_err_and(is_temporary) {
                     pause = pause.min(TICK);
                 }
-                self.note(ended);
+                self.record_error(ended);
                 self.report.lock().end_round(self.shard.node.clock.now());
             }
             tokio::time::sleep(pause).await;
@@ -196,21 +196,21 @@ impl Duty {
     }
 
     /// Records the error of one part of a round, so that the other parts can continue.
-    pub(crate) fn note(&self, part: Result<(), Failure>) {
+    pub(crate) fn record_error(&self, part: Result<(), Failure>) {
         if let Err(failure) = part {
             self.report.lock().fail(failure, self.shard.node.clock.now());
         }
     }
 
     /// Records a step of a task that has its own loop.
-    pub(crate) fn stepped(&self, ratio: Option<f64>) {
+    pub(crate) fn count_step(&self, ratio: Option<f64>) {
         self.report.lock().step(ratio);
     }
 
     /// Pauses a round that is ahead of schedule, or waits for something that has its own alarm. The
     /// task does not count as stuck during that time.
-    pub(crate) async fn rest(&self, time: Duration) {
-        self.report.lock().rest(time);
+    pub(crate) async fn pause(&self, time: Duration) {
+        self.report.lock().pause(time);
         tokio::time::sleep(time).await;
     }
 
@@ -222,7 +222,7 @@ impl Duty {
     /// Computes something from the applied rows, on the threads for bulk work.
     pub async fn read<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&Input) -> Result<T, EngineError> + Send + 'static,
+        read: impl FnOnce(&StepInput) -> Result<T, EngineError> + Send + 'static,
     ) -> Result<T, Failure> {
         let (shard, view) = (self.shard.clone(), self.shard.group.view());
         let (state, budget) = (shard.state_in(&*view)?, &self.shard.node.budget);
@@ -230,7 +230,7 @@ impl Duty {
         let (_, read) = budget
             .run(
                 budget.priority(),
-                Input {
+                StepInput {
                     shard,
                     view,
                     state,
@@ -247,12 +247,12 @@ impl Duty {
     pub(crate) async fn scan<P: Clone + Send + 'static>(
         &self,
         mut position: P,
-        next: impl Fn(&Input, &mut P) -> Result<Option<ScanStep>, EngineError> + Clone + Send + 'static,
+        next: impl Fn(&StepInput, &mut P) -> Result<Option<ScanStep>, EngineError> + Clone + Send + 'static,
     ) -> Result<P, Failure> {
-        let (term, mut repeats) = (proposal::leading(&self.shard)?, 0);
-        while repeats < REPEATS_MAX {
+        let (term, mut conflicts) = (proposal::leader_term(&self.shard)?, 0);
+        while conflicts < CONFLICTS_MAX {
             let _turn = self.turn().await;
-            if proposal::leading(&self.shard)? != term {
+            if proposal::leader_term(&self.shard)? != term {
                 return Err(self.shard.not_leader());
             }
             let (next, mut after) = (next.clone(), position.clone());
@@ -260,11 +260,11 @@ impl Duty {
                 .read(move |input| Ok((next(input, &mut after)?, after)))
                 .await?;
             let Some(step) = step else { return Ok(after) };
-            if self.take(step, term).await? {
-                (position, repeats) = (after, 0);
+            if self.execute(step, term).await? {
+                (position, conflicts) = (after, 0);
             } else {
                 reached!("duty.step-repeated");
-                repeats += 1;
+                conflicts += 1;
             }
         }
         Err(Failure::new(
@@ -274,7 +274,7 @@ impl Duty {
     }
 
     /// Executes a step. Returns whether its guards held.
-    pub(crate) async fn take(&self, step: ScanStep, term: u64) -> Result<bool, Failure> {
+    pub(crate) async fn execute(&self, step: ScanStep, term: u64) -> Result<bool, Failure> {
         if !step.mutation.writes.is_empty() && !self.writer.mutate(step.mutation, term).await? {
             return Ok(false);
         }
@@ -289,11 +289,11 @@ impl Duty {
                     // The account has changed since the step was computed.
                     Err(refusal) if settles(refusal.reason()) => {}
                     Err(failure) if is_temporary(&failure) => return Err(failure),
-                    Err(failure) => self.note(Err(failure)),
+                    Err(failure) => self.record_error(Err(failure)),
                 }
             }
         }
-        self.stepped(step.ratio);
+        self.count_step(step.ratio);
         Ok(true)
     }
 }

@@ -15,7 +15,7 @@ use holdfast_storage::engine::{Direction, EngineError, View};
 use holdfast_types::Family;
 use holdfast_wire::status::Reason;
 
-use super::runner::Duty;
+use super::runner::Task;
 
 /// The size of the rows that are read at once, bytes.
 const STEP_BYTES: u64 = 1 << 20;
@@ -25,8 +25,8 @@ const COMPRESSION_RATIO: u64 = 2;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 
 /// Reads all rows once, from a random position around to the same position.
-pub async fn round(duty: &Duty) -> Result<(), Failure> {
-    let shard = &duty.shard;
+pub async fn scrub(task: &Task) -> Result<(), Failure> {
+    let shard = &task.shard;
     let interval = Duration::from_secs(shard.node.config.automation.scrub_interval_s);
     if interval.is_zero() {
         return Ok(());
@@ -44,9 +44,9 @@ pub async fn round(duty: &Duty) -> Result<(), Failure> {
     let first = Position::random(&*shard.engine.view(), random).map_err(failed)?;
     let (mut position, mut families) = (first.clone(), 0);
     while (families, &position.key) < (Family::ALL.len(), &first.key) {
-        let stored_bytes = shard.engine.usage().map_err(failed)?.disk_bytes;
-        duty.rest(pause(interval, stored_bytes * COMPRESSION_RATIO)).await;
-        let _turn = duty.turn().await;
+        let row_bytes = shard.engine.usage().map_err(failed)?.disk_bytes * COMPRESSION_RATIO;
+        task.pause(step_pause(interval, row_bytes)).await;
+        let _turn = task.turn().await;
         let checked = shard
             .engine
             .check_rows(position.family(), position.key.clone(), STEP_BYTES)
@@ -54,7 +54,7 @@ pub async fn round(duty: &Duty) -> Result<(), Failure> {
             .map_err(failed)?;
         reached!("scrubbing.rows-read");
         metrics::counter!(SCRUBBED_BYTES_TOTAL).increment(checked.bytes);
-        duty.stepped(None);
+        task.count_step(None);
         families += usize::from(checked.next.is_none());
         position.advance(checked.next);
     }
@@ -63,7 +63,7 @@ pub async fn round(duty: &Duty) -> Result<(), Failure> {
 
 /// The pause between steps that spreads a round over one interval. Each column family needs at
 /// least one step.
-fn pause(interval: Duration, row_bytes: u64) -> Duration {
+fn step_pause(interval: Duration, row_bytes: u64) -> Duration {
     let steps = row_bytes / STEP_BYTES + Family::ALL.len() as u64;
     (interval / u32::try_from(steps).unwrap_or(u32::MAX)).max(PAUSE_MIN)
 }
@@ -129,12 +129,12 @@ mod tests {
     fn all_steps_together_take_one_interval() {
         let week = Duration::from_secs(7 * 86_400);
         let families = Family::ALL.len() as u32;
-        assert_eq!(pause(week, 0), week / families);
+        assert_eq!(step_pause(week, 0), week / families);
         let steps = 100 * 1_024;
-        let pause_of_100_gib = pause(week, 100 << 30);
+        let pause_of_100_gib = step_pause(week, 100 << 30);
         assert_eq!(pause_of_100_gib, week / (steps + families));
         assert!(pause_of_100_gib > Duration::from_secs(5));
-        assert_eq!(pause(Duration::from_secs(1), 1 << 40), PAUSE_MIN);
+        assert_eq!(step_pause(Duration::from_secs(1), 1 << 40), PAUSE_MIN);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_backup::{BackupError, Patience, Place, Stop, Stops, time_text};
+use holdfast_backup::{BackupError, Place, RetryPolicy, StopRecord, StopRecords, time_text};
 use holdfast_markers::planted;
 use holdfast_node_shard::Shard;
 use tokio::time::{Instant, sleep, timeout};
@@ -15,29 +15,30 @@ use crate::privacy;
 
 /// If the last archive takes longer than this, the node already logs the remedy. A supervisor with
 /// a short grace period may kill it before the deadline.
-const SLOW_ARCHIVE: Duration = Duration::from_secs(5);
-/// A place that does not answer must not keep a node from starting.
-const FIRST_ATTEMPT: Duration = Duration::from_secs(2);
-/// The longest pause between two looks at this node's note.
-const PAUSE: Duration = Duration::from_secs(10);
+const SLOW_WARNING_DELAY: Duration = Duration::from_secs(5);
+/// A backup location that does not answer must not keep a node from starting.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest pause between two checks of this node's shutdown record.
+const POLL_PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Withdraws the note of the last stop before the node serves.
+/// Withdraws the record of the last shutdown before the node serves.
 ///
-/// This comes before the look for a fence, and a restore reads the notes after it has set one. So
-/// the restore sees that the node runs, or the node sees the fence.
+/// This comes before the check for a fence, and a restore reads the shutdown records after it has
+/// raised one. So the restore sees that the node runs, or the node sees the fence.
 pub async fn withdraw_first(shard: &Shard) {
     // `keep_withdrawn` tries again, and reports a failure.
-    drop(timeout(FIRST_ATTEMPT, withdraw(shard)).await);
+    drop(timeout(STARTUP_TIMEOUT, withdraw(shard)).await);
 }
 
-/// Runs while the node does, because a folder with the note may be mounted late.
+/// Keeps withdrawing this node's shutdown record while it runs, because the backup folder may be
+/// mounted late.
 pub async fn keep_withdrawn(shard: Arc<Shard>) {
     let mut has_failed = false;
     loop {
-        sleep(PAUSE.min(shard.node.config.ledger_interval())).await;
+        sleep(POLL_PAUSE_MAX.min(shard.node.config.ledger_interval())).await;
         let withdrawn = withdraw(&shard).await;
         if let (Err(error), false) = (&withdrawn, has_failed) {
-            tracing::warn!(%error, "it cannot be checked whether the place shows this node as stopped");
+            tracing::warn!(%error, "it cannot be checked whether the backup location shows this node as stopped");
         }
         has_failed = withdrawn.is_err();
     }
@@ -46,7 +47,7 @@ pub async fn keep_withdrawn(shard: Arc<Shard>) {
 async fn withdraw(shard: &Shard) -> Result<(), BackupError> {
     match shard.node.config.ledger_place() {
         Some(name) => {
-            stops(shard, &Place::open(name)?.briefly())
+            stop_records(shard, &Place::open(name)?.fail_fast())
                 .withdraw(shard.node.id())
                 .await
         }
@@ -54,8 +55,8 @@ async fn withdraw(shard: &Shard) -> Result<(), BackupError> {
     }
 }
 
-fn stops(shard: &Shard, place: &Place) -> Stops {
-    Stops::new(place, &shard.node.cluster_id().to_string())
+fn stop_records(shard: &Shard, place: &Place) -> StopRecords {
+    StopRecords::new(place, &shard.node.cluster_id().to_string())
 }
 
 /// Archives what the node has applied, and gives up at the deadline. The node must have left its
@@ -71,13 +72,13 @@ pub async fn archive_rest(shard: &Arc<Shard>, backups: &Arc<Backups>, deadline: 
             why,
             archived_until = backups.archived_until().map(time_text),
             applied_until = time_text(shard.group.state().stamp.millis()),
-            "the backup place may lack this node's last changes; before a restore, run `holdfast backup archive {} {}`",
-            holdfast_backup::shell_word(location),
-            holdfast_backup::shell_word(&config.node.data_dir.to_string_lossy()),
+            "the backup location may lack this node's last changes; before a restore, run `holdfast backup archive {} {}`",
+            holdfast_backup::shell_quote(location),
+            holdfast_backup::shell_quote(&config.node.data_dir.to_string_lossy()),
         );
     };
-    let mut storing = pin!(store_until(shard, backups, location, deadline));
-    let stored = match timeout(SLOW_ARCHIVE, &mut storing).await {
+    let mut storing = pin!(archive_until(shard, backups, location, deadline));
+    let stored = match timeout(SLOW_WARNING_DELAY, &mut storing).await {
         Ok(stored) => stored,
         Err(_) => {
             let left_s = deadline.saturating_duration_since(Instant::now()).as_secs();
@@ -90,15 +91,15 @@ pub async fn archive_rest(shard: &Arc<Shard>, backups: &Arc<Backups>, deadline: 
     match stored {
         Ok(log_index) => tracing::info!(
             log_index,
-            "the backup place has all that this node has acknowledged"
+            "the backup location has all that this node has acknowledged"
         ),
         Err(why) => warn(&why),
     }
 }
 
-/// Calls [`store`], and once more after half of the time, because a single request can hang for
-/// minutes. The second attempt continues after the files of the first.
-async fn store_until(
+/// Calls [`archive_all`], and once more after half of the time, because a single request can hang
+/// for minutes. The second attempt continues after the files of the first.
+async fn archive_until(
     shard: &Arc<Shard>,
     backups: &Arc<Backups>,
     location: &str,
@@ -108,7 +109,7 @@ async fn store_until(
     let time = deadline.saturating_duration_since(began);
     for end in [began + time / 2, deadline] {
         // A mount that hangs can block a task, so the timer runs in another one.
-        let mut task = tokio::spawn(store(shard.clone(), backups.clone(), location.to_owned()));
+        let mut task = tokio::spawn(archive_all(shard.clone(), backups.clone(), location.to_owned()));
         match timeout(end.saturating_duration_since(Instant::now()), &mut task).await {
             Ok(Ok(stored)) => return stored.map_err(|problem| problem.to_string()),
             Ok(Err(panic)) => return Err(panic.to_string()),
@@ -118,31 +119,32 @@ async fn store_until(
     Err(format!("it took more than {} s", time.as_secs()))
 }
 
-/// Returns the last archived entry. Failed requests are retried until the caller gives up.
-async fn store(shard: Arc<Shard>, backups: Arc<Backups>, location: String) -> Result<u64, Problem> {
+/// Archives the ledger and the log, records the shutdown, and returns the last archived index.
+/// Failed requests are retried until the caller gives up.
+async fn archive_all(shard: Arc<Shard>, backups: Arc<Backups>, location: String) -> Result<u64, Problem> {
     let (shard, backups) = (&*shard, &*backups);
-    let patience = Patience::default()
+    let retries = RetryPolicy::default()
         .reporting(|error| tracing::warn!(%error, "a request for the last archive failed, and is retried"));
-    let place = backups.location(&location)?.with_patience(patience);
+    let place = backups.location(&location)?.with_retries(retries);
     let (log_index, state) = shard.group.applied();
     if !planted!("stop-archives-nothing") {
-        // Each is worth having even if the other cannot be written.
+        // The ledger and the log are each worth having even if the other cannot be written.
         let ledger = privacy::ledger::finish(shard, &place);
         let (ledger, log) = futures::join!(ledger, backups::finish_log(backups, &place));
         log?;
         ledger?;
     }
     let status = shard.group.status();
-    // After a crash, a node applies again what it had acknowledged.
+    // After a crash, the node may not have reapplied all acknowledged entries yet.
     if !status.recovered || shard.group.applied_index() != log_index {
         return Err(Problem::NotCaughtUp);
     }
-    let stop = Stop {
+    let stop = StopRecord {
         log_index,
         log_time: state.stamp.millis(),
         is_whole_log: status.last_log.is_some_and(|last| last.index == log_index),
         voter_sets: status.voter_sets,
     };
-    stops(shard, &place).note(shard.node.id(), &stop).await?;
+    stop_records(shard, &place).record(shard.node.id(), &stop).await?;
     Ok(log_index)
 }

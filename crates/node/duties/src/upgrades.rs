@@ -9,17 +9,17 @@ use holdfast_storage::schema::{self, passkey_sweep, usage};
 use holdfast_types::{AccountId, Feature, Payer, Usage};
 
 use super::ratio_before;
-use super::runner::{Duty, ScanStep};
+use super::runner::{ScanStep, Task};
 
-/// The accounts that one step counts.
-const COUNTED_MAX: usize = 256;
+/// The most accounts that one step counts.
+const STEP_ACCOUNTS: usize = 256;
 
 /// Adds the lookup rows (claims) for passkeys that earlier releases stored. See [`passkey_sweep`].
-pub async fn claim_passkeys(duty: &Duty) -> Result<(), Failure> {
-    if !duty.shard.has(Feature::WholePasskeys) || duty.shard.look(passkey_sweep::is_complete)? {
+pub async fn claim_passkeys(task: &Task) -> Result<(), Failure> {
+    if !task.shard.has(Feature::WholePasskeys) || task.shard.read_applied(passkey_sweep::is_complete)? {
         return Ok(());
     }
-    duty.scan((), |input, ()| {
+    task.scan((), |input, ()| {
         Ok(passkey_sweep::step(&*input.view, &input.shard.keys.ring)?.map(ScanStep::write))
     })
     .await
@@ -30,8 +30,8 @@ pub async fn claim_passkeys(duty: &Duty) -> Result<(), Failure> {
 ///
 /// All are counted in one view. The sequencer has counted every change after that view, and some
 /// before it. So the base is the difference between the two sums.
-pub async fn count_accounts(duty: &Duty) -> Result<(), Failure> {
-    let uncounted = duty.read(|input| {
+pub async fn count_accounts(task: &Task) -> Result<(), Failure> {
+    let uncounted = task.read(|input| {
         let view = &input.view;
         if !input.state.has(Feature::Usage) || usage::base(&**view, DEFAULT)?.is_some() {
             return Ok(None);
@@ -42,9 +42,9 @@ pub async fn count_accounts(duty: &Duty) -> Result<(), Failure> {
     let Some((view, realm, grown)) = uncounted.await? else {
         return Ok(());
     };
-    let counted = duty.scan((None::<AccountId>, Usage::default()), move |_, (last, sum)| {
+    let counted = task.scan((None::<AccountId>, Usage::default()), move |_, (last, sum)| {
         let after = last.take();
-        for account in schema::account::accounts_after(&*view, &realm, after.as_ref()).take(COUNTED_MAX) {
+        for account in schema::account::accounts_after(&*view, &realm, after.as_ref()).take(STEP_ACCOUNTS) {
             let account = account?.value;
             *sum = *sum + usage_of(&account);
             *last = Some(account.id);
@@ -61,5 +61,5 @@ pub async fn count_accounts(duty: &Duty) -> Result<(), Failure> {
     };
     reached!("realms.older-accounts-counted");
     let end = ScanStep::write(usage::set_base(DEFAULT, base));
-    duty.take(end, proposal::leading(&duty.shard)?).await.map(drop)
+    task.execute(end, proposal::leader_term(&task.shard)?).await.map(drop)
 }

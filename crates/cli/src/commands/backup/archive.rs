@@ -36,12 +36,12 @@ pub(crate) struct Archive {
 /// Runs the command.
 pub(super) async fn run(archive: &Archive, global: &Global) -> Result<(), Failure> {
     require_data_dir(&archive.from)?;
-    let ended = Box::pin(store(archive, global)).await;
+    let ended = Box::pin(archive_data_dir(archive, global)).await;
     // Reading the directory creates files there.
     ended.and(data_dir::give_to_owner(&archive.from))
 }
 
-async fn store(archive: &Archive, global: &Global) -> Result<(), Failure> {
+async fn archive_data_dir(archive: &Archive, global: &Global) -> Result<(), Failure> {
     let (place, keys) = (open_place(&archive.place)?, read_keys(&archive.key_file, false)?);
     let (engine, survivor) = open_survivor(&archive.from).await?;
     require_stopped(&survivor).await?;
@@ -65,7 +65,7 @@ async fn store(archive: &Archive, global: &Global) -> Result<(), Failure> {
             false => "other nodes may have later changes, so repeat this for their directories",
         };
         format!(
-            "the place has all that node {} had, until {log_time}; {end}",
+            "the backup location has all that node {} had, until {log_time}; {end}",
             survivor.node_id
         )
     })

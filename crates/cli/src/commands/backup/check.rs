@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use holdfast_backup::{BackupError, Generations, Life, Place, Wanted, time_text};
+use holdfast_backup::{BackupError, BackupQuery, Generations, Liveness, Place, time_text};
 use serde_json::json;
 use uuid::Uuid;
 
-use super::{Selected, failed, open_place};
+use super::{StateArgs, failed, open_place};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
@@ -20,7 +20,7 @@ use crate::terminal::output;
 #[derive(Debug, Args)]
 pub(crate) struct Check {
     #[command(flatten)]
-    selected: Selected,
+    selected: StateArgs,
     /// ID of the cluster that is being restored. Its own restore, if that has begun, is ignored.
     #[arg(long, value_name = "ID")]
     new_cluster: Option<Uuid>,
@@ -57,12 +57,12 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
 async fn newest_cluster(
     mut generations: Generations,
     place: &Place,
-    wanted: &Wanted,
-) -> Result<(Option<(String, Life)>, Vec<String>), BackupError> {
+    wanted: &BackupQuery,
+) -> Result<(Option<(String, Liveness)>, Vec<String>), BackupError> {
     let first = generations.choose(place, wanted).await?.manifest.cluster_id;
-    let kin = generations.kin(&first, &BTreeMap::new()).await?;
+    let kin = generations.family(&first, &BTreeMap::new()).await?;
     for cluster_id in kin.successors.into_iter().rev().chain([first]) {
-        if let Some(life) = Life::find(&kin.places, &cluster_id).await? {
+        if let Some(life) = Liveness::find(&kin.places, &cluster_id).await? {
             return Ok((Some((cluster_id, life)), kin.gaps));
         }
     }

@@ -1,16 +1,16 @@
-//! Shows the progress of a copy, and reads the limit to its rate.
+//! Shows the progress of a backup or restore, and parses its rate limit.
 
 use holdfast_restore::RestoreStep;
 use indicatif::ProgressBar;
 
 use crate::terminal::{output, progress};
 
-/// The lowest limit of the rate, in MB per second. With a lower one, the node could give up,
-/// because it waits only for some time until its data is read.
+/// The lowest rate limit, in MB per second. With a lower one, the node's stream could time out
+/// while it waits for its data to be read.
 const RATE_MIN: f64 = 0.1;
 
 /// Parses a rate in MB per second.
-pub(super) fn rate(text: &str) -> Result<f64, String> {
+pub(super) fn parse_rate(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(rate) if rate.is_finite() && rate >= RATE_MIN => Ok(rate),
         _ => Err(format!("must be a number of MB per second, at least {RATE_MIN}")),
@@ -37,19 +37,19 @@ impl CopyProgress {
     }
 
     /// Counts bytes that an earlier attempt has copied. They say nothing about the speed.
-    pub(super) fn found(&self, bytes: u64) {
+    pub(super) fn resume_at(&self, bytes: u64) {
         self.bar.set_position(bytes);
         self.bar.reset_eta();
     }
 
     /// Shows a step of a restore.
-    pub(super) fn restored(&mut self, step: RestoreStep) {
+    pub(super) fn show_step(&mut self, step: RestoreStep) {
         match step {
             RestoreStep::Found(bytes) => {
                 let found = output::bytes(bytes);
                 self.bar
                     .suspend(|| note!("continuing an interrupted restore after {found} of the backup"));
-                self.found(bytes);
+                self.resume_at(bytes);
             }
             RestoreStep::Loaded(bytes) => self.copied(bytes),
             RestoreStep::Applied { index, last } => {
@@ -65,7 +65,7 @@ impl CopyProgress {
         }
     }
 
-    /// Counts bytes that were copied.
+    /// Advances the bar by bytes that were just copied.
     pub(super) fn copied(&self, bytes: u64) {
         self.bar.inc(bytes);
     }
@@ -83,9 +83,9 @@ mod tests {
 
     #[test]
     fn a_rate_is_a_positive_number() {
-        assert_eq!(rate("2.5"), Ok(2.5));
+        assert_eq!(parse_rate("2.5"), Ok(2.5));
         for wrong in ["0", "-1", "inf", "fast", "10MB"] {
-            assert!(rate(wrong).is_err(), "{wrong}");
+            assert!(parse_rate(wrong).is_err(), "{wrong}");
         }
     }
 }

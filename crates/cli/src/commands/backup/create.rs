@@ -4,21 +4,23 @@ use std::path::PathBuf;
 
 use clap::Args;
 use futures::stream;
-use holdfast_backup::{BackupError, Key, Manifest, Pace, Place, Progress, Reserved, SCHEDULED, Writer};
+use holdfast_backup::{
+    BackupError, Key, Manifest, Place, Progress, RateLimiter, Reservation, SCHEDULED, Writer,
+};
 use holdfast_client::{Client, ClientError, StateExport, v1};
 use prost_types::Timestamp;
 
 use super::copy_progress::{self, CopyProgress};
-use super::source::{Nodes, Opened};
-use super::{document, failed, patience, read_key};
+use super::source::{SourceNodes, StateStream};
+use super::{document, failed, read_key, retry_policy};
 use crate::serve::data_dir;
-use crate::terminal::args::{Global, Why, not_empty};
+use crate::terminal::args::{AuditArgs, Global, not_empty};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::{self, bytes};
 use crate::terminal::progress::{is_visible, thousands};
 
-/// Maximum number of attempts if the node fails during the copy. An attempt that continues the one
-/// before it and stores more does not count.
+/// Maximum number of attempts if the node fails during the copy. An attempt that resumes the
+/// previous one and makes progress does not count.
 const ATTEMPTS_MAX: u32 = 5;
 
 /// Back up the whole state of the cluster.
@@ -47,7 +49,7 @@ pub(crate) struct Create {
     #[arg(long, value_name = "NODE", value_parser = not_empty)]
     node: Option<String>,
     /// Copy at most this many MB per second, counted before compression.
-    #[arg(long, value_name = "MB/S", value_parser = copy_progress::rate)]
+    #[arg(long, value_name = "MB/S", value_parser = copy_progress::parse_rate)]
     max_rate: Option<f64>,
     /// Hide the progress display.
     #[arg(long)]
@@ -57,7 +59,7 @@ pub(crate) struct Create {
     #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY_FILE")]
     key_file: Option<PathBuf>,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Runs the command.
@@ -74,20 +76,22 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
         return Err(Failure::usage(why).hint("choose another name"));
     }
     let place = Place::create(&create.place).map_err(failed)?;
-    let place = place.with_patience(patience());
+    let place = place.with_retries(retry_policy());
     let client = global.client()?;
-    let nodes = Nodes {
+    let nodes = SourceNodes {
         client: &client,
         global,
         why: &create.why,
         chosen: create.node.as_deref(),
         now: jiff::Timestamp::now(),
     };
-    let earlier = interrupted(create, &place, key.as_ref()).await.map_err(failed)?;
+    let earlier = find_interrupted(create, &place, key.as_ref())
+        .await
+        .map_err(failed)?;
     // If no node responds, the command leaves nothing behind.
     let mut opened = nodes.open(earlier.as_ref(), true).await?;
     let earlier = earlier.filter(|earlier| earlier.is_of(&opened.source));
-    let reserved = match reserve(create, &place, earlier.as_ref(), nodes.now).await {
+    let reserved = match reserve_name(create, &place, earlier.as_ref(), nodes.now).await {
         Ok(reserved) => reserved,
         Err(error) => {
             if earlier.is_none() {
@@ -104,10 +108,10 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
         }
         None => Writer::begin(&reserved, opened.source.clone(), key.as_ref()),
     };
-    let manifest = complete(create, &nodes, &mut opened, &reserved, writer, key.as_ref()).await?;
+    let manifest = copy_with_retries(create, &nodes, &mut opened, &reserved, writer, key.as_ref()).await?;
     let name = &manifest.name;
     nodes.release(&opened).await;
-    report(create, global, &client, &manifest, opened.export.header.log_time).await;
+    record_backup(create, global, &client, &manifest, opened.export.header.log_time).await;
     if key.is_none() {
         warn_if_others_are_encrypted(&place).await;
     }
@@ -125,8 +129,8 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
     .map_err(|failure| failure.after(format_args!("the backup {name} is complete")))
 }
 
-/// The backup that `--resume` continues.
-async fn interrupted(
+/// The progress of the interrupted backup that `--resume` continues.
+async fn find_interrupted(
     create: &Create,
     place: &Place,
     key: Option<&Key>,
@@ -156,12 +160,12 @@ async fn interrupted(
 }
 
 /// Reserves the name of the backup, or takes it over from an interrupted command.
-async fn reserve<'p>(
+async fn reserve_name<'p>(
     create: &Create,
     place: &'p Place,
     earlier: Option<&Progress>,
     now: jiff::Timestamp,
-) -> Result<Reserved<'p>, BackupError> {
+) -> Result<Reservation<'p>, BackupError> {
     if let Some(earlier) = earlier {
         return place.take_over(earlier.name()).await;
     }
@@ -180,38 +184,38 @@ async fn reserve<'p>(
 }
 
 /// Why a copy has ended early.
-enum Stopped {
+enum CopyError {
     Node(ClientError),
     Backup(BackupError),
 }
 
-impl From<BackupError> for Stopped {
+impl From<BackupError> for CopyError {
     fn from(error: BackupError) -> Self {
-        Stopped::Backup(error)
+        CopyError::Backup(error)
     }
 }
 
 /// Copies the state until the backup is complete. After a failure, it leaves only what another
 /// command can continue.
-async fn complete<'r>(
+async fn copy_with_retries<'r>(
     create: &Create,
-    nodes: &Nodes<'_>,
-    opened: &mut Opened,
-    reserved: &'r Reserved<'r>,
+    nodes: &SourceNodes<'_>,
+    opened: &mut StateStream,
+    reserved: &'r Reservation<'r>,
     mut writer: Writer<'r>,
     key: Option<&Key>,
 ) -> Result<Manifest, Failure> {
     let mut attempt = 1;
-    let (failure, may_pass) = loop {
+    let (failure, is_resumable) = loop {
         let before = writer.progress().bookmark().bytes();
-        let failure = match copy(create, nodes.global, &mut opened.export, &mut writer).await {
+        let failure = match copy_chunks(create, nodes.global, &mut opened.export, &mut writer).await {
             Ok(manifest) => return Ok(manifest),
-            Err(Stopped::Backup(error @ BackupError::TakenOver(_))) => return Err(failed(error)),
-            Err(Stopped::Backup(error)) => {
-                let may_pass = error.may_pass();
-                break (failed(error), may_pass);
+            Err(CopyError::Backup(error @ BackupError::TakenOver(_))) => return Err(failed(error)),
+            Err(CopyError::Backup(error)) => {
+                let is_resumable = error.is_resumable();
+                break (failed(error), is_resumable);
             }
-            Err(Stopped::Node(error)) => Failure::from(error),
+            Err(CopyError::Node(error)) => Failure::from(error),
         };
         if failure.exit != Exit::Unavailable || attempt == ATTEMPTS_MAX {
             break (failure, true);
@@ -232,7 +236,7 @@ async fn complete<'r>(
             writer = Writer::begin(reserved, opened.source.clone(), key);
         }
     };
-    if may_pass && writer.progress().kept_state().is_some() {
+    if is_resumable && writer.progress().kept_state().is_some() {
         let name = writer.progress().name();
         note!("to continue this backup within a day, run the command again with --name {name} --resume");
     } else {
@@ -243,18 +247,18 @@ async fn complete<'r>(
 }
 
 /// Copies the rest of the state into the backup.
-async fn copy(
+async fn copy_chunks(
     create: &Create,
     global: &Global,
     export: &mut StateExport,
     writer: &mut Writer<'_>,
-) -> Result<Manifest, Stopped> {
+) -> Result<Manifest, CopyError> {
     let visible = is_visible(global.output, create.no_progress);
     let progress = &CopyProgress::new(export.header.state_bytes, visible);
-    progress.found(writer.progress().bookmark().bytes());
-    let begin = (export, create.max_rate.map(Pace::new));
+    progress.resume_at(writer.progress().bookmark().bytes());
+    let begin = (export, create.max_rate.map(RateLimiter::new));
     let chunks = stream::try_unfold(begin, |(export, mut pace)| async move {
-        let Some(chunk) = export.next_chunk().await.map_err(Stopped::Node)? else {
+        let Some(chunk) = export.next_chunk().await.map_err(CopyError::Node)? else {
             return Ok(None);
         };
         progress.copied(chunk.len() as u64);
@@ -266,10 +270,11 @@ async fn copy(
     writer.write(chunks).await
 }
 
-/// Warns after a backup without a key, if the key may have been forgotten.
+/// Warns after an unencrypted backup if other backups are encrypted, because `--key-file` may have
+/// been forgotten.
 async fn warn_if_others_are_encrypted(place: &Place) {
     // The credentials may not allow reading.
-    let backups = place.briefly().list().await.unwrap_or_default();
+    let backups = place.fail_fast().list().await.unwrap_or_default();
     let mut manifests = backups.iter().filter_map(|backup| backup.manifest.as_ref());
     if manifests.any(|manifest| manifest.encryption.is_some()) {
         note!(
@@ -282,7 +287,7 @@ async fn warn_if_others_are_encrypted(place: &Place) {
 
 /// Tells the cluster about the backup, so that its age can be watched. A failure does not make the
 /// backup useless.
-async fn report(
+async fn record_backup(
     create: &Create,
     global: &Global,
     client: &Client,

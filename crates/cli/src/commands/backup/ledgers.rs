@@ -1,9 +1,10 @@
-//! Which ledgers of erasures `restore`, `verify` and `recover` read, and what to do about a doubt.
+//! Which erasure ledgers `restore`, `verify` and `recover` read, and the hints for problems with
+//! them.
 
 use std::collections::BTreeMap;
 
 use clap::Args;
-use holdfast_backup::{Doubt, Place};
+use holdfast_backup::{LedgerProblem, Place};
 use uuid::Uuid;
 
 use super::open_place;
@@ -13,7 +14,7 @@ use crate::terminal::exit::{Exit, Failure};
 /// Options that choose ledgers.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Erasures")]
-pub(super) struct Ledgers {
+pub(super) struct LedgerArgs {
     /// Another backup location with ledgers of erasures. May be repeated.
     #[arg(long, value_name = "PLACE", value_parser = not_empty)]
     ledger: Vec<String>,
@@ -27,13 +28,13 @@ pub(super) struct Ledgers {
     not_erasures_of: Vec<Uuid>,
 }
 
-impl Ledgers {
-    /// The places of the options.
+impl LedgerArgs {
+    /// Opens the backup locations named by `--ledger`.
     pub(super) fn places(&self) -> Result<Vec<Place>, Failure> {
         self.ledger.iter().map(|name| open_place(name)).collect()
     }
 
-    /// For related clusters: whether their erasures count.
+    /// For each cluster named by the options, whether its erasures are re-applied.
     pub(super) fn relatives(&self) -> Result<BTreeMap<String, bool>, Failure> {
         if let Some(both) = self
             .erasures_of
@@ -51,28 +52,28 @@ impl Ledgers {
     }
 }
 
-/// What the operator can do.
-pub(super) fn advice(doubt: &Doubt) -> String {
+/// The hint for a problem with the ledgers.
+pub(super) fn advice(doubt: &LedgerProblem) -> String {
     match doubt {
-        Doubt::Unrelated(_) => "check the id, and add --ledger PLACE if its ledger is elsewhere".into(),
-        Doubt::Unencrypted => "if you trust it, add --allow-unencrypted; a cluster without [backup] encrypts its ledger \
+        LedgerProblem::Unrelated(_) => "check the id, and add --ledger PLACE if its ledger is elsewhere".into(),
+        LedgerProblem::Unencrypted => "if you trust it, add --allow-unencrypted; a cluster without [backup] encrypts its ledger \
                                once it has erasure.ledger_key_file"
             .into(),
-        Doubt::Gaps(_) => "add --ledger PLACE or --key-file FILE if the entries are elsewhere or have another key; a \
+        LedgerProblem::Gaps(_) => "add --ledger PLACE or --key-file FILE if the entries are elsewhere or have another key; a \
                            cluster that still runs writes lost ones again; --not-erasures-of CLUSTER leaves out a test \
                            or a cluster with other people; if they are lost for good, restore with \
                            --accept-missing-erasures --reason TEXT"
             .into(),
-        Doubt::Undecided(other) => {
-            format!("add --erasures-of {other} if it has served people, or --not-erasures-of {other} if it was a test")
+        LedgerProblem::Undecided(other) => {
+            format!("add --erasures-of {other} if it has served real users, or --not-erasures-of {other} if it was a test")
         }
     }
 }
 
-pub(super) fn refusal(doubt: &Doubt) -> Failure {
+pub(super) fn refusal(doubt: &LedgerProblem) -> Failure {
     let exit = match doubt {
-        Doubt::Unrelated(_) => Exit::Usage,
-        Doubt::Unencrypted | Doubt::Gaps(_) | Doubt::Undecided(_) => Exit::Conflict,
+        LedgerProblem::Unrelated(_) => Exit::Usage,
+        LedgerProblem::Unencrypted | LedgerProblem::Gaps(_) | LedgerProblem::Undecided(_) => Exit::Conflict,
     };
     Failure::new(exit, doubt.to_string()).hint(advice(doubt))
 }

@@ -10,7 +10,7 @@ use holdfast_types::{CredentialKind, Millis, Restriction};
 use serde::Serialize;
 use serde_json::json;
 
-const FILE: &str = "left-out.jsonl";
+const FILE_NAME: &str = "left-out.jsonl";
 
 pub(super) struct LeftOut {
     pub(super) path: PathBuf,
@@ -25,22 +25,22 @@ struct Line<'f> {
     realm: &'f str,
     account: &'f str,
     #[serde(flatten)]
-    part: Option<ShownPart<'f>>,
+    part: Option<PartJson<'f>>,
     #[serde(flatten)]
-    last: Shown<'f>,
-    /// Others who have changed the same part.
+    last: AuthorJson<'f>,
+    /// The other authors who have changed the same restriction, credential or identifier.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    also_by: Vec<Shown<'f>>,
+    also_by: Vec<AuthorJson<'f>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     merged_into: Option<&'f str>,
-    /// For a shell.
+    /// The shell command that re-applies the change.
     #[serde(skip_serializing_if = "Option::is_none")]
     repeat: Option<String>,
 }
 
 #[derive(Serialize)]
 #[serde(untagged)]
-enum ShownPart<'f> {
+enum PartJson<'f> {
     Restriction {
         code: &'f str,
         until: Option<String>,
@@ -50,39 +50,39 @@ enum ShownPart<'f> {
         credential: String,
         kind: &'static str,
     },
-    /// Without its value, which is personal.
+    /// An identifier is listed without its value, which is personal data.
     Identifier {
         kind: String,
     },
 }
 
-/// An [`Author`], as far as it is known.
+/// An [`Author`] as JSON. Unknown fields are null.
 #[derive(Default, Serialize)]
-struct Shown<'f> {
+struct AuthorJson<'f> {
     time: Option<String>,
     caller: Option<&'f str>,
     actor: Option<&'f str>,
 }
 
-fn shown(author: &Author) -> Shown<'_> {
-    Shown {
+fn author_json(author: &Author) -> AuthorJson<'_> {
+    AuthorJson {
         time: Some(time_text(author.time)),
         caller: author.caller.as_deref(),
         actor: Some(&author.actor),
     }
 }
 
-fn shown_part(part: &Part) -> ShownPart<'_> {
+fn part_json(part: &Part) -> PartJson<'_> {
     match part {
-        Part::Restriction(one) => ShownPart::Restriction {
+        Part::Restriction(one) => PartJson::Restriction {
             code: &one.code,
             until: one.expire_time.map(time_text),
             case: &one.case_reference,
         },
-        Part::Identifier(one) => ShownPart::Identifier {
+        Part::Identifier(one) => PartJson::Identifier {
             kind: one.canonical.kind.name().to_lowercase(),
         },
-        Part::Credential(id, kind) => ShownPart::Credential {
+        Part::Credential(id, kind) => PartJson::Credential {
             credential: id.to_string(),
             kind: match kind {
                 CredentialKind::PasswordHash => "password_hash",
@@ -97,13 +97,13 @@ fn shown_part(part: &Part) -> ShownPart<'_> {
 impl LeftOut {
     pub(super) fn new(directory: &Path) -> Self {
         LeftOut {
-            path: directory.join(FILE),
+            path: directory.join(FILE_NAME),
             file: None,
         }
     }
 
     pub(super) fn add(&mut self, finding: &Finding) -> Result<(), BackupError> {
-        let mut also_by: Vec<_> = finding.authors.iter().map(shown).collect();
+        let mut also_by: Vec<_> = finding.authors.iter().map(author_json).collect();
         let mut last = also_by.pop().unwrap_or_default();
         last.time = last.time.or(finding.use_time.map(time_text));
         self.write(&Line {
@@ -111,17 +111,17 @@ impl LeftOut {
             outcome: finding.outcome,
             realm: finding.realm.value.id.as_str(),
             account: finding.account.as_str(),
-            part: finding.part.as_ref().map(shown_part),
+            part: finding.part.as_ref().map(part_json),
             last,
             also_by,
             merged_into: finding.merged_into.as_ref().map(|id| id.as_str()),
             repeat: (finding.outcome == Outcome::LeftOut)
-                .then(|| repeat(finding))
+                .then(|| reapply_command(finding))
                 .flatten(),
         })
     }
 
-    /// Adds what is not known, and makes the file durable.
+    /// Appends the reasons why changes may be missing, and syncs the file.
     pub(super) fn finish(&mut self, changes: &Changes) -> Result<(), BackupError> {
         for why in changes.unknown.iter().chain([&changes.end()]) {
             self.write(&json!({ "change": "unknown", "why": why }))?;
@@ -149,11 +149,11 @@ impl LeftOut {
     }
 }
 
-/// The commands that make the account as safe as it was. An account that waits for its purge may
-/// come back. It takes only restrictions, and only with its etag.
-fn repeat(finding: &Finding) -> Option<String> {
+/// The shell commands that re-apply a finding. An account that is pending deletion may be
+/// undeleted. It accepts only restrictions, and only with its etag.
+fn reapply_command(finding: &Finding) -> Option<String> {
     let repair = finding.repair(Millis(0))?;
-    let name = quoted(&format!(
+    let name = single_quote(&format!(
         "realms/{}/accounts/{}",
         finding.realm.value.id, finding.account
     ));
@@ -161,14 +161,14 @@ fn repeat(finding: &Finding) -> Option<String> {
         true => format!(r#" --etag "$(holdfast account get {name} --output json | jq -r .account.etag)""#),
         false => String::new(),
     };
-    let restrict = |code: &str| format!("holdfast account restrict {name} {}{etag}", quoted(code));
+    let restrict = |code: &str| format!("holdfast account restrict {name} {}{etag}", single_quote(code));
     if finding.awaits_purge && !(repair.revoked.is_empty() && repair.removed.is_empty()) {
         return Some(restrict(OUTDATED));
     }
     if let Some(Part::Identifier(one)) = &finding.part {
         let (kind, issuer) = (one.canonical.kind.name().to_lowercase(), &one.canonical.issuer);
         let colon = if issuer.is_empty() { "" } else { ":" };
-        let identifier = quoted(&format!("{kind}{colon}{issuer}={}", one.value));
+        let identifier = single_quote(&format!("{kind}{colon}{issuer}={}", one.value));
         return Some(format!(
             "holdfast account identifiers {name} --remove {identifier}"
         ));
@@ -177,8 +177,8 @@ fn repeat(finding: &Finding) -> Option<String> {
         let until = one
             .expire_time
             .map(|time| format!(" --until {}", time_text(time)));
-        let case =
-            (!one.case_reference.is_empty()).then(|| format!(" --case={}", quoted(&one.case_reference)));
+        let case = (!one.case_reference.is_empty())
+            .then(|| format!(" --case={}", single_quote(&one.case_reference)));
         until
             .into_iter()
             .chain(case)
@@ -191,7 +191,8 @@ fn repeat(finding: &Finding) -> Option<String> {
     Some(Vec::from_iter(repair.restrictions.iter().map(with_terms).chain(revocations)).join(" && "))
 }
 
-/// One word for a shell. Callers choose IDs and cases, so those can have any sign.
-fn quoted(text: &str) -> String {
+/// Quotes one argument for a shell. Callers choose IDs and case references, so those can have any
+/// character.
+fn single_quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use holdfast_backup::{Generations, Lifting};
+use holdfast_backup::{Generations, LiftRequest};
 use holdfast_node::SystemClock;
 use holdfast_types::Clock;
 use serde_json::json;
@@ -39,7 +39,7 @@ pub(crate) struct LiftFence {
 pub(super) async fn run(lift: &LiftFence, global: &Global) -> Result<(), Failure> {
     let (place, keys) = (open_place(&lift.place)?, read_keys(&lift.key_file, false)?);
     let mut generations = Generations::read(vec![place], keys, None).await.map_err(failed)?;
-    let lifting = Lifting {
+    let lifting = LiftRequest {
         cluster_id: lift.cluster.to_string(),
         test: lift.not_erasures_of.map(|id| id.to_string()),
         now: SystemClock.now(),

@@ -8,7 +8,7 @@ use holdfast_backup::{
 };
 use serde_json::{Value, json};
 
-use super::{failed, patience};
+use super::{failed, retry_policy};
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format, bytes, table};
@@ -94,9 +94,9 @@ impl Entry {
 /// Runs the command.
 pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
     let place = Place::open(&list.place).map_err(failed)?;
-    let place = place.with_patience(patience().brief());
+    let place = place.with_retries(retry_policy().brief());
     let backups = place.list().await.map_err(failed)?;
-    let entries = with_logs(&place, backups).await?;
+    let entries = attach_logs(&place, backups).await?;
     let generations = Generations::read(vec![place.clone()], Keys::default(), None)
         .await
         .map_err(failed)?;
@@ -132,7 +132,7 @@ pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
     let gaps = entries.iter().filter_map(|entry| entry.log.as_ref()?.gap);
     for (first, last) in gaps.collect::<BTreeSet<_>>() {
         note!(
-            "the archived log lacks the entries {first} to {last}, so the moments among them cannot be restored"
+            "the archived log lacks the entries {first} to {last}, so the points in time among them cannot be restored"
         );
     }
     if entries.iter().any(Entry::is_incomplete) {
@@ -160,7 +160,7 @@ fn role_name(role: &Role) -> &'static str {
     }
 }
 
-/// The replacement of a cluster, and its place.
+/// The id of a cluster's successor, and that successor's backup location.
 fn successor(role: &Role) -> (Option<&str>, Option<&str>) {
     match role {
         Role::Claimed(id) => (Some(id), None),
@@ -183,7 +183,7 @@ fn cluster_document(one: &Summary) -> Value {
     })
 }
 
-/// A single first cluster needs no table.
+/// Prints the table of generations, unless there is only one cluster and it was never restored.
 fn print_clusters(clusters: &[Summary]) -> Result<(), Failure> {
     if clusters.len() < 2
         && clusters
@@ -213,7 +213,7 @@ fn print_clusters(clusters: &[Summary]) -> Result<(), Failure> {
 }
 
 /// Finds the archived log after each backup.
-async fn with_logs(place: &Place, backups: Vec<Backup>) -> Result<Vec<Entry>, Failure> {
+async fn attach_logs(place: &Place, backups: Vec<Backup>) -> Result<Vec<Entry>, Failure> {
     let mut logs: BTreeMap<String, Vec<LogFile>> = BTreeMap::new();
     let mut entries = Vec::new();
     for backup in backups {

@@ -9,7 +9,7 @@ mod ledgers;
 mod left_out;
 mod lift_fence;
 mod list;
-mod moment;
+mod point_in_time;
 mod report;
 mod restore;
 mod restoring;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use clap::{Args, Subcommand};
 use holdfast_backup::{
-    BackupError, Key, Keys, Manifest, Obstacle, Patience, Place, Trouble, Wanted, shell_word,
+    BackupError, BackupQuery, Fault, Key, Keys, Manifest, Place, RefusalKind, RetryPolicy, shell_quote,
 };
 use holdfast_consensus::{NewCluster, ReplayError, RestoreError};
 use holdfast_formats::text;
@@ -33,9 +33,9 @@ use holdfast_storage_rocksdb::{OpenOptions, RocksEngine};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use self::moment::Until;
+use self::point_in_time::TargetArgs;
 pub(super) use self::report::Told;
-pub(super) use self::restoring::{Desk, Restoring};
+pub(super) use self::restoring::{RestoreArgs, TerminalHost};
 pub(super) use self::secrets::RootKeyTrial;
 use crate::terminal::args::{Global, not_empty};
 use crate::terminal::exit::{Exit, Failure};
@@ -72,7 +72,7 @@ pub(crate) async fn run(command: &Backup, global: &Global) -> Result<(), Failure
 
 /// The state to read.
 #[derive(Debug, Args)]
-struct Selected {
+struct StateArgs {
     /// Backup location: DIR, or BUCKET/PREFIX after s3://, gs:// or az://.
     #[arg(value_name = "PLACE")]
     place: String,
@@ -85,7 +85,7 @@ struct Selected {
     #[arg(long, value_name = "ID", conflicts_with = "name")]
     cluster: Option<Uuid>,
     #[command(flatten)]
-    until: Until,
+    until: TargetArgs,
     /// File with the key that encrypts the backup and the archived log. May be repeated, if the key
     /// was changed.
     #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY_FILE")]
@@ -95,13 +95,13 @@ struct Selected {
     allow_unencrypted: bool,
 }
 
-impl Selected {
+impl StateArgs {
     fn keys(&self) -> Result<Keys, Failure> {
         read_keys(&self.key_file, self.allow_unencrypted)
     }
 
-    fn wanted(&self) -> Wanted {
-        Wanted {
+    fn wanted(&self) -> BackupQuery {
+        BackupQuery {
             name: self.name.clone(),
             cluster_id: self.cluster.map(|cluster| cluster.to_string()),
             moment: self.until.moment(),
@@ -109,9 +109,9 @@ impl Selected {
     }
 }
 
-/// Opens a place that the command line names.
+/// Opens a backup location that the command line names.
 pub(super) fn open_place(name: &str) -> Result<Place, Failure> {
-    Ok(Place::open(name).map_err(failed)?.with_patience(patience()))
+    Ok(Place::open(name).map_err(failed)?.with_retries(retry_policy()))
 }
 
 /// The keys in these files.
@@ -125,11 +125,11 @@ pub(super) fn read_keys(files: &[PathBuf], allow_unencrypted: bool) -> Result<Ke
     })
 }
 
-/// Warns if no digest has proven a restored state.
-fn warn_unless(is_proven: bool) {
+/// Warns if no digest has verified a restored state.
+fn warn_if_unproven(is_proven: bool) {
     if !is_proven {
         note!(
-            "warning: the archived log has no digest of the cluster's state at or after that moment, so only the \
+            "warning: the archived log has no digest of the cluster's state at or after that point in time, so only the \
              entries themselves were checked"
         );
     }
@@ -140,12 +140,12 @@ fn read_key(path: &Path) -> Result<Key, Failure> {
     Key::parse(&text::read(path)?).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
 }
 
-/// Tells the user why the command waits.
-fn patience() -> Patience {
-    Patience::default().reporting(|error| note!("{error}; trying again"))
+/// The default retry policy, which tells the user about each retry that delays the command.
+fn retry_policy() -> RetryPolicy {
+    RetryPolicy::default().reporting(|error| note!("{error}; trying again"))
 }
 
-/// The failure of a backup or a restore.
+/// Converts the error of a backup or a restore into an exit code, a message and a hint.
 pub(super) fn failed(error: BackupError) -> Failure {
     let exit = match &error {
         BackupError::Invalid(_)
@@ -153,17 +153,17 @@ pub(super) fn failed(error: BackupError) -> Failure {
         | BackupError::OfOriginal { .. }
         | BackupError::Unencrypted(_)
         | BackupError::NewerFormat { .. } => Exit::Usage,
-        BackupError::Doubt(doubt) => return ledgers::refusal(doubt),
+        BackupError::LedgerProblem(doubt) => return ledgers::refusal(doubt),
         BackupError::Refused(refusal) => match refusal.obstacle {
-            Obstacle::Input => Exit::Usage,
-            Obstacle::State => Exit::Conflict,
-            Obstacle::Outage => Exit::Unavailable,
+            RefusalKind::Input => Exit::Usage,
+            RefusalKind::State => Exit::Conflict,
+            RefusalKind::Outage => Exit::Unavailable,
         },
         BackupError::NotFound { .. } => Exit::NotFound,
         BackupError::Exists { .. }
         | BackupError::Unfinished { .. }
         | BackupError::TakenOver(_)
-        | BackupError::OtherFounding { .. }
+        | BackupError::OtherBootstrap { .. }
         | BackupError::NotDeleted(_)
         | BackupError::Erasures(_)
         | BackupError::LedgerGap(_)
@@ -176,11 +176,11 @@ pub(super) fn failed(error: BackupError) -> Failure {
             | RestoreError::FeatureLevel { .. },
         )
         | BackupError::Replay(ReplayError::OtherHistory { .. }) => Exit::Conflict,
-        BackupError::Store { .. } => match error.trouble() {
-            Some(Trouble::Denied) => Exit::Denied,
-            Some(Trouble::Refused) => Exit::Usage,
-            Some(Trouble::Cold) => Exit::Conflict,
-            Some(Trouble::Passing | Trouble::Unreachable | Trouble::Folder) | None => Exit::Unavailable,
+        BackupError::Store { .. } => match error.fault() {
+            Some(Fault::Denied) => Exit::Denied,
+            Some(Fault::Refused) => Exit::Usage,
+            Some(Fault::Cold) => Exit::Conflict,
+            Some(Fault::Transient | Fault::Unreachable | Fault::Folder) | None => Exit::Unavailable,
         },
         BackupError::Damaged { .. }
         | BackupError::DamagedLog { .. }
@@ -198,18 +198,18 @@ pub(super) fn failed(error: BackupError) -> Failure {
         ),
         BackupError::Unencrypted(_) => failure.hint("if you trust it, add --allow-unencrypted"),
         BackupError::LogGap { name, first, .. } => failure.hint(format!(
-            "add --to-index {} for the last moment before the gap, or name {name} to get that backup as it is",
+            "add --to-index {} for the last state before the gap, or name {name} to get that backup as it is",
             first - 1
         )),
         BackupError::Replay(ReplayError::Differs { .. } | ReplayError::OtherHistory { .. }) => failure.hint(
-            "a second cluster with the same id may have continued the archive. Earlier moments are not affected: try \
+            "a second cluster with the same id may have continued the archive. Earlier points in time are not affected: try \
              --to-index or --to-time, or name a backup to get it as it is",
         ),
         BackupError::LogEnds { location, .. } => failure.hint(format!(
             "if the cluster has crashed, run `holdfast backup archive {} DATA_DIR` for each data directory that is \
              left, and try again; if it still runs, wait for backup.log_interval_seconds; otherwise leave out the \
-             moment to get the newest archived state",
-            shell_word(&location)
+             point in time to get the newest archived state",
+            shell_quote(&location)
         )),
         _ => failure,
     }
@@ -219,7 +219,7 @@ fn unreadable(error: EngineError) -> Failure {
     failed(error.into())
 }
 
-/// Adds what to do about a full disk.
+/// Adds a hint if the failure is a full disk.
 pub(super) fn with_advice(failure: Failure) -> Failure {
     if says_disk_full(&failure.message) {
         failure.hint("free some disk space, or choose another disk, and run the command again")
@@ -233,7 +233,7 @@ pub(super) async fn open_engine(directory: &Path) -> Result<Arc<dyn Engine>, Fai
     open_engine_with(directory, MEMORY_BYTES).await
 }
 
-/// The same with this much memory.
+/// Like [`open_engine`], with this memory budget.
 pub(super) async fn open_engine_with(
     directory: &Path,
     memory_budget_bytes: u64,
@@ -282,14 +282,14 @@ pub(super) fn new_cluster(config: &Config, old_cluster_id: &str) -> Result<NewCl
     })
 }
 
-/// Refuses the id of a cluster that has run, as far as the configured place knows. A restore that
-/// is repeated after the loss of a disk would otherwise split that cluster.
+/// Refuses the id of a cluster that has run, as far as the configured backup location knows. A
+/// restore that is run again after the loss of a disk would otherwise split that cluster.
 pub(super) async fn check_id_is_new(config: &Config) -> Result<(), Failure> {
     let Some(place) = config.ledger_place() else {
         return Ok(());
     };
     let id = config.cluster_id().to_string();
-    match async { Place::open(place)?.briefly().knows(&id).await }.await {
+    match async { Place::open(place)?.fail_fast().knows(&id).await }.await {
         Ok(false) => {}
         Ok(true) => {
             let why = format!("cluster.id: {place} shows that a cluster with the id {id} has run already");
@@ -297,7 +297,7 @@ pub(super) async fn check_id_is_new(config: &Config) -> Result<(), Failure> {
                 "if only this node has lost its data, replace it; a new cluster needs a new id from `uuidgen`",
             ));
         }
-        // The place may be lost together with the cluster.
+        // The backup location may be lost together with the cluster.
         Err(error) => note!("warning: it cannot be checked that no cluster has had the id {id}: {error}"),
     }
     Ok(())

@@ -2,13 +2,15 @@
 
 use std::path::Path;
 
-use holdfast_backup::{Descent, shell_word, time_text};
-use holdfast_restore::{Change, Changes, Ended, Ending, Erased, Outcome, Repeated, Report};
+use holdfast_backup::{Provenance, shell_quote, time_text};
+use holdfast_restore::{
+    ArchiveEnd, Change, Changes, EndedSessions, ErasureReport, Outcome, Reapplied, Report,
+};
 use holdfast_types::{Millis, counted};
 use serde_json::{Value, json};
 
-use super::Desk;
-use crate::commands::reach::{STAMP, Whose};
+use super::TerminalHost;
+use crate::commands::reach::{STAMP_NOTE, SessionOwner};
 
 const ACCESS: &str = "certificates that were revoked after the restored moment work again; revoke them anew, and \
                       redo later changes of roles and stops of callers";
@@ -21,7 +23,7 @@ pub(crate) struct Told {
 
 impl Told {
     /// Also prints the warnings.
-    pub(crate) fn of(report: &Report, desk: &Desk) -> Self {
+    pub(crate) fn of(report: &Report, desk: &TerminalHost) -> Self {
         let (erasures, erased) = erasures(&report.erased);
         let (left_out, named) = changes(&report.changes, &desk.left_out.path.to_string_lossy());
         let (purpose, meant) = purpose(report);
@@ -49,7 +51,7 @@ impl Told {
 
 /// Whether the place had all that the old cluster has acknowledged, and what to do if not.
 pub(super) fn ending(report: &Report, directory: &Path, now: Millis) -> (Value, String) {
-    let Ending {
+    let ArchiveEnd {
         cluster_id,
         archive,
         is_complete,
@@ -58,7 +60,7 @@ pub(super) fn ending(report: &Report, directory: &Path, now: Millis) -> (Value, 
     let remedy = match archive {
         Some(place) => format!(
             "run `holdfast backup archive {} DATA_DIR` for each, and restore again",
-            shell_word(place)
+            shell_quote(place)
         ),
         None => "use `holdfast recover` with one of them".to_owned(),
     };
@@ -76,8 +78,8 @@ pub(super) fn ending(report: &Report, directory: &Path, now: Millis) -> (Value, 
 }
 
 /// The collections of each realm, and what has become of sessions and one-time codes.
-fn sessions(ended: Option<&Ended>) -> (Value, String) {
-    let Some(Ended { realms, is_upgraded }) = ended else {
+fn sessions(ended: Option<&EndedSessions>) -> (Value, String) {
+    let Some(EndedSessions { realms, is_upgraded }) = ended else {
         let text = "sessions go on, also those that were logged out or ended after the restored moment; one-time \
                     codes that were used since work again";
         return (Value::Null, text.to_owned());
@@ -91,14 +93,14 @@ fn sessions(ended: Option<&Ended>) -> (Value, String) {
     }
     for (id, reach) in realms {
         let name = format!("realms/{id}");
-        let whose = Whose::Realm(&name);
+        let whose = SessionOwner::Realm(&name);
         lines.extend(match reach.reached.is_empty() {
             true => whose.unreached(reach),
             false => whose.lines(reach),
         });
         document[&name] = whose.document(reach);
     }
-    lines.push(STAMP.to_owned());
+    lines.push(STAMP_NOTE.to_owned());
     lines.push(
         "one-time codes have ended, apart from those that only verify an address, so links to sign up, log in or \
          reset a password must be sent again; codes that are kept as items survive, also used ones"
@@ -115,7 +117,7 @@ fn sessions(ended: Option<&Ended>) -> (Value, String) {
 }
 
 fn purpose(report: &Report) -> (Value, String) {
-    let Some(Descent {
+    let Some(Provenance {
         is_copy,
         generation,
         from,
@@ -205,7 +207,7 @@ fn changes(changes: &Changes, file: &str) -> (Value, String) {
     (document, text)
 }
 
-fn erasures(erased: &Erased) -> (Value, String) {
+fn erasures(erased: &ErasureReport) -> (Value, String) {
     let (repeated, known_until) = (&erased.repeated, time_text(erased.known_until));
     let paused_until = erased.paused_until.map(time_text);
     if erased.secrets_given_up {
@@ -268,7 +270,7 @@ fn erasures(erased: &Erased) -> (Value, String) {
 }
 
 /// A further line of the report for each kind of change that was made.
-fn details(repeated: &Repeated, paused_until: Option<String>) -> String {
+fn details(repeated: &Reapplied, paused_until: Option<String>) -> String {
     let counts = [
         ("requests for deletion repeated", repeated.deletions),
         ("deletions undone", repeated.undeletions),

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use clap::Args;
 use holdfast_backup::{digest_text, time_text};
 use holdfast_node::Config;
-use holdfast_restore::{Asked, Origin, Surroundings as _};
+use holdfast_restore::{Origin, Preflight, RestoreHost as _};
 use holdfast_storage::engine::Engine;
 use serde_json::json;
 
 use super::report::ending;
-use super::{Desk, Restoring, Selected, Told, failed, open_engine_with, open_place, warn_unless};
+use super::{
+    RestoreArgs, StateArgs, TerminalHost, Told, failed, open_engine_with, open_place, warn_if_unproven,
+};
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
@@ -40,7 +42,7 @@ use crate::terminal::progress::is_visible;
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
     #[command(flatten)]
-    selected: Selected,
+    selected: StateArgs,
     /// Configuration file of the new cluster's first node (TOML).
     #[arg(long, short, value_name = "FILE", env = "HOLDFAST_CONFIG")]
     config: PathBuf,
@@ -48,7 +50,7 @@ pub(crate) struct Restore {
     #[arg(long)]
     no_progress: bool,
     #[command(flatten)]
-    restoring: Restoring,
+    restoring: RestoreArgs,
 }
 
 /// Creates the new node's data directory, or opens that of an interrupted restore.
@@ -71,18 +73,18 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
     if manifest.encryption.is_none() && keys.allow_unencrypted && !keys.keys.is_empty() {
         note!("warning: this backup is not encrypted, so the key does not prove where it comes from");
     }
-    let order = restoring.order(&config, &manifest.cluster_id).await?;
+    let order = restoring.options(&config, &manifest.cluster_id).await?;
     let (directory, backup, old) = (
         &config.node.data_dir,
         manifest.name.clone(),
         manifest.cluster_id.clone(),
     );
-    let mut desk = Desk::new(
+    let mut desk = TerminalHost::new(
         directory,
         manifest.bytes(),
         is_visible(global.output, restore.no_progress),
     );
-    let asked = Box::pin(Asked::ask(
+    let asked = Box::pin(Preflight::check(
         &order,
         Origin::Backup(chosen.into()),
         generations,
@@ -90,8 +92,8 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
     ))
     .await
     .map_err(failed)?;
-    if restoring.only_plans() {
-        return restoring.plan(&asked, &mut desk, global).await;
+    if restoring.is_plan_only() {
+        return restoring.write_plan(&asked, &mut desk, global).await;
     }
     let prepared = Box::pin(asked.prepare(&mut desk)).await.map_err(failed)?;
     let engine = open_directory(&config).await?;
@@ -100,7 +102,7 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
         .map_err(failed)?;
     data_dir::give_to_owner(directory)?;
 
-    warn_unless(report.is_proven);
+    warn_if_unproven(report.is_proven);
     let (told, log_time) = (Told::of(&report, &desk), time_text(report.log_time));
     let (end, first_line) = ending(&report, directory, desk.now());
     let mut document = json!({

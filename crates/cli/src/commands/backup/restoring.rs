@@ -1,4 +1,4 @@
-//! The options and the surroundings that `restore` and `recover` share.
+//! The options and the terminal output that `restore` and `recover` share.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -12,7 +12,7 @@ use holdfast_backup::{BackupError, Generations, Key, Keys, Place, time_text};
 use holdfast_formats::text;
 use holdfast_node::{Config, SystemClock};
 use holdfast_restore::{
-    Asked, Changes, Finding, Order, Purpose, RestoreStep, RootKeyChoice, Sparing, Surroundings,
+    Changes, Finding, Preflight, Purpose, RestoreHost, RestoreOptions, RestoreStep, RootKeyChoice, Sparing,
 };
 use holdfast_storage_rocksdb::RocksEngine;
 use holdfast_types::{Actor, Clock, Millis, counted};
@@ -20,7 +20,7 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::copy_progress::CopyProgress;
-use super::ledgers::Ledgers;
+use super::ledgers::LedgerArgs;
 use super::left_out::LeftOut;
 use super::scratch::Scratch;
 use super::{check_id_is_new, engine_options, failed, new_cluster, open_place, read_key};
@@ -29,13 +29,13 @@ use crate::terminal::args::{Global, duration_with_unit, not_empty};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
-/// Memory for the later changes. The rest of them is on the disk.
-const SCRATCH_BYTES: u64 = 64 << 20;
+/// The memory budget of the temporary store for later changes. The rest is on disk.
+const SCRATCH_MEMORY_BYTES: u64 = 64 << 20;
 
 /// What the new cluster is for.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Purpose")]
-struct For {
+struct PurposeArgs {
     /// The new cluster replaces the old one, which is fenced and accepts no more writes. Later
     /// restrictions, revocations and removals of identifiers are re-applied.
     #[arg(long, conflicts_with = "copy")]
@@ -58,11 +58,11 @@ struct For {
 
 /// The options of a restore or a recovery.
 #[derive(Debug, Args)]
-pub(crate) struct Restoring {
+pub(crate) struct RestoreArgs {
     #[command(flatten)]
-    purpose: For,
+    purpose: PurposeArgs,
     #[command(flatten)]
-    ledgers: Ledgers,
+    ledgers: LedgerArgs,
     /// Keep an account or a realm that was deleted or purged by mistake: ID for the default realm,
     /// realms/REALM/accounts/ID or realms/REALM. May be repeated.
     #[arg(long, value_name = "NAME", value_parser = not_empty, requires = "reason")]
@@ -81,7 +81,7 @@ pub(crate) struct Restoring {
     with_plan: Option<PathBuf>,
     /// Pause purges for this long, such as 7d, and at most 30d. Until then, no running grace period
     /// ends, and no retention rule applies.
-    #[arg(long, value_name = "TIME", value_parser = pause, requires = "reason")]
+    #[arg(long, value_name = "TIME", value_parser = parse_pause, requires = "reason")]
     pause_purges: Option<Duration>,
     /// Keep the restored sessions and one-time codes valid, even those that were ended or used
     /// since. Only a re-applied ban or revocation ends those sessions again.
@@ -103,8 +103,9 @@ pub(crate) struct Restoring {
     actor: Option<String>,
 }
 
-/// A pause delays erasures that people have asked for, so a typing error must not make it endless.
-fn pause(text: &str) -> Result<Duration, String> {
+/// Parses `--pause-purges`. A pause delays erasures that people have asked for, so a typing error
+/// must not make it endless.
+fn parse_pause(text: &str) -> Result<Duration, String> {
     let length = duration_with_unit(text)?;
     let is_allowed = (1..=30 * 86_400).contains(&length.as_secs());
     is_allowed
@@ -114,7 +115,7 @@ fn pause(text: &str) -> Result<Duration, String> {
 
 /// The keys on the command line, or else the key of the new node. That key may be meant only for
 /// its future backups, so it need not exist yet, and the old backup need not be encrypted.
-fn or_configured(given: Keys, config: &Config) -> Result<Keys, Failure> {
+fn keys_or_default(given: Keys, config: &Config) -> Result<Keys, Failure> {
     let key_file = config.ledger_key_file();
     match key_file.filter(|file| given.keys.is_empty() && file.exists()) {
         Some(file) => Ok(Keys {
@@ -125,8 +126,9 @@ fn or_configured(given: Keys, config: &Config) -> Result<Keys, Failure> {
     }
 }
 
-/// See [`Order::archives_with`]. Nothing about people is stored while the key does not exist yet.
-fn archives_with(config: &Config) -> Result<Option<Option<Key>>, Failure> {
+/// See [`RestoreOptions::archives_with`]. `None` while the key file does not exist yet, so that no
+/// personal data is stored unencrypted.
+fn archive_key(config: &Config) -> Result<Option<Option<Key>>, Failure> {
     Ok(
         match config.backup.as_ref().map(|backup| backup.key_file.as_deref()) {
             Some(Some(file)) if file.exists() => Some(Some(read_key(file)?)),
@@ -136,8 +138,8 @@ fn archives_with(config: &Config) -> Result<Option<Option<Key>>, Failure> {
     )
 }
 
-impl Restoring {
-    /// The full names of what is spared.
+impl RestoreArgs {
+    /// The full names of the accounts and realms from `--spare` and `--spare-file`.
     fn spared(&self) -> Result<BTreeSet<String>, Failure> {
         let mut names = self.spare.clone();
         if let Some(file) = &self.spare_file {
@@ -171,15 +173,19 @@ impl Restoring {
         Ok(sparing)
     }
 
-    /// What the options and the new node's configuration say.
-    pub(crate) async fn order(&self, config: &Config, old_cluster_id: &str) -> Result<Order, Failure> {
+    /// Builds the options of the restore from the command line and the new node's configuration.
+    pub(crate) async fn options(
+        &self,
+        config: &Config,
+        old_cluster_id: &str,
+    ) -> Result<RestoreOptions, Failure> {
         let new = new_cluster(config, old_cluster_id)?;
         check_id_is_new(config).await?;
-        let For { replace, copy, .. } = self.purpose;
-        Ok(Order {
+        let PurposeArgs { replace, copy, .. } = self.purpose;
+        Ok(RestoreOptions {
             new,
             new_place: config.ledger_place().map(str::to_owned),
-            archives_with: archives_with(config)?,
+            archives_with: archive_key(config)?,
             purpose: replace
                 .then_some(Purpose::Replace)
                 .or(copy.then_some(Purpose::Copy)),
@@ -204,14 +210,18 @@ impl Restoring {
         })
     }
 
-    /// Reads the place of the backup, that of the new node's `config` and those of the options.
+    /// Reads the generation records in three kinds of backup locations: the backup's, the one in
+    /// the new node's `config`, and those named by `--ledger`.
     pub(crate) async fn generations(
         &self,
         of_backup: Option<&Place>,
         given: Keys,
         config: &Config,
     ) -> Result<Generations, Failure> {
-        let (mut places, mut keys) = (Vec::from_iter(of_backup.cloned()), or_configured(given, config)?);
+        let (mut places, mut keys) = (
+            Vec::from_iter(of_backup.cloned()),
+            keys_or_default(given, config)?,
+        );
         match config.ledger_place().map(open_place) {
             Some(Ok(place)) => places.push(place),
             Some(Err(failure)) if places.is_empty() => return Err(failure),
@@ -219,7 +229,7 @@ impl Restoring {
             // gap.
             Some(Err(failure)) => {
                 note!(
-                    "warning: no ledger was read from the place in the configuration: {}",
+                    "warning: no ledger was read from the backup location in the configuration: {}",
                     failure.message
                 );
             }
@@ -241,22 +251,22 @@ impl Restoring {
         Generations::read(places, keys, new_id).await.map_err(failed)
     }
 
-    /// Whether only the plan is wanted.
-    pub(crate) fn only_plans(&self) -> bool {
+    /// Whether `--plan` was given, so that nothing is restored.
+    pub(crate) fn is_plan_only(&self) -> bool {
         self.purpose.plan.is_some()
     }
 
-    /// Writes the plan, if that is wanted.
-    pub(crate) async fn plan(
+    /// Writes the plan file, if `--plan` was given.
+    pub(crate) async fn write_plan(
         &self,
-        asked: &Asked<'_>,
-        desk: &mut Desk,
+        asked: &Preflight<'_>,
+        desk: &mut TerminalHost,
         global: &Global,
     ) -> Result<(), Failure> {
         let Some(path) = &self.purpose.plan else {
             return Ok(());
         };
-        // It may be a plan that the operator has spent an hour on.
+        // Never overwrite the file: it may be a plan that the operator has spent an hour editing.
         let file = File::create_new(path).map_err(|error| match error.kind() {
             std::io::ErrorKind::AlreadyExists => {
                 Failure::usage(format!("--plan: {} exists already", path.display()))
@@ -265,7 +275,7 @@ impl Restoring {
             _ => Failure::io(path.display(), &error),
         })?;
         let written = Box::pin(asked.write_plan(&mut BufWriter::new(file), desk)).await;
-        // Half a plan would look like a whole one.
+        // Delete a partly written plan, because it would look complete.
         let (lines, known) = written
             .map_err(failed)
             .inspect_err(|_| drop(std::fs::remove_file(path)))?;
@@ -285,8 +295,8 @@ impl Restoring {
     }
 }
 
-/// The terminal and the new node's directory, as a restore sees them.
-pub(crate) struct Desk {
+/// Gives a restore its progress bar, its temporary store and its file of findings.
+pub(crate) struct TerminalHost {
     directory: PathBuf,
     /// The size of the backup, and whether a bar may be shown.
     copy: (u64, bool),
@@ -294,10 +304,10 @@ pub(crate) struct Desk {
     pub(super) left_out: LeftOut,
 }
 
-impl Desk {
+impl TerminalHost {
     pub(crate) fn new(directory: &Path, backup_bytes: u64, shows_progress: bool) -> Self {
         data_dir::keep_new_files_private();
-        Desk {
+        TerminalHost {
             directory: directory.to_owned(),
             copy: (backup_bytes, shows_progress),
             progress: None,
@@ -306,7 +316,7 @@ impl Desk {
     }
 }
 
-impl Surroundings for Desk {
+impl RestoreHost for TerminalHost {
     fn now(&self) -> Millis {
         SystemClock.now()
     }
@@ -316,7 +326,7 @@ impl Surroundings for Desk {
             |why: String| BackupError::Local(format!("{} cannot be used: {why}", self.directory.display()));
         data_dir::create(&self.directory).map_err(|failure| BackupError::Invalid(failure.message))?;
         let scratch = Scratch::new(&self.directory).map_err(|error| unusable(error.to_string()))?;
-        let engine = RocksEngine::open(engine_options(&scratch.data(), SCRATCH_BYTES));
+        let engine = RocksEngine::open(engine_options(&scratch.data(), SCRATCH_MEMORY_BYTES));
         Ok(holdfast_restore::Scratch {
             engine: Arc::new(engine.map_err(|error| unusable(error.to_string()))?),
             guard: Box::new(scratch),
@@ -327,7 +337,7 @@ impl Surroundings for Desk {
         let (bytes, is_visible) = self.copy;
         self.progress
             .get_or_insert_with(|| CopyProgress::new(bytes, is_visible))
-            .restored(step);
+            .show_step(step);
     }
 
     fn note(&mut self, text: String) {
@@ -361,14 +371,14 @@ mod tests {
             backup: Some(backup),
             ..Config::default()
         };
-        assert!(or_configured(Keys::default(), &config).unwrap().keys.is_empty());
+        assert!(keys_or_default(Keys::default(), &config).unwrap().keys.is_empty());
         std::fs::write(&file, "ab".repeat(32)).unwrap();
-        let configured = or_configured(Keys::default(), &config).unwrap();
+        let configured = keys_or_default(Keys::default(), &config).unwrap();
         assert_eq!((configured.keys.len(), configured.allow_unencrypted), (1, true));
         let given = Keys {
             allow_unencrypted: false,
             ..configured
         };
-        assert!(!or_configured(given, &config).unwrap().allow_unencrypted);
+        assert!(!keys_or_default(given, &config).unwrap().allow_unencrypted);
     }
 }

@@ -6,12 +6,12 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-const PREFIX: &str = "holdfast-verify-";
-/// This file is empty until it is locked.
-const LOCK: &str = "in-use";
-const DATA: &str = "data";
+const DIR_PREFIX: &str = "holdfast-verify-";
+/// The lock file of a temporary directory. It is empty until it is locked.
+const LOCK_FILE: &str = "in-use";
+const DATA_DIR: &str = "data";
 /// How often the removal is tried. After a signal, other threads may still be adding files.
-const ATTEMPTS: usize = 20;
+const REMOVE_ATTEMPTS: usize = 20;
 
 /// A directory that is removed when this is dropped.
 pub(super) struct Scratch {
@@ -20,18 +20,18 @@ pub(super) struct Scratch {
 }
 
 impl Scratch {
-    /// Creates one in `parent`, and removes the abandoned ones there.
+    /// Creates a temporary directory in `parent`, and removes the abandoned ones there.
     pub(super) fn new(parent: &Path) -> io::Result<Self> {
         // The user may be allowed to write to a directory, but not to list it.
         for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
-            if entry.file_name().to_string_lossy().starts_with(PREFIX)
+            if entry.file_name().to_string_lossy().starts_with(DIR_PREFIX)
                 && entry.file_type().is_ok_and(|kind| kind.is_dir())
             {
-                drop(Self::abandoned(entry.path()));
+                drop(Self::lock_abandoned(entry.path()));
             }
         }
-        let directory = tempfile::Builder::new().prefix(PREFIX).tempdir_in(parent)?;
-        let lock = File::create(directory.path().join(LOCK))?;
+        let directory = tempfile::Builder::new().prefix(DIR_PREFIX).tempdir_in(parent)?;
+        let lock = File::create(directory.path().join(LOCK_FILE))?;
         let mut scratch = Scratch {
             path: directory.keep(),
             lock,
@@ -42,8 +42,8 @@ impl Scratch {
         Ok(scratch)
     }
 
-    fn abandoned(path: PathBuf) -> Option<Self> {
-        let file = path.join(LOCK);
+    fn lock_abandoned(path: PathBuf) -> Option<Self> {
+        let file = path.join(LOCK_FILE);
         fs::symlink_metadata(&file)
             .ok()
             .filter(|found| found.is_file() && found.len() > 0)?;
@@ -54,7 +54,7 @@ impl Scratch {
 
     /// An empty directory for the copy.
     pub(super) fn data(&self) -> PathBuf {
-        self.path.join(DATA)
+        self.path.join(DATA_DIR)
     }
 }
 
@@ -64,9 +64,9 @@ impl Drop for Scratch {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             other => other,
         };
-        // The lock goes last, so that the next command finishes a removal that was cut short.
+        // The lock file is removed last, so that the next command finishes an interrupted removal.
         let attempt = || remove(&self.data()).and_then(|()| remove(&self.path));
-        if (1..ATTEMPTS).all(|_| attempt().is_err())
+        if (1..REMOVE_ATTEMPTS).all(|_| attempt().is_err())
             && let Err(error) = attempt()
         {
             note!(

@@ -13,7 +13,7 @@ use super::unreadable;
 use crate::serve::settings;
 use crate::terminal::exit::{Exit, Failure};
 
-const IF_LOST: &str = "if it is lost for good, restore with a new root key and --give-up-secrets --reason TEXT, which keeps the accounts";
+const LOST_KEY_HINT: &str = "if it is lost for good, restore with a new root key and --give-up-secrets --reason TEXT, which keeps the accounts";
 
 /// The root key that `verify` tries.
 #[derive(Debug, Args)]
@@ -62,7 +62,7 @@ pub(super) async fn verify(view: &dyn View, root: Option<&RootKeys>) -> Result<(
                     exit,
                     format!("the rows are whole, but their secrets cannot be opened: {error}"),
                 )
-                .hint(IF_LOST)
+                .hint(LOST_KEY_HINT)
             })?;
             "which opens them"
         }

@@ -8,20 +8,20 @@ use holdfast_client::{Client, StateExport, v1};
 use holdfast_formats::json::time_text;
 use tokio::time::Instant;
 
-use crate::commands::cluster::nodes::{self, Found};
-use crate::terminal::args::{Global, Why};
+use crate::commands::cluster::nodes::{self, NodeReport};
+use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
 
 /// The shortest wait for a node that has the state of an interrupted backup: enough for a restart.
-const WAIT_MIN: Duration = Duration::from_secs(60);
-/// Pause between two attempts to reach that node.
-const PAUSE: Duration = Duration::from_millis(500);
+const RESUME_TIMEOUT_MIN: Duration = Duration::from_secs(60);
+/// Pause between two attempts to reach the node that has the state of an interrupted backup.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// The nodes that a backup can be read from.
-pub(super) struct Nodes<'n> {
+pub(super) struct SourceNodes<'n> {
     pub(super) client: &'n Client,
     pub(super) global: &'n Global,
-    pub(super) why: &'n Why,
+    pub(super) why: &'n AuditArgs,
     /// The node that the user has chosen.
     pub(super) chosen: Option<&'n str>,
     /// When the backup was begun.
@@ -29,17 +29,21 @@ pub(super) struct Nodes<'n> {
 }
 
 /// The stream of a node's state.
-pub(super) struct Opened {
+pub(super) struct StateStream {
     pub(super) export: StateExport,
     pub(super) source: Source,
     address: String,
 }
 
-impl Nodes<'_> {
+impl SourceNodes<'_> {
     /// Opens the rest of the state of an interrupted backup, if its node comes back in time.
     /// Otherwise it opens the present state of any node. `keep_again` says whether that state is
     /// to be kept although the node has released the earlier one.
-    pub(super) async fn open(&self, earlier: Option<&Progress>, keep_again: bool) -> Result<Opened, Failure> {
+    pub(super) async fn open(
+        &self,
+        earlier: Option<&Progress>,
+        keep_again: bool,
+    ) -> Result<StateStream, Failure> {
         let request = v1::ExportStateRequest {
             context: self.why.context(),
             keep: true,
@@ -58,7 +62,7 @@ impl Nodes<'_> {
         let node = self
             .chosen
             .map_or_else(|| earlier.node_id().to_string(), str::to_owned);
-        let wait = earlier.worth_waiting().max(WAIT_MIN);
+        let wait = earlier.resume_timeout().max(RESUME_TIMEOUT_MIN);
         let (end, mut has_told) = (Instant::now() + wait, false);
         let keep = loop {
             let failure = match self.open_node(&node, &rest).await {
@@ -76,41 +80,42 @@ impl Nodes<'_> {
                 let (why, seconds) = (failure.message, wait.as_secs());
                 note!("only node {node} can continue the backup ({why}); waiting for it up to {seconds} s");
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         };
         self.open_any(&v1::ExportStateRequest { keep, ..request }).await
     }
 
-    async fn open_node(&self, node: &str, request: &v1::ExportStateRequest) -> Result<Opened, Failure> {
-        let address = nodes::address_of(self.client, self.global, node).await?;
+    async fn open_node(&self, node: &str, request: &v1::ExportStateRequest) -> Result<StateStream, Failure> {
+        let address = nodes::resolve_address(self.client, self.global, node).await?;
         let node = self.client.node(&address)?;
         match node
             .export_state(request.clone(), &self.global.newcomer_call())
             .await
         {
-            Ok(export) => self.opened(export, address),
-            Err(error) => Err(nodes::unanswered(error, &address)),
+            Ok(export) => self.wrap_stream(export, address),
+            Err(error) => Err(nodes::node_call_error(error, &address)),
         }
     }
 
-    /// If a node cannot send its state, the next one is tried.
-    async fn open_any(&self, request: &v1::ExportStateRequest) -> Result<Opened, Failure> {
+    /// Opens the state of the most suitable node. If a node cannot send its state, the next one is
+    /// tried.
+    async fn open_any(&self, request: &v1::ExportStateRequest) -> Result<StateStream, Failure> {
         let (client, global) = (self.client, self.global);
         let addresses = match self.chosen {
-            Some(node) => vec![nodes::address_of(client, global, node).await?],
-            None => most_suitable_first(&nodes::all(client, global).await?),
+            Some(node) => vec![nodes::resolve_address(client, global, node).await?],
+            None => most_suitable_first(&nodes::query_all(client, global).await?),
         };
         let mut failed: Option<Failure> = None;
         for address in addresses {
             let node = client.node(&address)?;
             // A node flushes before it keeps its state, which takes longer than an ordinary call.
             let error = match node.export_state(request.clone(), &global.newcomer_call()).await {
-                Ok(export) => return self.opened(export, address),
+                Ok(export) => return self.wrap_stream(export, address),
                 Err(error) => error,
             };
             let is_old = error.code == tonic::Code::Unimplemented;
             if !is_old && !error.is_retryable() {
-                return Err(nodes::unanswered(error, &address));
+                return Err(nodes::node_call_error(error, &address));
             }
             // If several nodes fail, report the failure of one that may respond later: a retry can
             // then help.
@@ -118,7 +123,7 @@ impl Nodes<'_> {
                 failed = Some(if is_old {
                     Failure::usage(format!("the node at {address} runs a release without backups"))
                 } else {
-                    nodes::unanswered(error, &address)
+                    nodes::node_call_error(error, &address)
                 });
             }
         }
@@ -128,16 +133,16 @@ impl Nodes<'_> {
         }))
     }
 
-    fn opened(&self, export: StateExport, address: String) -> Result<Opened, Failure> {
-        Ok(Opened {
-            source: source(&export.header, self.now)?,
+    fn wrap_stream(&self, export: StateExport, address: String) -> Result<StateStream, Failure> {
+        Ok(StateStream {
+            source: parse_header(&export.header, self.now)?,
             export,
             address,
         })
     }
 
     /// Tells the node that its state is no longer needed.
-    pub(super) async fn release(&self, opened: &Opened) {
+    pub(super) async fn release(&self, opened: &StateStream) {
         let (Some(kept_state), Ok(node)) = (
             opened.source.kept_state.clone(),
             self.client.node(&opened.address),
@@ -157,7 +162,7 @@ impl Nodes<'_> {
 
 /// The addresses of the nodes that serve: the followers, then the leader. Of the followers, the
 /// most up-to-date one comes first.
-fn most_suitable_first(found: &[Found]) -> Vec<String> {
+fn most_suitable_first(found: &[NodeReport]) -> Vec<String> {
     let serving = found.iter().filter_map(|found| {
         let status = found.status.as_ref().ok()?;
         let serves = status.node.as_ref()?.serving() == v1::ServingState::Serving;
@@ -170,7 +175,7 @@ fn most_suitable_first(found: &[Found]) -> Vec<String> {
     serving.into_iter().map(|(.., address)| address.clone()).collect()
 }
 
-fn source(header: &v1::StateHeader, now: jiff::Timestamp) -> Result<Source, Failure> {
+fn parse_header(header: &v1::StateHeader, now: jiff::Timestamp) -> Result<Source, Failure> {
     let state_digest = <[u8; 16]>::try_from(&header.state_digest[..])
         .map_err(|_| Failure::new(Exit::Internal, "the node sent no digest of its state"))?;
     Ok(Source {
@@ -212,7 +217,7 @@ mod tests {
                 }],
                 ..v1::GetStatusResponse::default()
             };
-            Found {
+            NodeReport {
                 address: format!("node-{node_id}"),
                 node_id: Some(node_id),
                 status: Ok(status),

@@ -4,17 +4,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use holdfast_backup::{Doubt, Generations, Kin, Later, Ledger, digest_text, time_text};
+use holdfast_backup::{
+    ClusterFamily, Generations, LaterErasures, Ledger, LedgerProblem, digest_text, time_text,
+};
 use holdfast_restore::{losses, require_newest, restore};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger;
 use serde_json::json;
 
 use super::copy_progress::CopyProgress;
-use super::ledgers::{Ledgers, advice, refusal};
+use super::ledgers::{LedgerArgs, advice, refusal};
 use super::scratch::Scratch;
 use super::secrets::{self, RootKeyTrial};
-use super::{Selected, document, failed, open_engine, open_place, unreadable, warn_unless};
+use super::{StateArgs, document, failed, open_engine, open_place, unreadable, warn_if_unproven};
 use crate::serve::data_dir;
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
@@ -32,7 +34,7 @@ use crate::terminal::signals::{Signals, hangup};
 #[derive(Debug, Args)]
 pub(crate) struct Verify {
     #[command(flatten)]
-    selected: Selected,
+    selected: StateArgs,
     #[command(flatten)]
     trial: RootKeyTrial,
     /// Directory for the temporary copy. It needs about as much space as the data of a node.
@@ -48,7 +50,7 @@ pub(crate) struct Verify {
     #[arg(long)]
     no_progress: bool,
     #[command(flatten)]
-    ledgers: Ledgers,
+    ledgers: LedgerArgs,
     /// Only warn if a ledger is missing or has gaps.
     #[arg(long)]
     accept_missing_erasures: bool,
@@ -66,11 +68,11 @@ pub(super) async fn run(verify: &Verify, global: &Global) -> Result<(), Failure>
         biased;
         _ = signals.next() => Err(Failure::interrupted()),
         Some(()) = async { hangup.as_mut()?.recv().await } => Err(Failure::interrupted()),
-        result = Box::pin(check(verify, global)) => result,
+        result = Box::pin(test_restore(verify, global)) => result,
     }
 }
 
-async fn check(verify: &Verify, global: &Global) -> Result<(), Failure> {
+async fn test_restore(verify: &Verify, global: &Global) -> Result<(), Failure> {
     data_dir::keep_new_files_private();
     let keys = verify.selected.keys()?;
     let root = verify.trial.root_keys()?;
@@ -84,7 +86,7 @@ async fn check(verify: &Verify, global: &Global) -> Result<(), Failure> {
         .map_err(failed)?;
     let (place, manifest) = (&chosen.place, &chosen.manifest);
     let kin = generations
-        .kin(&manifest.cluster_id, &verify.ledgers.relatives()?)
+        .family(&manifest.cluster_id, &verify.ledgers.relatives()?)
         .await
         .map_err(failed)?;
     require_newest(&kin, &chosen).await.map_err(failed)?;
@@ -93,11 +95,11 @@ async fn check(verify: &Verify, global: &Global) -> Result<(), Failure> {
     let visible = is_visible(global.output, verify.no_progress);
     let mut progress = CopyProgress::new(manifest.bytes(), visible);
     let engine = open_engine(&temporary.data()).await?;
-    let copied = |step| progress.restored(step);
+    let copied = |step| progress.show_step(step);
     let restored = restore(place, manifest, chosen.until, &keys, engine, copied)
         .await
         .map_err(failed)?;
-    warn_unless(restored.is_proven);
+    warn_if_unproven(restored.is_proven);
     let (position, is_proven) = (restored.position, restored.is_proven);
     let state = restored.restored.state();
     let log_time = time_text(state.stamp.millis());
@@ -138,11 +140,16 @@ async fn check(verify: &Verify, global: &Global) -> Result<(), Failure> {
 }
 
 /// Reads the ledgers as a restore would.
-async fn check_ledgers(verify: &Verify, kin: &Kin, view: &Arc<dyn View>) -> Result<Later, Failure> {
-    let later = Box::pin(kin.later(&**view)).await.map_err(failed)?;
+async fn check_ledgers(
+    verify: &Verify,
+    kin: &ClusterFamily,
+    view: &Arc<dyn View>,
+) -> Result<LaterErasures, Failure> {
+    let later = Box::pin(kin.later_erasures(&**view)).await.map_err(failed)?;
     match later.doubt(verify.accept_missing_erasures) {
-        // The backup is good whatever the operator decides, but the list depends on it.
-        Some(doubt @ Doubt::Undecided(_)) if verify.list_erased.is_none() => {
+        // The backup is good whatever the operator decides, but `--list-erased` depends on the
+        // decision.
+        Some(doubt @ LedgerProblem::Undecided(_)) if verify.list_erased.is_none() => {
             note!("warning: a restore needs a decision: {doubt}; {}", advice(&doubt));
         }
         Some(doubt) => return Err(refusal(&doubt)),
@@ -151,7 +158,8 @@ async fn check_ledgers(verify: &Verify, kin: &Kin, view: &Arc<dyn View>) -> Resu
     for gap in &later.gaps {
         note!("warning: {gap}");
     }
-    // A gap before this state does not harm it, but the restore of an earlier one.
+    // A ledger gap before this state does not affect it, but does affect the restore of an earlier
+    // state.
     let (stages, mut missing) = (ledger::stages(&**view).map_err(unreadable)?.value, Vec::new());
     for place in &kin.places {
         missing.push(
@@ -164,7 +172,9 @@ async fn check_ledgers(verify: &Verify, kin: &Kin, view: &Arc<dyn View>) -> Resu
     if !missing.contains(&None)
         && let Some(number) = missing.into_iter().flatten().max()
     {
-        note!("warning: the ledger of erasures lacks entry {number}, which restores of earlier moments need");
+        note!(
+            "warning: the ledger of erasures lacks entry {number}, which restores to earlier points in time need"
+        );
     }
     if let Some(file) = &verify.list_erased {
         list_erased(file, view, &later)?;
@@ -172,7 +182,7 @@ async fn check_ledgers(verify: &Verify, kin: &Kin, view: &Arc<dyn View>) -> Resu
     Ok(later)
 }
 
-fn list_erased(file: &Path, view: &Arc<dyn View>, later: &Later) -> Result<(), Failure> {
+fn list_erased(file: &Path, view: &Arc<dyn View>, later: &LaterErasures) -> Result<(), Failure> {
     let lines = losses(view, later)
         .map_err(unreadable)?
         .into_iter()

@@ -3,31 +3,31 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_consensus::Moment;
+use holdfast_consensus::PointInTime;
 
-use super::{Descent, Generations};
-use crate::{BackupError, LogArchive, Manifest, Obstacle, Place, shell_word, time_text};
+use super::{Generations, Provenance};
+use crate::{BackupError, LogArchive, Manifest, Place, RefusalKind, shell_quote, time_text};
 
 /// What the operator has said about the state.
 #[derive(Debug, Clone, Default)]
-pub struct Wanted {
+pub struct BackupQuery {
     /// The backup. Without a moment, it is restored as it is.
     pub name: Option<String>,
     /// The cluster whose backups count.
     pub cluster_id: Option<String>,
     /// Default: the newest.
-    pub moment: Option<Moment>,
+    pub moment: Option<PointInTime>,
 }
 
 /// A backup, and the moment up to which the archived log continues it.
 #[derive(Debug, Clone)]
-pub struct Chosen {
+pub struct ChosenBackup {
     /// Where it is. That may be another place than the one that was named.
     pub place: Place,
     /// The backup.
     pub manifest: Manifest,
     /// `None`: only the backup is wanted.
-    pub until: Option<Moment>,
+    pub until: Option<PointInTime>,
 }
 
 /// The clusters that have a complete backup in a place.
@@ -43,7 +43,7 @@ impl Generations {
     ///
     /// # Errors
     /// Also if there is none, or it is not clear which cluster is meant.
-    pub async fn choose(&mut self, place: &Place, wanted: &Wanted) -> Result<Chosen, BackupError> {
+    pub async fn choose(&mut self, place: &Place, wanted: &BackupQuery) -> Result<ChosenBackup, BackupError> {
         let newest = match (&wanted.name, &wanted.cluster_id) {
             (None, None) if !self.members.is_empty() => self.newest_at(place, wanted.moment).await?,
             _ => None,
@@ -51,7 +51,7 @@ impl Generations {
         let Some((cluster_id, gaps)) = newest else {
             return self.choose_in(place, wanted).await;
         };
-        let wanted = Wanted {
+        let wanted = BackupQuery {
             cluster_id: Some(cluster_id.clone()),
             ..wanted.clone()
         };
@@ -62,12 +62,12 @@ impl Generations {
                 .into_iter()
                 .filter_map(|backup| backup.manifest);
             let mut own = backups.filter(|one| one.cluster_id == cluster_id);
-            if own.any(|one| one.is_until(wanted.moment.unwrap_or(Moment::Newest))) {
+            if own.any(|one| one.is_until(wanted.moment.unwrap_or(PointInTime::Newest))) {
                 return self.choose_in(place, &wanted).await;
             }
         }
         // A backup from a time that was set back shows the wrong one.
-        let home = self.home(&cluster_id).await?;
+        let home = self.fence_location(&cluster_id).await?;
         let chosen = self.choose_in(home.as_ref().unwrap_or(place), &wanted).await;
         match (chosen, self.descent(&cluster_id).filter(|one| !one.is_copy)) {
             (Err(BackupError::Invalid(why)), Some(descent)) => {
@@ -85,7 +85,7 @@ impl Generations {
     async fn newest_at(
         &mut self,
         place: &Place,
-        moment: Option<Moment>,
+        moment: Option<PointInTime>,
     ) -> Result<Option<(String, Vec<String>)>, BackupError> {
         let (mut heads, mut gaps) = (BTreeSet::new(), Vec::new());
         for root in self.roots(place).await? {
@@ -97,7 +97,7 @@ impl Generations {
             return Ok(None);
         };
         let mut seen = BTreeSet::new();
-        while let Some(Moment::Time(time)) = moment
+        while let Some(PointInTime::Time(time)) = moment
             && seen.insert(newest.clone())
             && let Some(descent) = self
                 .descent(&newest)
@@ -108,15 +108,15 @@ impl Generations {
                 return Ok(None);
             };
             gaps.clear();
-            if let (None, Some(location)) = (self.home(&old).await?, location) {
-                let why = self.reach(&location).await;
+            if let (None, Some(location)) = (self.fence_location(&old).await?, location) {
+                let why = self.add_location(&location).await;
                 gaps.extend(why.map(|why| {
                     format!("that moment is one of cluster {old}, whose place cannot be read: {why}")
                 }));
             }
             newest = old;
         }
-        if let Some(Moment::Time(time)) = moment
+        if let Some(PointInTime::Time(time)) = moment
             && let Some(origin) = self.members.get(&newest).map(|one| &one.origin)
             && let Some(why) = origin
                 .doubt()
@@ -173,17 +173,17 @@ impl Generations {
         Ok(if rest.is_empty() { roots } else { rest })
     }
 
-    async fn choose_in(&self, place: &Place, wanted: &Wanted) -> Result<Chosen, BackupError> {
-        let pick = async |moment: Option<Moment>, cluster_id: Option<&str>| match &wanted.name {
+    async fn choose_in(&self, place: &Place, wanted: &BackupQuery) -> Result<ChosenBackup, BackupError> {
+        let pick = async |moment: Option<PointInTime>, cluster_id: Option<&str>| match &wanted.name {
             Some(name) => Ok::<_, BackupError>((place.manifest(name).await?, moment)),
             None => {
-                let until = moment.unwrap_or(Moment::Newest);
+                let until = moment.unwrap_or(PointInTime::Newest);
                 Ok((place.newest(until, cluster_id).await?, Some(until)))
             }
         };
         let (mut moment, mut cluster_id) = (wanted.moment, wanted.cluster_id.clone());
         // If the cluster's clock was once set back, its log and its backups do not show true times.
-        if let Some(Moment::Time(time)) = moment {
+        if let Some(PointInTime::Time(time)) = moment {
             let (any, _) = match pick(moment, cluster_id.as_deref()).await {
                 Ok(found) => found,
                 Err(error) => pick(None, cluster_id.as_deref()).await.map_err(|_| error)?,
@@ -197,7 +197,7 @@ impl Generations {
         }
         let (manifest, until) = pick(moment, cluster_id.as_deref()).await?;
         if until.is_some_and(|until| !manifest.is_until(until)) {
-            return Err(Obstacle::Input.because(
+            return Err(RefusalKind::Input.because(
                 format!(
                     "the backup {} is of a later moment, so it cannot be the beginning",
                     manifest.name
@@ -205,7 +205,7 @@ impl Generations {
                 "leave out the name, and a suitable backup is chosen",
             ));
         }
-        Ok(Chosen {
+        Ok(ChosenBackup {
             place: place.clone(),
             manifest,
             until,
@@ -214,13 +214,13 @@ impl Generations {
 }
 
 /// The old cluster's newest state may have the very mistake that its replacement has left out.
-fn too_young(new: &Descent, why: &str) -> BackupError {
+fn too_young(new: &Provenance, why: &str) -> BackupError {
     let (id, since) = (&new.cluster_id, time_text(new.time));
-    let place = shell_word(new.from_place.as_deref().unwrap_or("PLACE"));
+    let place = shell_quote(new.from_place.as_deref().unwrap_or("PLACE"));
     // Without these options, the restore would lift later bans and repeat the mistake.
     let actors = new.spared_actors.iter();
     let mut spared: String = actors
-        .map(|actor| format!(" --spare-by-actor={}", shell_word(actor)))
+        .map(|actor| format!(" --spare-by-actor={}", shell_quote(actor)))
         .collect();
     if new.has_spared_lines {
         spared += " --with-plan PLAN";
@@ -228,7 +228,7 @@ fn too_young(new: &Descent, why: &str) -> BackupError {
     if !spared.is_empty() {
         spared += " --reason TEXT";
     }
-    Obstacle::State.because(
+    RefusalKind::State.because(
         format!("cluster {id} is generation {} since {since}, but none of its backups can be used: {why}", new.generation),
         format!(
             "if it still runs, wait for its first backup; if it is lost but one of its nodes is left, use \

@@ -1,4 +1,4 @@
-//! Replaces clusters in three steps, and takes that back.
+//! Fences the clusters that a restore replaces, and lifts such a fence again.
 //!
 //! The claim comes before the copy, so that a second restore is refused at once. The fence comes
 //! after all refusals, so that a restore that fails stops no cluster.
@@ -9,22 +9,22 @@ use holdfast_markers::reached;
 use holdfast_types::Millis;
 use tokio::time::{Instant, sleep};
 
-use super::life::LOOK;
-use super::{DIRECTORY, Descent, Generations, Life, Mark, Member, file, revision};
-use crate::{BackupError, Keys, Ledger, LogArchive, Obstacle, Place, shell_word, time_text};
+use super::liveness::POLL_PAUSE;
+use super::{DIRECTORY, Generations, Liveness, Marker, Provenance, Records, file, revision};
+use crate::{BackupError, Keys, Ledger, LogArchive, Place, RefusalKind, shell_quote, time_text};
 
-const OVERRIDE: &str = "--no-fence --reason TEXT goes on without the fence; then make sure yourself that the old \
-                        cluster never runs again, and never restore from its place";
+const FENCE_HINT: &str = "--no-fence --reason TEXT goes on without the fence; then make sure yourself that the old \
+                        cluster never runs again, and never restore from its backup location";
 
 /// A cluster that is being replaced.
-struct Old {
+struct OldCluster {
     cluster_id: String,
-    /// Where its nodes look.
+    /// The backup location in which the cluster's nodes poll for a fence.
     place: Place,
     number: u64,
 }
 
-impl Old {
+impl OldCluster {
     fn directory(&self) -> String {
         format!("{DIRECTORY}{}", self.cluster_id)
     }
@@ -36,20 +36,17 @@ impl Old {
     fn lift_command(&self) -> String {
         format!(
             "`holdfast backup lift-fence {} --cluster {}`",
-            shell_word(self.place.shown()),
+            shell_quote(self.place.shown()),
             self.cluster_id
         )
     }
 
-    fn taken(&self, claim: Option<&Mark>) -> BackupError {
+    fn claim_error(&self, claim: Option<&Marker>) -> BackupError {
         let by = claim.map_or_else(String::new, |one| {
             format!(": {}, since {}", one.cluster_id, time_text(one.time))
         });
-        Obstacle::State.because(
-            format!(
-                "another restore is making the replacement of cluster {}{by}",
-                self.cluster_id
-            ),
+        RefusalKind::State.because(
+            format!("another restore is replacing cluster {}{by}", self.cluster_id),
             format!(
                 "wait for the other restore, or continue it with its cluster.id; if it was given up, run {}",
                 self.lift_command()
@@ -57,53 +54,56 @@ impl Old {
         )
     }
 
-    async fn life(&self) -> Result<Option<Life>, BackupError> {
-        Life::find(std::slice::from_ref(&self.place), &self.cluster_id).await
+    async fn liveness(&self) -> Result<Option<Liveness>, BackupError> {
+        Liveness::find(std::slice::from_ref(&self.place), &self.cluster_id).await
     }
 
     async fn require_key(&self, keys: &Keys) -> Result<(), BackupError> {
-        self.life().await?.map_or(Ok(()), |life| life.require_key(keys))
+        let life = self.liveness().await?;
+        life.map_or(Ok(()), |life| life.require_key(keys))
     }
 }
 
-/// What has become of the clusters after their fence.
+/// How the old clusters have reacted to the fence.
 #[derive(Debug, Default)]
 pub struct LastWrites {
-    /// Those that have stored the fence, and have archived all before it.
+    /// The clusters that have stored the fence, and have archived every write before it.
     pub confirmed: BTreeSet<String>,
-    /// One for each that goes on.
+    /// A warning for each cluster that still runs and has not confirmed the fence.
     pub warnings: Vec<String>,
 }
 
-/// How the wait for one cluster has ended.
-enum Waited {
+/// How the wait for an old cluster's last writes has ended.
+enum WaitEnd {
     Confirmed,
     Stopped,
-    InVain,
+    TimedOut,
 }
 
 /// A restore sets this fence to stop the writes of the clusters that it replaces.
 pub struct Fence {
     new_id: String,
     keys: Keys,
-    olds: Vec<Old>,
+    olds: Vec<OldCluster>,
 }
 
-fn impossible(cluster_id: &str, why: impl std::fmt::Display) -> BackupError {
-    Obstacle::State.because(format!("cluster {cluster_id} cannot be fenced: {why}"), OVERRIDE)
+fn cannot_fence(cluster_id: &str, why: impl std::fmt::Display) -> BackupError {
+    let why = format!("cluster {cluster_id} cannot be fenced: {why}");
+    RefusalKind::State.because(why, FENCE_HINT)
 }
 
 impl Generations {
-    /// Where a cluster's nodes look for a fence, or would have.
-    pub async fn home(&self, cluster_id: &str) -> Result<Option<Place>, BackupError> {
-        if let Some(life) = Life::find(&self.places, cluster_id).await? {
+    /// The backup location in which a cluster's nodes poll for a fence, or would have.
+    pub async fn fence_location(&self, cluster_id: &str) -> Result<Option<Place>, BackupError> {
+        if let Some(life) = Liveness::find(&self.places, cluster_id).await? {
             return Ok(Some(life.place));
         }
         if let Some(member) = self.members.get(cluster_id) {
             return Ok(Some(member.place.clone()));
         }
-        // The line must go on after a cluster without a place.
-        let is_its_fence = |one: &Descent| one.cluster_id == cluster_id && one.place.is_none();
+        // A successor without a backup location uses its predecessor's, so that the chain can
+        // continue.
+        let is_its_fence = |one: &Provenance| one.cluster_id == cluster_id && one.place.is_none();
         let mut olds = self.members.iter();
         if let Some((_, old)) = olds.find(|(old, _)| self.successor(old).is_some_and(is_its_fence)) {
             return Ok(Some(old.place.clone()));
@@ -116,7 +116,8 @@ impl Generations {
         Ok(None)
     }
 
-    /// Checks that these clusters can be replaced, each in its [home](Generations::home).
+    /// Checks that these clusters can be fenced, each in its [own
+    /// location](Generations::fence_location).
     pub async fn fence(
         &self,
         homes: &BTreeMap<String, Option<Place>>,
@@ -124,21 +125,22 @@ impl Generations {
     ) -> Result<Fence, BackupError> {
         let mut olds = Vec::new();
         for (id, home) in homes {
-            let place = home
-                .clone()
-                .ok_or_else(|| impossible(id, "its place was not found; --ledger PLACE names it"))?;
-            let member = Member::read(&place, id, &self.keys).await?;
-            let mut old = Old {
+            let place = home.clone().ok_or_else(|| {
+                cannot_fence(id, "its backup location was not found; --ledger PLACE names it")
+            })?;
+            let member = Records::read(&place, id, &self.keys).await?;
+            let mut old = OldCluster {
                 cluster_id: id.clone(),
                 place,
                 number: member.attempts.keys().next_back().copied().unwrap_or(1),
             };
             match member.last() {
-                Some(last) if last.lift.exists() && last.standing().is_none() => old.number += 1,
+                Some(last) if last.lift.exists() && last.active_fence().is_none() => old.number += 1,
                 Some(last) if last.claim.value().is_none_or(|one| one.cluster_id != new_id) => {
-                    return Err(last
-                        .doubt()
-                        .map_or_else(|| old.taken(last.claim.value()), |why| impossible(id, why)));
+                    return Err(last.doubt().map_or_else(
+                        || old.claim_error(last.claim.value()),
+                        |why| cannot_fence(id, why),
+                    ));
                 }
                 _ => {}
             }
@@ -147,12 +149,12 @@ impl Generations {
                 .place
                 .probe()
                 .await
-                .map_err(|error| impossible(id, error))?
+                .map_err(|error| cannot_fence(id, error))?
                 .has_conditions
             {
                 let why =
-                    "cannot write a file only if it is absent, so two replacements could be made at once";
-                return Err(impossible(id, format!("{} {why}", old.place.shown())));
+                    "cannot write a file only if it is absent, so two restores could replace it at once";
+                return Err(cannot_fence(id, format!("{} {why}", old.place.shown())));
             }
             olds.push(old);
         }
@@ -165,15 +167,15 @@ impl Generations {
 }
 
 impl Fence {
-    /// Refuses if a cluster may still run that the operator has not `named`.
+    /// Fails if an old cluster may still run, unless the operator has `named` it.
     pub async fn require_stopped(&self, named: &BTreeSet<String>) -> Result<(), BackupError> {
         for old in self.olds.iter().filter(|old| !named.contains(&old.cluster_id)) {
-            if let Some(mut life) = old.life().await?
+            if let Some(mut life) = old.liveness().await?
                 && life.may_run().await?
             {
                 let (id, place, time) = (&old.cluster_id, old.place.shown(), time_text(life.written));
-                return Err(Obstacle::State.because(
-                    format!("cluster {id} may still run: it wrote to {place} at {time}. A replacement ends its writes"),
+                return Err(RefusalKind::State.because(
+                    format!("cluster {id} may still run: it wrote to {place} at {time}. Replacing it ends its writes"),
                     format!("for a drill or a test, use --copy; to replace it, stop it, and add --fence {id}"),
                 ));
             }
@@ -183,7 +185,7 @@ impl Fence {
 
     /// Keeps other restores from replacing the same clusters.
     pub async fn claim(&self, now: Millis) -> Result<(), BackupError> {
-        let mark = Mark {
+        let mark = Marker {
             cluster_id: self.new_id.clone(),
             time: now,
         };
@@ -191,21 +193,21 @@ impl Fence {
             let name = (&*old.directory(), &*old.file("claim"));
             let stored = file::write_once(&old.place, name, &mark, &self.keys).await?;
             if stored.value().is_none_or(|one| one.cluster_id != self.new_id) {
-                return Err(old.taken(stored.value()));
+                return Err(old.claim_error(stored.value()));
             }
         }
         Ok(())
     }
 
-    /// Ends the writes of the old clusters.
-    pub async fn raise(&self, descent: &Descent) -> Result<(), BackupError> {
+    /// Raises the fence, which stops the writes of the old clusters.
+    pub async fn raise(&self, descent: &Provenance) -> Result<(), BackupError> {
         for old in &self.olds {
             let directory = old.directory();
             let stored =
                 file::write_once(&old.place, (&directory, &old.file("ready")), descent, &self.keys).await?;
-            let lift = file::read::<Mark>(&old.place, &directory, &old.file("lift"), &self.keys).await?;
+            let lift = file::read::<Marker>(&old.place, &directory, &old.file("lift"), &self.keys).await?;
             if lift.exists() || stored.proven().is_none_or(|one| one.cluster_id != self.new_id) {
-                return Err(Obstacle::State.because(
+                return Err(RefusalKind::State.because(
                     format!(
                         "the claim on cluster {} was lifted or changed during this restore",
                         old.cluster_id
@@ -218,7 +220,7 @@ impl Fence {
     }
 
     /// Corrects the restored state in the files of [`Fence::raise`], if it has changed.
-    pub async fn revise(&self, descent: &Descent) -> Result<(), BackupError> {
+    pub async fn revise(&self, descent: &Provenance) -> Result<(), BackupError> {
         for old in &self.olds {
             let name = (&*old.directory(), &*old.file("ready"));
             revision::record(&old.place, name, descent, &self.keys).await?;
@@ -227,21 +229,23 @@ impl Fence {
     }
 
     /// What to tell an operator whose restore has failed after [`Fence::raise`].
-    pub fn standing(&self) -> String {
-        let commands: Vec<_> = self.olds.iter().map(Old::lift_command).collect();
+    pub fn lift_hint(&self) -> String {
+        let commands: Vec<_> = self.olds.iter().map(OldCluster::lift_command).collect();
         format!(
             "the fence stands, so the old cluster takes no writes; run the restore again, or lift it with {}",
             commands.join(" and ")
         )
     }
 
-    /// Waits until each old cluster has stopped, or has stored all that it did before it saw the
-    /// fence.
+    /// Waits until each old cluster has stopped, or has archived all its writes from before it saw
+    /// the fence.
     pub async fn await_last_writes(&self, mut note: impl FnMut(String)) -> Result<LastWrites, BackupError> {
         let mut last_writes = LastWrites::default();
         for old in &self.olds {
-            let Some(life) = old.life().await? else { continue };
-            let (id, rest) = (&old.cluster_id, life.rest(old.place.probe().await?.now));
+            let Some(life) = old.liveness().await? else {
+                continue;
+            };
+            let (id, rest) = (&old.cluster_id, life.time_left(old.place.probe().await?.now));
             if rest.is_zero() {
                 continue;
             }
@@ -250,9 +254,9 @@ impl Fence {
                 rest.as_secs() + 1
             ));
             match self.await_end(life, Instant::now() + rest).await? {
-                Waited::Confirmed => last_writes.confirmed.extend([id.clone()]),
-                Waited::Stopped => {}
-                Waited::InVain => last_writes.warnings.push(format!(
+                WaitEnd::Confirmed => last_writes.confirmed.extend([id.clone()]),
+                WaitEnd::Stopped => {}
+                WaitEnd::TimedOut => last_writes.warnings.push(format!(
                     "cluster {id} still runs, and has not confirmed the fence; stop it, because the new cluster lacks \
                      what it does from now on"
                 )),
@@ -261,8 +265,8 @@ impl Fence {
         Ok(last_writes)
     }
 
-    async fn await_end(&self, mut life: Life, mut silent_at: Instant) -> Result<Waited, BackupError> {
-        let give_up = Instant::now() + life.silence() * 3;
+    async fn await_end(&self, mut life: Liveness, mut silent_at: Instant) -> Result<WaitEnd, BackupError> {
+        let give_up = Instant::now() + life.timeout() * 3;
         let archive = LogArchive::new(&life.place, &life.cluster_id);
         let (mut fenced_at, mut newest) = (None, None);
         while Instant::now() < give_up {
@@ -275,50 +279,50 @@ impl Fence {
                 newest = archive.newest(newest.as_ref(), 0).await?;
                 if newest.as_ref().is_none_or(|file| file.time > fenced_at) {
                     reached!("fence.confirmed");
-                    return Ok(Waited::Confirmed);
+                    return Ok(WaitEnd::Confirmed);
                 }
             }
             if life.stop().is_some() || Instant::now() >= silent_at {
-                return Ok(Waited::Stopped);
+                return Ok(WaitEnd::Stopped);
             }
-            sleep(LOOK).await;
+            sleep(POLL_PAUSE).await;
             if life.refresh().await? {
-                silent_at = Instant::now() + life.silence();
+                silent_at = Instant::now() + life.timeout();
             }
         }
-        Ok(Waited::InVain)
+        Ok(WaitEnd::TimedOut)
     }
 }
 
-/// A fence or a claim to take back.
-pub struct Lifting {
+/// A request to lift a fence or a restore's claim.
+pub struct LiftRequest {
     /// The cluster that is to take writes again.
     pub cluster_id: String,
-    /// The operator has said that this replacement was only a test.
+    /// The id of the successor, if the operator has declared it to be only a test.
     pub test: Option<String>,
     /// The time now.
     pub now: Millis,
 }
 
 impl Generations {
-    /// Takes back the replacement of a cluster. The replacement then counts as a copy. Returns its
-    /// id, or `None` if there was nothing to take back.
+    /// Lifts the fence or claim on a cluster. Its successor then counts as a copy. Returns the
+    /// successor's id, or `None` if there was nothing to lift.
     ///
     /// # Errors
-    /// Also if the replacement may have served people, whose erasures would then be lost.
-    pub async fn lift(&mut self, lifting: &Lifting) -> Result<Option<String>, BackupError> {
+    /// Also if the successor may have served real users, whose erasures would then be lost.
+    pub async fn lift(&mut self, lifting: &LiftRequest) -> Result<Option<String>, BackupError> {
         let id = &lifting.cluster_id;
         let Some(last) = self
             .members
             .get(id)
-            .and_then(Member::last)
+            .and_then(Records::last)
             .filter(|last| !last.lift.exists())
         else {
-            return match self.home(id).await? {
+            return match self.fence_location(id).await? {
                 Some(_) => Ok(None),
-                None => Err(Obstacle::Input.because(
-                    format!("the place has nothing of cluster {id}"),
-                    "name the old cluster and its place; `holdfast backup list` shows the clusters",
+                None => Err(RefusalKind::Input.because(
+                    format!("the backup location has nothing of cluster {id}"),
+                    "name the old cluster and its location; `holdfast backup list` shows the clusters",
                 )),
             };
         };
@@ -330,7 +334,7 @@ impl Generations {
         if last.ready.exists() {
             self.require_unused(lifting, &new_id).await?;
         }
-        let mark = Mark {
+        let mark = Marker {
             cluster_id: new_id.clone(),
             time: lifting.now,
         };
@@ -340,7 +344,7 @@ impl Generations {
                 && (cluster_id == id || last.claim.value().is_some_and(|one| one.cluster_id == new_id))
             {
                 let (cluster_id, place, number) = (cluster_id.clone(), member.place.clone(), *number);
-                olds.push(Old {
+                olds.push(OldCluster {
                     cluster_id,
                     place,
                     number,
@@ -360,11 +364,11 @@ impl Generations {
         Ok(Some(new_id))
     }
 
-    /// Fails unless the replacement has never run, or the operator calls it a test.
-    async fn require_unused(&mut self, lifting: &Lifting, new_id: &str) -> Result<(), BackupError> {
+    /// Fails unless the successor has never run, or the operator calls it a test.
+    async fn require_unused(&mut self, lifting: &LiftRequest, new_id: &str) -> Result<(), BackupError> {
         let line = self.follow(&lifting.cluster_id).await?;
         if let Some(third) = line.clusters.get(2) {
-            return Err(Obstacle::State.because(
+            return Err(RefusalKind::State.because(
                 format!("cluster {new_id} has replaced this one, and was itself replaced by {third}"),
                 format!("lift the fence of cluster {new_id} first"),
             ));
@@ -372,7 +376,7 @@ impl Generations {
         if lifting.test.as_deref() == Some(new_id) {
             return Ok(());
         }
-        let why = match (line.gaps.first(), Life::find(&self.places, new_id).await?) {
+        let why = match (line.gaps.first(), Liveness::find(&self.places, new_id).await?) {
             (Some(gap), _) => gap.clone(),
             (None, None) => return Ok(()),
             (None, Some(life)) => {
@@ -387,11 +391,11 @@ impl Generations {
                 format!("cluster {new_id} has run until {}{what}", time_text(life.written))
             }
         };
-        Err(Obstacle::State.because(
+        Err(RefusalKind::State.because(
             format!("{why}. The old cluster lacks all that has happened there"),
             format!(
-                "if it was only a test, stop it, and add --not-erasures-of {new_id}; if it has served people, keep it, \
-                 or go back with `holdfast backup restore --replace`, which repeats its erasures and bans"
+                "if it was only a test, stop it, and add --not-erasures-of {new_id}; if it has served real users, keep it, \
+                 or go back with `holdfast backup restore --replace`, which re-applies its erasures and bans"
             ),
         ))
     }

@@ -1,30 +1,30 @@
-//! The form of the files about generations: a line of JSON, and a line with a proof for each key
-//! that the writer had. They have no personal data, so `backup list` reads them without a key.
+//! The format of generation files: a line of JSON, and a line with a MAC for each key that the
+//! writer had. They have no personal data, so `backup list` reads them without a key.
 
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::life::LOOK;
-use crate::{BackupError, Keys, Obstacle, Place};
+use super::liveness::POLL_PAUSE;
+use crate::{BackupError, Keys, Place, RefusalKind};
 
-/// How often a file is written that reads back absent.
-const ATTEMPTS: usize = 10;
+/// How often a file is written again if it is missing when read back.
+const WRITE_ATTEMPTS: usize = 10;
 
-/// What reading a file has shown.
+/// A generation file that was read: absent, authenticated or untrusted.
 #[derive(Default)]
-pub(super) enum Filed<T> {
+pub(super) enum Record<T> {
     #[default]
     Absent,
-    /// A key proves it, or the reader asks for no proof.
-    Proven(T),
-    /// What it says, if it can be read, and why that must not be trusted.
-    Doubted(Option<T>, String),
+    /// A key authenticates the file, or the reader requires no authentication.
+    Trusted(T),
+    /// The file's content, if it can be decoded, and why it must not be trusted.
+    Untrusted(Option<T>, String),
 }
 
-impl<T> Filed<T> {
+impl<T> Record<T> {
     pub(super) fn exists(&self) -> bool {
-        !matches!(self, Filed::Absent)
+        !matches!(self, Record::Absent)
     }
 
     pub(super) fn proven(&self) -> Option<&T> {
@@ -33,50 +33,51 @@ impl<T> Filed<T> {
 
     pub(super) fn value(&self) -> Option<&T> {
         match self {
-            Filed::Absent => None,
-            Filed::Proven(value) => Some(value),
-            Filed::Doubted(value, _) => value.as_ref(),
+            Record::Absent => None,
+            Record::Trusted(value) => Some(value),
+            Record::Untrusted(value, _) => value.as_ref(),
         }
     }
 
     pub(super) fn doubt(&self) -> Option<&str> {
         match self {
-            Filed::Doubted(_, why) => Some(why),
+            Record::Untrusted(_, why) => Some(why),
             _ => None,
         }
     }
 }
 
-/// The name is proven, too, so that a file cannot be moved to another cluster.
-fn proven_text(directory: &str, name: &str, json: &str) -> String {
+/// The text that the MAC covers. It includes the path, so that a file cannot be moved to another
+/// cluster.
+fn mac_input(directory: &str, name: &str, json: &str) -> String {
     format!("{directory}/{name}\n{json}")
 }
 
 pub(super) fn encode(directory: &str, name: &str, value: &impl Serialize, keys: &Keys) -> Bytes {
     let json = serde_json::to_string(value).expect("it is valid JSON");
-    let text = proven_text(directory, name, &json);
+    let text = mac_input(directory, name, &json);
     let proofs: String = keys
         .keys
         .iter()
-        .map(|key| format!("{}\n", key.proof(&text)))
+        .map(|key| format!("{}\n", key.mac(&text)))
         .collect();
     format!("{json}\n{proofs}").into()
 }
 
-fn decode<T: DeserializeOwned>(directory: &str, name: &str, content: &[u8], keys: &Keys) -> Filed<T> {
+fn decode<T: DeserializeOwned>(directory: &str, name: &str, content: &[u8], keys: &Keys) -> Record<T> {
     let content = String::from_utf8_lossy(content);
     let mut lines = content.lines();
     let json = lines.next().unwrap_or_default();
     let value = match serde_json::from_str(json) {
         Ok(value) => value,
-        Err(error) => return Filed::Doubted(None, format!("{directory}/{name} cannot be read: {error}")),
+        Err(error) => return Record::Untrusted(None, format!("{directory}/{name} cannot be read: {error}")),
     };
-    let text = proven_text(directory, name, json);
+    let text = mac_input(directory, name, json);
     let mut proofs = lines.filter_map(|line| blake3::Hash::from_hex(line).ok());
-    let is_proven = proofs.any(|proof| keys.keys.iter().any(|key| key.proof(&text) == proof));
+    let is_proven = proofs.any(|proof| keys.keys.iter().any(|key| key.mac(&text) == proof));
     match is_proven || keys.keys.is_empty() || keys.allow_unencrypted {
-        true => Filed::Proven(value),
-        false => Filed::Doubted(
+        true => Record::Trusted(value),
+        false => Record::Untrusted(
             Some(value),
             format!("{directory}/{name} was written with another key, or was changed"),
         ),
@@ -88,11 +89,11 @@ pub(super) async fn read<T: DeserializeOwned>(
     directory: &str,
     name: &str,
     keys: &Keys,
-) -> Result<Filed<T>, BackupError> {
+) -> Result<Record<T>, BackupError> {
     match place.store.read(directory, name, None).await {
-        Ok(content) => Ok(content.map_or(Filed::Absent, |content| decode(directory, name, &content, keys))),
+        Ok(content) => Ok(content.map_or(Record::Absent, |content| decode(directory, name, &content, keys))),
         Err(error) if error.is_outage() => Err(error),
-        Err(error) => Ok(Filed::Doubted(None, error.to_string())),
+        Err(error) => Ok(Record::Untrusted(None, error.to_string())),
     }
 }
 
@@ -102,22 +103,22 @@ pub(super) async fn write_once<T: Serialize + DeserializeOwned>(
     (directory, name): (&str, &str),
     value: &T,
     keys: &Keys,
-) -> Result<Filed<T>, BackupError> {
+) -> Result<Record<T>, BackupError> {
     let content = encode(directory, name, value, keys);
-    for _ in 0..ATTEMPTS {
+    for _ in 0..WRITE_ATTEMPTS {
         let store = &place.store;
         store
             .create_if_absent(directory, name, content.clone().into())
             .await?;
-        store.share(directory).await?;
-        // S3 also refuses a write because of another one that then fails.
+        store.grant_access(directory).await?;
+        // S3 also refuses a conditional write because of a concurrent one, which may then fail.
         let stored = read(place, directory, name, keys).await?;
         if stored.exists() {
             return Ok(stored);
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_PAUSE).await;
     }
-    Err(Obstacle::Outage.because(
+    Err(RefusalKind::Outage.because(
         format!(
             "{} says that it has {directory}/{name}, but that is missing",
             place.shown()
@@ -130,7 +131,7 @@ pub(super) async fn write_once<T: Serialize + DeserializeOwned>(
 mod tests {
     use holdfast_types::Millis;
 
-    use super::super::{Descent, Mark};
+    use super::super::{Marker, Provenance};
     use super::*;
     use crate::Key;
 
@@ -147,11 +148,11 @@ mod tests {
     #[test]
     fn the_files_keep_their_form() {
         let stored = include_bytes!("../../tests/folder/generations-1/1-ready");
-        let ready: Filed<Descent> = decode("generations-1", "1-ready", stored, &keys(&["a"]));
+        let ready: Record<Provenance> = decode("generations-1", "1-ready", stored, &keys(&["a"]));
         let again = encode("generations-1", "1-ready", ready.value().unwrap(), &keys(&["a"]));
         assert_eq!(String::from_utf8_lossy(&again), String::from_utf8_lossy(stored));
         assert_eq!(ready.proven().unwrap().generation, 2);
-        let mark = Mark {
+        let mark = Marker {
             cluster_id: "2".into(),
             time: Millis(3),
         };

@@ -1,19 +1,19 @@
-//! Deletes the backups and the archived log of one cluster. Its ledger and its generations stay,
-//! because they keep other restores right, and have only ids and times.
+//! Deletes the backups and the archived log of one cluster. Its ledger and its generation records
+//! stay, because other restores need them, and they contain only ids and times.
 
 use std::collections::BTreeSet;
 
 use holdfast_types::Millis;
 
 use super::choice::backed_up;
-use super::{Generations, Life, Role};
-use crate::{BackupError, LogArchive, Manifest, Obstacle, Place, Start, time_text};
+use super::{Generations, Liveness, Role};
+use crate::{BackupError, LogArchive, Manifest, Place, RefusalKind, StartRecord, time_text};
 
-/// What is to be deleted.
+/// The backups and log files of one cluster that are to be deleted.
 pub struct Removal {
     place: Place,
     archive: LogArchive,
-    start: Start,
+    start: StartRecord,
     /// The complete backups, oldest first.
     pub backups: Vec<Manifest>,
     /// The number of files of the archived log.
@@ -21,40 +21,37 @@ pub struct Removal {
 }
 
 impl Generations {
-    /// Lists what a cluster has in a place. `even_if_last`: also if no later generation has a
-    /// backup.
+    /// Lists the files of a cluster to delete from a backup location. `even_if_last`: also if no
+    /// later generation has a backup.
     ///
     /// # Errors
-    /// Also if the cluster may still run, or these are the last backups of its people.
+    /// Also if the cluster may still run, or these are the last backups of its accounts.
     pub async fn removal(
         &mut self,
         place: &Place,
         cluster_id: &str,
         even_if_last: bool,
     ) -> Result<Removal, BackupError> {
-        if !place.knows(cluster_id).await? && !Start::new(place, cluster_id).exists().await? {
-            return Err(Obstacle::Input.because(
+        if !place.knows(cluster_id).await? && !StartRecord::new(place, cluster_id).exists().await? {
+            return Err(RefusalKind::Input.because(
                 format!("{} has nothing of cluster {cluster_id}", place.shown()),
                 "`holdfast backup list` shows the clusters",
             ));
         }
-        if let Some(mut life) = Life::find(std::slice::from_ref(place), cluster_id).await?
+        if let Some(mut life) = Liveness::find(std::slice::from_ref(place), cluster_id).await?
             && life.may_run().await?
         {
-            return Err(Obstacle::State.because(
+            return Err(RefusalKind::State.because(
                 format!(
-                    "cluster {cluster_id} may still run: it wrote to the place at {}",
+                    "cluster {cluster_id} may still run: it wrote to the backup location at {}",
                     time_text(life.written)
                 ),
-                format!("stop it, and wait for {} seconds", life.silence().as_secs()),
+                format!("stop it, and wait for {} seconds", life.timeout().as_secs()),
             ));
         }
         let archive = LogArchive::new(place, cluster_id);
-        let backups = place
-            .list()
-            .await?
-            .into_iter()
-            .filter_map(|backup| backup.manifest);
+        let listed = place.list().await?.into_iter();
+        let backups = listed.filter_map(|backup| backup.manifest);
         let backups: Vec<_> = backups.filter(|one| one.cluster_id == cluster_id).collect();
         if !even_if_last && !backups.is_empty() {
             self.require_later_backup(cluster_id).await?;
@@ -67,13 +64,13 @@ impl Generations {
             place: place.clone(),
             log_files,
             archive,
-            start: Start::new(place, cluster_id),
+            start: StartRecord::new(place, cluster_id),
             backups,
         })
     }
 
-    /// A restore of an earlier generation finds this one's bans only in its log. `accepts_doubt`:
-    /// a place that cannot be read counts as empty.
+    /// A restore of an earlier generation finds this one's bans only in its log. `accepts_doubt`: a
+    /// backup location that cannot be read counts as empty.
     async fn require_no_earlier_backup(
         &mut self,
         cluster_id: &str,
@@ -88,17 +85,17 @@ impl Generations {
                 .flatten()
                 .filter(|(old, _)| seen.insert(old.clone()))
             {
-                if let (None, Some(location)) = (self.home(&old).await?, location)
-                    && let Some(why) = self.reach(&location).await.filter(|_| !accepts_doubt)
+                if let (None, Some(location)) = (self.fence_location(&old).await?, location)
+                    && let Some(why) = self.add_location(&location).await.filter(|_| !accepts_doubt)
                 {
-                    return Err(Obstacle::State.because(
+                    return Err(RefusalKind::State.because(
                         format!("the earlier cluster {old} may have backups that need this log: {why}"),
                         "if they are gone, add --even-if-last",
                     ));
                 }
                 for place in &self.places {
                     if backed_up(place).await?.contains(&old) {
-                        return Err(Obstacle::State.because(
+                        return Err(RefusalKind::State.because(
                             format!(
                                 "a restore of the earlier cluster {old} needs this log for its later bans"
                             ),
@@ -125,12 +122,12 @@ impl Generations {
                         return Ok(());
                     }
                 }
-                let young = format!("its replacement {} has no complete backup yet", line.head());
+                let young = format!("its successor {} has no complete backup yet", line.head());
                 line.gaps.first().cloned().unwrap_or(young)
             }
             _ => "no cluster is known to have replaced it".to_owned(),
         };
-        Err(Obstacle::State.because(
+        Err(RefusalKind::State.because(
             format!("these may be the last backups of the people in cluster {cluster_id}: {why}"),
             "if you are sure that no one needs them, add --even-if-last",
         ))
@@ -138,13 +135,13 @@ impl Generations {
 }
 
 impl Removal {
-    /// Deletes it. After a failure, another removal continues.
+    /// Deletes the files. After a failure, running the removal again deletes the rest.
     ///
     /// # Errors
-    /// If the place refuses, as a locked bucket does.
+    /// If the backup location refuses, as a locked bucket does.
     pub async fn carry_out(&self) -> Result<(), BackupError> {
         for manifest in &self.backups {
-            self.place.delete_known(manifest).await?;
+            self.place.delete_rows_first(manifest).await?;
         }
         self.start.delete_before(Millis(u64::MAX)).await?;
         self.archive.delete(|_| true).await

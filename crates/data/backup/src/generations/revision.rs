@@ -12,11 +12,11 @@
 use holdfast_types::Millis;
 use serde::{Deserialize, Serialize};
 
-use super::Descent;
-use super::file::{self, Filed};
-use crate::{BackupError, Keys, Obstacle, Place};
+use super::Provenance;
+use super::file::{self, Record};
+use crate::{BackupError, Keys, Place, RefusalKind};
 
-/// The fields of a [`Descent`] that describe the restored state.
+/// The fields of a [`Provenance`] that describe the restored state.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Revision {
     from: String,
@@ -27,7 +27,7 @@ struct Revision {
 }
 
 impl Revision {
-    fn of(descent: &Descent) -> Self {
+    fn of(descent: &Provenance) -> Self {
         Revision {
             from: descent.from.clone(),
             from_place: descent.from_place.clone(),
@@ -37,21 +37,21 @@ impl Revision {
         }
     }
 
-    fn apply_to(self, descent: &mut Descent) {
+    fn apply_to(self, descent: &mut Provenance) {
         (descent.from, descent.from_place) = (self.from, self.from_place);
         (descent.log_index, descent.log_term) = (self.log_index, self.log_term);
         descent.log_time = self.log_time;
     }
 }
 
-/// A file with a [`Descent`], and its revisions.
+/// A file with a [`Provenance`], and its revisions.
 #[derive(Default)]
 pub(super) struct Revised {
     /// The file's content after the last revision.
-    pub(super) descent: Filed<Descent>,
-    /// The number of that revision. 0: there is none.
+    pub(super) descent: Record<Provenance>,
+    /// The number of the last revision. 0: there is none.
     pub(super) number: u64,
-    /// Why that revision cannot be trusted. It is then not applied, but a fence still stands.
+    /// Why the last revision cannot be trusted. It is then not applied, but a fence stays in force.
     pub(super) doubt: Option<String>,
 }
 
@@ -69,11 +69,11 @@ impl Revised {
             number: names.iter().filter_map(number_of).max().unwrap_or(0),
             doubt: None,
         };
-        if let (Filed::Proven(descent), number @ 1..) = (&mut revised.descent, revised.number) {
+        if let (Record::Trusted(descent), number @ 1..) = (&mut revised.descent, revised.number) {
             match file::read::<Revision>(place, directory, &format!("{name}.{number}"), keys).await? {
-                Filed::Proven(revision) => revision.apply_to(descent),
-                Filed::Doubted(_, why) => revised.doubt = Some(why),
-                Filed::Absent => {}
+                Record::Trusted(revision) => revision.apply_to(descent),
+                Record::Untrusted(_, why) => revised.doubt = Some(why),
+                Record::Absent => {}
             }
         }
         Ok(revised)
@@ -84,7 +84,7 @@ impl Revised {
 pub(super) async fn record(
     place: &Place,
     (directory, name): (&str, &str),
-    descent: &Descent,
+    descent: &Provenance,
     keys: &Keys,
 ) -> Result<(), BackupError> {
     let names = place.files(directory).await?;
@@ -97,13 +97,13 @@ pub(super) async fn record(
     let content = file::encode(directory, &name, &revision, keys);
     // The location of a copy need not support conditional writes.
     place.store.create(directory, &name, content.into()).await?;
-    place.store.share(directory).await?;
+    place.store.grant_access(directory).await?;
     match file::read::<Revision>(place, directory, &name, keys)
         .await?
         .proven()
     {
         Some(written) if *written == revision => Ok(()),
-        _ => Err(Obstacle::State.because(
+        _ => Err(RefusalKind::State.because(
             format!(
                 "another restore is making cluster {} at the same time",
                 descent.cluster_id
@@ -150,7 +150,7 @@ mod tests {
         let sample = include_str!("../../tests/folder/generations-1/1-ready.1");
         assert_eq!(fs::read_to_string(path.join("1-ready.1")).unwrap(), sample);
 
-        // The proof covers the name, so an old revision cannot pose as a new one.
+        // The MAC covers the file name, so an old revision cannot pose as a new one.
         fs::write(path.join("1-ready.3"), sample).unwrap();
         let revised = read().await;
         assert!(revised.doubt.is_some());

@@ -1,52 +1,54 @@
-//! The clusters of a place, for `backup list`.
+//! The clusters of a backup location, for `backup list`.
 
 use std::collections::BTreeSet;
 
 use holdfast_types::Millis;
 
 use super::choice::backed_up;
-use super::{Descent, Generations, Life};
+use super::{Generations, Liveness, Provenance};
 use crate::{BackupError, Place};
 
-/// What a cluster is.
+/// The role of a cluster among the generations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Role {
-    /// It is a first cluster or a replacement, and no other has replaced it.
+    /// A first cluster or a successor, which no other cluster has replaced.
     Current,
-    /// A restore is making this replacement.
+    /// A restore is in progress that will replace the cluster with the one that has this id.
     Claimed(String),
-    /// This one has replaced it.
-    Replaced(Box<Descent>),
-    /// It was made for tests, or a restore or a lifted fence has called it a test.
+    /// This successor has replaced the cluster.
+    Replaced(Box<Provenance>),
+    /// The cluster was restored for tests, or a later restore or a lifted fence has declared it a
+    /// test.
     Copy,
-    /// It was restored without a purpose, so only the operator knows.
+    /// The cluster was restored without `--replace` or `--copy`, so only the operator knows its
+    /// role.
     Unknown,
 }
 
-/// A cluster that has files in a place.
+/// A cluster that has files in a backup location.
 #[derive(Debug, Clone)]
 pub struct Summary {
-    /// Its id.
+    /// The cluster's id.
     pub cluster_id: String,
-    /// The number of its generation.
+    /// The cluster's generation number.
     pub generation: u64,
-    /// What it is.
+    /// Whether the cluster is current, replaced or a copy.
     pub role: Role,
-    /// The cluster that it was restored from.
+    /// The cluster that this one was restored from.
     pub from: Option<String>,
-    /// The time of that state.
+    /// The log clock of the restored state.
     pub from_time: Option<Millis>,
-    /// When it last wrote to the place.
+    /// When the cluster last wrote to the backup location.
     pub last_seen: Option<Millis>,
 }
 
 impl Generations {
-    /// The clusters of one of the places, in the order of their generations.
+    /// The clusters in a backup location, in the order of their generations.
     ///
     /// # Errors
-    /// If the place cannot be reached.
+    /// If the backup location cannot be reached.
     pub async fn summaries(&self, place: &Place) -> Result<Vec<Summary>, BackupError> {
-        let lives = Life::all(std::slice::from_ref(place)).await?;
+        let lives = Liveness::all(std::slice::from_ref(place)).await?;
         let mut ids = backed_up(place).await?;
         ids.extend(lives.keys().chain(self.members.keys()).cloned());
         let summary = |cluster_id: String| {
@@ -57,7 +59,7 @@ impl Generations {
                 role: self.role(&cluster_id, parent.is_some() && descent.is_none()),
                 from: descent.map(|one| &one.from).or(parent).cloned(),
                 from_time: descent.map(|one| one.log_time),
-                last_seen: life.map(Life::log_clock),
+                last_seen: life.map(Liveness::log_clock),
                 cluster_id,
             }
         };

@@ -1,33 +1,34 @@
-//! What a cluster knew of its relatives when it wrote its entries.
+//! Which ledger entries of related clusters a cluster knew when it wrote its own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_storage::schema::ledger::Stages;
 
-use super::End;
+use super::EndMarker;
 
-/// A cluster's place in its family.
+/// A cluster's ancestry, and how much of each related ledger it has inherited.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct History {
+pub struct LedgerHistory {
     cluster: String,
-    /// By cluster, the last entry that it has inherited.
+    /// For each related cluster, the last ledger entry that this cluster has inherited from it.
     seen: BTreeMap<String, u64>,
-    /// Its own entries begin after this one.
+    /// The cluster's own ledger entries begin after this number.
     inherited: u64,
-    /// For itself and each ancestor, the last entry up to which they had the same state.
+    /// For the cluster and each ancestor, the last ledger entry up to which they had the same
+    /// state.
     line: BTreeMap<String, u64>,
 }
 
-impl History {
-    pub(super) fn of_ledger(cluster: &str, end: &End) -> Arc<Self> {
-        // A restore by release 0.3.0 has left only this upper limit.
+impl LedgerHistory {
+    pub(super) fn of_ledger(cluster: &str, end: &EndMarker) -> Arc<Self> {
+        // A restore by release 0.3.0 stored no fork point, so `inherited` serves as an upper bound.
         let fork = |ancestor: &String| end.forks.get(ancestor).copied().unwrap_or(end.inherited);
         let line = end
             .ancestors
             .iter()
             .map(|ancestor| (ancestor.clone(), fork(ancestor)));
-        Arc::new(History {
+        Arc::new(LedgerHistory {
             cluster: cluster.to_owned(),
             seen: end.repeated.clone(),
             inherited: end.inherited,
@@ -36,14 +37,14 @@ impl History {
     }
 
     pub(super) fn of_state(cluster: &str, stages: &Stages) -> Arc<Self> {
-        let end = End {
+        let end = EndMarker {
             ancestors: stages.ancestors.clone(),
             inherited: stages.inherited,
             repeated: stages.repeated.clone(),
             forks: stages.forks.clone(),
-            ..End::default()
+            ..EndMarker::default()
         };
-        History::of_ledger(cluster, &end)
+        LedgerHistory::of_ledger(cluster, &end)
     }
 
     /// Another history of the same cluster, which differs after this entry.
@@ -54,30 +55,33 @@ impl History {
         Arc::new(other)
     }
 
-    /// Whether it certainly has the entry with this number in the history `of`. An inherited entry
-    /// has a new number, so the answer may be no even for the cluster that first wrote it.
-    pub fn knows(&self, of: &History, number: u64) -> bool {
+    /// Whether this cluster certainly has the entry with this number in the history `of`. An
+    /// inherited entry has a new number, so the answer may be no even for the cluster that first
+    /// wrote it.
+    pub fn knows(&self, of: &LedgerHistory, number: u64) -> bool {
         self == of || self.seen.get(&of.cluster).is_some_and(|last| number <= *last)
     }
 
-    /// Like [`History::knows`], but an inherited entry also counts if it has the original.
-    pub fn knows_original(&self, of: &History, number: u64) -> bool {
+    /// Like [`LedgerHistory::knows`], but an entry that `of` inherited also counts if this cluster
+    /// has the original entry.
+    pub fn knows_original(&self, of: &LedgerHistory, number: u64) -> bool {
         let has_source = |(cluster, last): (&String, &u64)| {
             self.seen.get(cluster).max(self.line.get(cluster)) >= Some(last)
         };
-        // A restore by release 0.3.0 has not noted its sources.
+        // A restore by release 0.3.0 did not record which ledgers it inherited from.
         let has_sources =
             !of.seen.is_empty() && of.seen.iter().filter(|(_, last)| **last > 0).all(has_source);
         self.knows(of, number) || self.has(of, number) || (number <= of.inherited && has_sources)
     }
 
-    /// Whether that entry's change has happened in its own state, and was not only read.
-    pub fn has(&self, of: &History, number: u64) -> bool {
+    /// Whether the entry `number` of the history `of` happened in this cluster's own state, and was
+    /// not only read from a ledger.
+    pub fn has(&self, of: &LedgerHistory, number: u64) -> bool {
         self == of || number <= self.shared_with(of)
     }
 
-    /// The last entry up to which both had the same state.
-    pub(super) fn shared_with(&self, other: &History) -> u64 {
+    /// The last ledger entry up to which both histories had the same state.
+    pub(super) fn shared_with(&self, other: &LedgerHistory) -> u64 {
         let shared = self
             .line
             .iter()

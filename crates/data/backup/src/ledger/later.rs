@@ -1,9 +1,9 @@
-//! Finds the entries that a restored state lacks.
+//! Finds the ledger entries that a restored state lacks.
 //!
-//! Restores make a family of clusters with the same people, and each has its own ledger. That of
-//! the state's cluster always counts. Any other may be that of its successor or of a test, which
-//! only the operator knows. So it needs a decision if it has entries that the state has not seen.
-//! A decision is stored, and then holds for later restores.
+//! Restores make a family of clusters with the same accounts, and each has its own ledger. The
+//! ledger of the state's cluster always counts. Any other may belong to its successor or to a test,
+//! which only the operator knows. So such a ledger needs a decision if it has entries that the
+//! state has not seen. A decision is stored, and then holds for later restores.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,26 +12,28 @@ use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger::{self, Entry, Stages};
 use holdfast_types::{Erasure, Millis, Stamp};
 
-use super::reading::{Copies, Read, Reading};
-use super::{History, Ledger, origin, unreadable};
+use super::reading::{LedgerCopies, LedgerReader, ReadEntries};
+use super::{Ledger, LedgerHistory, origin, unreadable};
 use crate::log_archive::LogFile;
 use crate::{BackupError, Keys, Place};
 
-/// Whose erasures count for a restored state.
+/// Which clusters' erasures are re-applied to a restored state.
 #[derive(Debug, Clone, Default)]
 pub struct Lineage {
     /// The cluster that had the state.
     pub cluster_id: String,
-    /// For clusters that are related to it by restores: whether their erasures count. They do for
-    /// one that has served people, but not for a copy in which someone has tried things out.
+    /// For clusters that are related by restores: whether their erasures are re-applied. They are
+    /// for a cluster that has served real users, but not for a test copy.
     pub relatives: BTreeMap<String, bool>,
-    /// The same from earlier restores. It holds where `relatives` says nothing.
+    /// The decisions of earlier restores. They apply to the clusters that `relatives` does not
+    /// name.
     pub stored: BTreeMap<String, bool>,
 }
 
 impl Lineage {
-    /// All answers for a state with these stages.
-    pub fn answers(&self, stages: &Stages) -> BTreeMap<String, bool> {
+    /// For each related cluster, whether its erasures count. Merges the decisions in `stages`,
+    /// `stored` and `relatives`.
+    pub fn decisions(&self, stages: &Stages) -> BTreeMap<String, bool> {
         let left_out = stages.left_out.iter().map(|cluster| (cluster.clone(), false));
         let mut all: BTreeMap<_, _> = left_out.chain(self.stored.clone()).collect();
         all.remove(&self.cluster_id);
@@ -40,26 +42,27 @@ impl Lineage {
     }
 }
 
-/// How much of the state is at hand. With only its meta family, a reading finds the doubts that are
-/// certain, and keeps only a sample of the entries.
+/// How much of the restored state is available. With only its meta column family, reading the
+/// ledgers finds only the problems that are certain, and keeps only a sample of the entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Known {
+pub enum StateScope {
     /// The whole state.
     All,
-    /// Only its meta family.
+    /// Only the state's meta column family.
     Meta,
-    /// The meta family is that of a backup, and the state is not later than this time.
+    /// Only the meta column family of a backup. The restored state will not be later than this
+    /// time.
     EarlierMeta(Millis),
 }
 
 /// The erasures that came after a state.
 #[derive(Default)]
-pub struct Later {
-    /// In the order in which they happened.
+pub struct LaterErasures {
+    /// The ledger entries, oldest first.
     pub entries: Vec<Entry>,
     /// All erasures until this time are known. `None`: there is no ledger.
     pub known_until: Option<Millis>,
-    /// What is missing or cannot be read.
+    /// Which ledger entries are missing or cannot be read.
     pub gaps: Vec<String>,
     /// Relatives with erasures, about which the [`Lineage`] says nothing.
     pub undecided: Vec<String>,
@@ -69,32 +72,33 @@ pub struct Later {
     has_unencrypted: bool,
     /// By cluster, the last entry that the state or `entries` has.
     pub repeated: BTreeMap<String, u64>,
-    /// The relatives whose erasures do not count.
+    /// The related clusters whose erasures are not re-applied.
     pub left_out: Vec<String>,
-    /// What earlier restores have repeated, if a relative has new entries. It shows which accounts
-    /// are merged there.
-    pub earlier: Vec<(Entry, Arc<History>)>,
+    /// The entries that earlier restores have re-applied, if a relative has new entries. They show
+    /// which accounts are merged in that relative.
+    pub earlier: Vec<(Entry, Arc<LedgerHistory>)>,
     /// The history of the state.
-    pub own: Arc<History>,
-    /// That of each entry from another one.
-    histories: BTreeMap<(Stamp, u64), Arc<History>>,
+    pub own: Arc<LedgerHistory>,
+    /// The history of each entry that was not written in the state's own history, by stamp and
+    /// number.
+    histories: BTreeMap<(Stamp, u64), Arc<LedgerHistory>>,
     /// The other clusters of the family whose ledgers were found.
     pub related: BTreeSet<String>,
     /// The files that `entries` are from, each with the number after which they begin.
     pub sources: Vec<(Ledger, LogFile, u64)>,
 }
 
-/// Why a restore must not go on.
+/// A problem with the ledgers that stops a restore.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Doubt {
-    /// The [`Lineage`] names this cluster in vain.
-    #[error("no place has a ledger that shows cluster {0} to be a relative of the restored one")]
+pub enum LedgerProblem {
+    /// The [`Lineage`] names this cluster, but no ledger shows it to be related.
+    #[error("no backup location has a ledger that shows cluster {0} to be a relative of the restored one")]
     Unrelated(String),
     /// There are keys, so files that are not encrypted were not read.
     #[error("the ledger of erasures is not encrypted, so the key does not prove where it comes from")]
     Unencrypted,
-    /// Entries are missing.
-    #[error("some erasures cannot be repeated, so erased people might come back: {0}")]
+    /// Ledger entries are missing.
+    #[error("some erasures cannot be re-applied, so erased people might come back: {0}")]
     Gaps(String),
     /// The [`Lineage`] must say whether this cluster counts.
     #[error(
@@ -103,37 +107,38 @@ pub enum Doubt {
     Undecided(String),
 }
 
-impl Later {
-    /// Reads from the ledgers in these places what the state in this view lacks.
+impl LaterErasures {
+    /// Reads the entries that the state in this view lacks from the ledgers in these backup
+    /// locations.
     ///
     /// # Errors
-    /// If a place cannot be reached, or the state cannot be read.
+    /// If a backup location cannot be reached, or the state cannot be read.
     pub async fn read(
         places: &[Place],
         lineage: &Lineage,
         view: &dyn View,
         keys: &Keys,
     ) -> Result<Self, BackupError> {
-        Self::read_for(Known::All, places, lineage, view, keys).await
+        Self::read_for(StateScope::All, places, lineage, view, keys).await
     }
 
     pub(crate) async fn read_for(
-        known: Known,
+        known: StateScope,
         places: &[Place],
         lineage: &Lineage,
         view: &dyn View,
         keys: &Keys,
     ) -> Result<Self, BackupError> {
         let (stages, origin) = (ledger::stages(view).map_err(unreadable)?.value, origin(view)?);
-        let answers = lineage.answers(&stages);
+        let answers = lineage.decisions(&stages);
         let left_out = answers.iter().filter(|(_, counts)| !**counts);
-        let mut later = Later {
+        let mut later = LaterErasures {
             repeated: stages.repeated.clone(),
             left_out: left_out.map(|(cluster, _)| cluster.clone()).collect(),
-            own: History::of_state(&lineage.cluster_id, &stages),
-            ..Later::default()
+            own: LedgerHistory::of_state(&lineage.cluster_id, &stages),
+            ..LaterErasures::default()
         };
-        let reading = Reading {
+        let reading = LedgerReader {
             known,
             lineage,
             answers,
@@ -142,9 +147,9 @@ impl Later {
             origin,
             keys,
         };
-        let (mut found, lost) = reading.find(places).await?;
+        let (mut found, lost) = reading.find_ledgers(places).await?;
         let own = found.remove(&lineage.cluster_id).unwrap_or_default();
-        later.add(&lineage.cluster_id, reading.own(&own, &found).await?);
+        later.add(&lineage.cluster_id, reading.read_own(&own, &found).await?);
         let mut unused = lineage.relatives.clone();
         unused.retain(|cluster, counts| {
             let is_own = *counts && *cluster == lineage.cluster_id;
@@ -153,38 +158,38 @@ impl Later {
         for cluster in lost.iter().filter(|one| **one != lineage.cluster_id) {
             found.remove(cluster);
             unused.remove(cluster);
-            if reading.answer(cluster) != Some(false) {
+            if reading.counts(cluster) != Some(false) {
                 later.gaps.push(format!(
-                    "cluster {cluster} has used the place and may be a relative, but its ledger was not found"
+                    "cluster {cluster} has used the backup location and may be a relative, but its ledger was not found"
                 ));
             }
         }
         later.add_relatives(&reading, &found, &mut unused).await?;
         // A backup from before the first realm does not show all relatives.
-        if known == Known::All || reading.origin.is_some() {
+        if known == StateScope::All || reading.origin.is_some() {
             later.unrelated.extend(unused.into_keys());
         }
         later.entries.sort_by_key(|entry| entry.stamp);
-        later.recall(&reading, &found).await?;
+        later.read_earlier(&reading, &found).await?;
         Ok(later)
     }
 
-    /// Reads the ledgers that count, and notes those that need a decision. Removes all from
-    /// `unused` for which an answer makes sense.
+    /// Reads the ledgers of related clusters that count, and records those that need a decision.
+    /// Removes each cluster from `unused` for which a decision makes sense.
     async fn add_relatives(
         &mut self,
-        reading: &Reading<'_>,
-        found: &BTreeMap<String, Copies>,
+        reading: &LedgerReader<'_>,
+        found: &BTreeMap<String, LedgerCopies>,
         unused: &mut BTreeMap<String, bool>,
     ) -> Result<(), BackupError> {
         for (cluster, copies) in found {
-            let (is_named, counts) = (unused.remove(cluster).is_some(), reading.answer(cluster));
+            let (is_named, counts) = (unused.remove(cluster).is_some(), reading.counts(cluster));
             if counts == Some(false) {
                 continue;
             }
-            let Some(mut read) = reading.relative(cluster, copies).await? else {
+            let Some(mut read) = reading.read_relative(cluster, copies).await? else {
                 self.unrelated
-                    .extend((is_named && reading.known == Known::All).then(|| cluster.clone()));
+                    .extend((is_named && reading.known == StateScope::All).then(|| cluster.clone()));
                 continue;
             };
             self.related.insert(cluster.clone());
@@ -199,11 +204,11 @@ impl Later {
                 }
             }
             if counts.is_some() {
-                read.history = Some(History::of_ledger(cluster, &end));
+                read.history = Some(LedgerHistory::of_ledger(cluster, &end));
                 self.add(cluster, read);
             } else if read.gaps.is_empty() && read.entries.iter().all(|one| one.erasure == Erasure::Replaced)
             {
-                // It may still run, so the new cluster watches its ledger.
+                // The relative may still run, so the new cluster watches its ledger.
                 self.repeated.insert(cluster.clone(), read.last);
             } else {
                 self.undecided.push(cluster.clone());
@@ -212,13 +217,13 @@ impl Later {
         Ok(())
     }
 
-    /// Reads [`Later::earlier`].
-    async fn recall(
+    /// Reads [`LaterErasures::earlier`].
+    async fn read_earlier(
         &mut self,
-        reading: &Reading<'_>,
-        found: &BTreeMap<String, Copies>,
+        reading: &LedgerReader<'_>,
+        found: &BTreeMap<String, LedgerCopies>,
     ) -> Result<(), BackupError> {
-        if self.histories.is_empty() || reading.known != Known::All {
+        if self.histories.is_empty() || reading.known != StateScope::All {
             return Ok(());
         }
         for (cluster, copies) in found {
@@ -226,12 +231,12 @@ impl Later {
             else {
                 continue;
             };
-            let history = History::of_ledger(cluster, end);
+            let history = LedgerHistory::of_ledger(cluster, end);
             let shared = self.own.shared_with(&history).max(end.inherited);
             if shared >= *repeated || self.left_out.contains(cluster) {
                 continue;
             }
-            let mut read = reading.after(cluster, copies, shared).await?;
+            let mut read = reading.read_after(cluster, copies, shared).await?;
             read.gaps.retain(|gap| !self.gaps.contains(gap));
             self.gaps.extend(read.gaps);
             self.has_unencrypted |= read.has_unencrypted;
@@ -242,20 +247,20 @@ impl Later {
         Ok(())
     }
 
-    /// The first reason why a restore must not go on. `accepts_gaps` is the operator's decision.
-    pub fn doubt(&self, accepts_gaps: bool) -> Option<Doubt> {
+    /// The first problem that stops the restore. `accepts_gaps` is the operator's decision.
+    pub fn doubt(&self, accepts_gaps: bool) -> Option<LedgerProblem> {
         if let Some(cluster) = self.unrelated.first() {
-            Some(Doubt::Unrelated(cluster.clone()))
+            Some(LedgerProblem::Unrelated(cluster.clone()))
         } else if self.has_unencrypted {
-            Some(Doubt::Unencrypted)
+            Some(LedgerProblem::Unencrypted)
         } else if !self.gaps.is_empty() && !accepts_gaps {
-            Some(Doubt::Gaps(self.gaps.join("; ")))
+            Some(LedgerProblem::Gaps(self.gaps.join("; ")))
         } else {
-            self.undecided.first().cloned().map(Doubt::Undecided)
+            self.undecided.first().cloned().map(LedgerProblem::Undecided)
         }
     }
 
-    /// Whether a restore has anything to repeat.
+    /// Whether a restore has any erasure to re-apply.
     pub fn has_changes(&self) -> bool {
         self.entries
             .iter()
@@ -263,13 +268,13 @@ impl Later {
     }
 
     /// The history in which an entry was written.
-    pub fn history_of(&self, entry: &Entry) -> &Arc<History> {
+    pub fn history_of(&self, entry: &Entry) -> &Arc<LedgerHistory> {
         self.histories
             .get(&(entry.stamp, entry.number))
             .unwrap_or(&self.own)
     }
 
-    fn add(&mut self, cluster: &str, read: Read) {
+    fn add(&mut self, cluster: &str, read: ReadEntries) {
         if let Some(history) = &read.history {
             let keys = read.entries.iter().map(|entry| (entry.stamp, entry.number));
             self.histories.extend(keys.map(|key| (key, history.clone())));

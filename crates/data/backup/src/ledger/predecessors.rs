@@ -1,4 +1,4 @@
-//! Notices erasures that a restore has missed because a related cluster went on.
+//! Detects erasures that a restore has missed because a related cluster kept running.
 
 use std::collections::BTreeMap;
 
@@ -8,16 +8,16 @@ use holdfast_types::Erasure;
 use super::Ledger;
 use crate::{BackupError, Keys, Place};
 
-/// How far a leader has read the ledgers that the restores of its cluster have dealt with.
+/// How far the leader has read the ledgers of the related clusters that its restores re-applied.
 #[derive(Debug, Default)]
-pub struct Predecessors(BTreeMap<String, Watched>);
+pub struct Predecessors(BTreeMap<String, LedgerCursor>);
 
 impl Predecessors {
     /// The id of a cluster whose ledger has entries that the restore did not know.
     ///
     /// # Errors
-    /// If the place cannot be reached.
-    pub async fn with_news<'s>(
+    /// If the backup location cannot be reached.
+    pub async fn find_missed<'s>(
         &mut self,
         place: &Place,
         stages: &'s Stages,
@@ -39,9 +39,9 @@ impl Predecessors {
 }
 
 impl Ledger {
-    /// Whether its cluster has done anything that a restore would repeat.
+    /// Whether this ledger's cluster has done anything that a restore would re-apply.
     pub(crate) async fn has_own_changes(&self, keys: &Keys) -> Result<bool, BackupError> {
-        let mut watched = Watched {
+        let mut watched = LedgerCursor {
             harmless: self.end().await?.map_or(0, |end| end.inherited),
             has_news: false,
         };
@@ -50,19 +50,19 @@ impl Ledger {
 }
 
 #[derive(Debug, Default)]
-struct Watched {
-    /// The entries up to this one need no repeating.
+struct LedgerCursor {
+    /// The entries up to this number need not be re-applied.
     harmless: u64,
     has_news: bool,
 }
 
-impl Watched {
-    /// Whether there is a new entry that a restore would repeat, or one that cannot be read.
+impl LedgerCursor {
+    /// Whether there is a new entry that a restore would re-apply, or one that cannot be read.
     async fn read(&mut self, ledger: &Ledger, keys: &Keys) -> Result<bool, BackupError> {
         let last = match ledger.end().await {
             Ok(Some(end)) if end.last > self.harmless => end.last,
             Ok(_) => return Ok(false),
-            // Only the files can tell.
+            // The end marker is damaged, so only the files show how far the ledger goes.
             Err(BackupError::LedgerGap(_)) => 0,
             Err(error) => return Err(error),
         };
@@ -71,7 +71,7 @@ impl Watched {
                 continue;
             }
             let entries = match ledger.read(&file, keys).await {
-                Err(error) if error.trouble().is_some() && !error.is_of_one_backup() => return Err(error),
+                Err(error) if error.fault().is_some() && !error.affects_one_backup() => return Err(error),
                 Ok(entries) if file.first <= self.harmless + 1 => entries,
                 _ => return Ok(true),
             };

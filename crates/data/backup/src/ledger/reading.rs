@@ -1,5 +1,5 @@
-//! Finds the ledgers of a family, and reads from each what a state lacks. These are the rules for
-//! clusters that ran side by side, or were put back from copies.
+//! Finds the ledgers of related clusters, and reads from each what a state lacks. This covers
+//! clusters that ran side by side, or were rolled back to copies of their data directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,21 +10,24 @@ use holdfast_storage::schema::ledger::{self, Entry, Stages};
 use holdfast_storage::schema::realm;
 use holdfast_types::{Erasure, Millis, Stamp};
 
-use super::{DIRECTORY, END, End, History, Known, Ledger, Lineage, has, stamp_of, unreadable};
+use super::{
+    DIRECTORY, END_FILE, EndMarker, Ledger, LedgerHistory, Lineage, StateScope, has_entry, stamp_of,
+    unreadable,
+};
 use crate::log_archive::LogFile;
 use crate::{BackupError, Keys, Place};
 
-/// What all places have of one cluster's ledger.
+/// The copies of one cluster's ledger in all backup locations.
 #[derive(Default)]
-pub(super) struct Copies {
-    pub(super) ends: Vec<End>,
-    /// Sorted.
+pub(super) struct LedgerCopies {
+    pub(super) ends: Vec<EndMarker>,
+    /// The ledger files, sorted by their first entry.
     pub(super) files: Vec<(LogFile, Ledger)>,
-    /// Why entries may be missing that neither a name nor an end shows.
+    /// Why entries may be missing although no file name or end marker shows a gap.
     pub(super) gaps: Vec<String>,
 }
 
-impl Copies {
+impl LedgerCopies {
     fn last(&self) -> u64 {
         let ends = self.ends.iter().map(|end| end.last);
         ends.chain(self.files.iter().map(|(file, _)| file.last))
@@ -32,7 +35,7 @@ impl Copies {
             .unwrap_or(0)
     }
 
-    /// A state of this time has no later entry. A file has all entries until its time.
+    /// The last entry that a state of this time can have. Each file has all entries up to its time.
     fn last_until(&self, time: Millis) -> u64 {
         let files = || self.files.iter().map(|(file, _)| file);
         let Some(next) = files().map(|file| file.time).filter(|one| *one > time).min() else {
@@ -48,11 +51,11 @@ impl Copies {
 
 /// What was read of one cluster's ledger.
 #[derive(Default)]
-pub(super) struct Read {
+pub(super) struct ReadEntries {
     pub(super) entries: Vec<Entry>,
     pub(super) sources: Vec<(Ledger, LogFile, u64)>,
     /// `None`: the entries continue the history of the state.
-    pub(super) history: Option<Arc<History>>,
+    pub(super) history: Option<Arc<LedgerHistory>>,
     /// The number up to which the ledger goes.
     pub(super) last: u64,
     pub(super) known_until: Option<Millis>,
@@ -60,8 +63,8 @@ pub(super) struct Read {
     pub(super) has_unencrypted: bool,
 }
 
-impl Read {
-    fn lacks(&mut self, cluster: &str, from: u64, to: u64, cause: Option<BackupError>) {
+impl ReadEntries {
+    fn add_gap(&mut self, cluster: &str, from: u64, to: u64, cause: Option<BackupError>) {
         if from <= to && !planted!("gap-in-the-ledger-ignored") {
             self.has_unencrypted |= matches!(cause, Some(BackupError::Unencrypted(_)));
             let why = cause.map_or_else(String::new, |error| format!(" ({error})"));
@@ -72,8 +75,8 @@ impl Read {
     }
 }
 
-pub(super) struct Reading<'r> {
-    pub(super) known: Known,
+pub(super) struct LedgerReader<'r> {
+    pub(super) known: StateScope,
     pub(super) lineage: &'r Lineage,
     pub(super) answers: BTreeMap<String, bool>,
     pub(super) view: &'r dyn View,
@@ -82,24 +85,24 @@ pub(super) struct Reading<'r> {
     pub(super) keys: &'r Keys,
 }
 
-impl Reading<'_> {
+impl LedgerReader<'_> {
     /// Whether the erasures of this cluster count.
-    pub(super) fn answer(&self, cluster: &str) -> Option<bool> {
+    pub(super) fn counts(&self, cluster: &str) -> Option<bool> {
         self.answers.get(cluster).copied()
     }
 
     /// Whether this is the state's cluster, or one of its ancestors.
-    fn is_of_line(&self, cluster: &String) -> bool {
+    fn is_in_lineage(&self, cluster: &String) -> bool {
         *cluster == self.lineage.cluster_id || self.stages.ancestors.contains(cluster)
     }
 
-    fn is_related(&self, cluster: &String, end: &End) -> bool {
+    fn is_related(&self, cluster: &String, end: &EndMarker) -> bool {
         let shares_origin = end.origin.is_some() && end.origin == self.origin;
         let shares_ancestor = end
             .ancestors
             .iter()
             .chain([cluster])
-            .any(|one| self.is_of_line(one));
+            .any(|one| self.is_in_lineage(one));
         shares_origin || (shares_ancestor && !end.has_other_origin(self.origin.as_ref()))
     }
 
@@ -107,15 +110,15 @@ impl Reading<'_> {
     /// has. Its own ledger does not have them.
     pub(super) fn missing_sources<'e>(
         &self,
-        end: &'e End,
-        found: &BTreeMap<String, Copies>,
+        end: &'e EndMarker,
+        found: &BTreeMap<String, LedgerCopies>,
     ) -> BTreeSet<&'e String> {
         let mut missing = BTreeSet::from_iter(&end.ancestors);
         missing.retain(|one| {
-            !self.is_of_line(one) && !found.contains_key(*one) && !self.stages.repeated.contains_key(*one)
+            !self.is_in_lineage(one) && !found.contains_key(*one) && !self.stages.repeated.contains_key(*one)
         });
         for (source, last) in &end.repeated {
-            let is_enough = |copies: &Copies| copies.last() >= *last;
+            let is_enough = |copies: &LedgerCopies| copies.last() >= *last;
             let known = self.stages.repeated.get(source).copied().unwrap_or(0);
             if *source != self.lineage.cluster_id
                 && known < *last
@@ -127,31 +130,32 @@ impl Reading<'_> {
         missing
     }
 
-    /// The gaps that a relative shows in the ledgers of other relatives that were put back.
-    async fn lost_forks(
+    /// The gaps that `relative` reveals in the ledgers of other related clusters that were rolled
+    /// back.
+    async fn fork_gaps(
         &self,
         relative: &str,
-        found: &BTreeMap<String, Copies>,
+        found: &BTreeMap<String, LedgerCopies>,
     ) -> Result<Vec<String>, BackupError> {
         let mut gaps = Vec::new();
         let Some(end) = found.get(relative).and_then(|copies| copies.ends.first()) else {
             return Ok(gaps);
         };
-        // It was a test, or an earlier restore has judged it.
-        if self.answer(relative) == Some(false) || self.stages.repeated.contains_key(relative) {
+        // The relative was a test, or an earlier restore has already checked it.
+        if self.counts(relative) == Some(false) || self.stages.repeated.contains_key(relative) {
             return Ok(gaps);
         }
         for (source, &stamp) in &end.fork_stamps {
             let (Some(&number), Some(copies)) = (end.forks.get(source), found.get(source)) else {
                 continue;
             };
-            if self.answer(source) == Some(false)
+            if self.counts(source) == Some(false)
                 || copies.ends.iter().all(|end| number <= end.inherited)
                 || stamp_of(self.view, number)? == stamp
             {
                 continue;
             }
-            let read = self.after(source, copies, number - 1).await?;
+            let read = self.read_after(source, copies, number - 1).await?;
             let differs = |entry: &Entry| entry.number == number && entry.stamp.0 != stamp;
             if number > copies.last() || read.entries.iter().any(differs) {
                 gaps.push(format!(
@@ -162,19 +166,19 @@ impl Reading<'_> {
         Ok(gaps)
     }
 
-    /// The ledgers by cluster, without those that are known to be about other people. Also the
-    /// clusters that have reserved a place, but have no ledger in any.
-    pub(super) async fn find(
+    /// The ledgers by cluster, without those of unrelated clusters. Also returns the clusters that
+    /// have reserved their id in a backup location, but have no ledger in any.
+    pub(super) async fn find_ledgers(
         &self,
         places: &[Place],
-    ) -> Result<(BTreeMap<String, Copies>, BTreeSet<String>), BackupError> {
-        let mut found: BTreeMap<String, Copies> = BTreeMap::new();
+    ) -> Result<(BTreeMap<String, LedgerCopies>, BTreeSet<String>), BackupError> {
+        let mut found: BTreeMap<String, LedgerCopies> = BTreeMap::new();
         let mut lost = BTreeSet::new();
         for place in places {
-            lost.extend(place.founded().await?);
+            lost.extend(place.reserved_ids().await?);
         }
         for place in places {
-            for cluster in place.named(DIRECTORY).await? {
+            for cluster in place.subdirectories(DIRECTORY).await? {
                 let ledger = Ledger::new(place, &cluster);
                 let end = match ledger.end().await {
                     Ok(Some(end)) if self.is_related(&cluster, &end) => Ok(end),
@@ -183,7 +187,7 @@ impl Reading<'_> {
                         continue;
                     }
                     Ok(None) => Err(format!(
-                        "the ledger of cluster {cluster} lacks {END}, and may lack its newest entries"
+                        "the ledger of cluster {cluster} lacks {END_FILE}, and may lack its newest entries"
                     )),
                     Err(BackupError::LedgerGap(why)) => Err(why),
                     Err(error) => return Err(error),
@@ -207,52 +211,53 @@ impl Reading<'_> {
     }
 
     /// Reads the ledger of the state's own cluster. Its relatives show how long it must be.
-    pub(super) async fn own(
+    pub(super) async fn read_own(
         &self,
-        copies: &Copies,
-        relatives: &BTreeMap<String, Copies>,
-    ) -> Result<Read, BackupError> {
+        copies: &LedgerCopies,
+        relatives: &BTreeMap<String, LedgerCopies>,
+    ) -> Result<ReadEntries, BackupError> {
         let (cluster, last) = (
             &self.lineage.cluster_id,
             ledger::last(self.view).map_err(unreadable)?,
         );
-        if self.known != Known::All {
+        if self.known != StateScope::All {
             let last = match self.known {
-                Known::EarlierMeta(time) => last.max(copies.last_until(time)),
+                StateScope::EarlierMeta(time) => last.max(copies.last_until(time)),
                 _ => last,
             };
-            let mut read = self.after(cluster, copies, last).await?;
-            read.gaps.extend(self.lost_end(copies));
+            let mut read = self.read_after(cluster, copies, last).await?;
+            read.gaps.extend(self.truncation(copies));
             return Ok(read);
         }
-        // A cluster that was put back from copies has used numbers again, but has recorded none.
+        // A cluster that was rolled back has reused entry numbers, but has copied none of those
+        // entries.
         let certain = self.stages.recorded.max(self.stages.inherited).min(last);
-        let mut read = self.after(cluster, copies, certain).await?;
+        let mut read = self.read_after(cluster, copies, certain).await?;
         let mut has_forked = false;
         for end in copies.ends.iter().filter(|end| end.last <= last) {
             has_forked |= stamp_of(self.view, end.last)? != end.last_stamp;
         }
         for entry in std::mem::take(&mut read.entries) {
-            if entry.number > last || !has(self.view, &entry)? {
+            if entry.number > last || !has_entry(self.view, &entry)? {
                 has_forked |= entry.number <= last;
                 read.entries.push(entry);
             }
         }
         if has_forked {
-            read.history = Some(History::of_state(cluster, &self.stages).forked_after(certain));
+            read.history = Some(LedgerHistory::of_state(cluster, &self.stages).forked_after(certain));
         } else {
-            // The ledger need not have what the state has.
+            // A gap among the entries that the state already has does not matter.
             if !read.gaps.is_empty() {
-                read = self.after(cluster, copies, last).await?;
+                read = self.read_after(cluster, copies, last).await?;
             }
             read.last = read.last.max(last);
         }
-        read.gaps.extend(self.lost_end(copies));
+        read.gaps.extend(self.truncation(copies));
         for (relative, of_relative) in relatives {
-            read.gaps.extend(self.lost_forks(relative, relatives).await?);
-            let fork = |end: &End| Some((*end.forks.get(cluster)?, *end.fork_stamps.get(cluster)?));
+            read.gaps.extend(self.fork_gaps(relative, relatives).await?);
+            let fork = |end: &EndMarker| Some((*end.forks.get(cluster)?, *end.fork_stamps.get(cluster)?));
             if let Some((number, stamp)) = of_relative.ends.iter().find_map(fork)
-                && self.answer(relative) != Some(false)
+                && self.counts(relative) != Some(false)
                 && stamp_of(self.view, number)? != stamp
                 && !read.entries.iter().any(|entry| entry.stamp.0 == stamp)
             {
@@ -260,7 +265,7 @@ impl Reading<'_> {
                     "cluster {relative} has taken over erasures that the ledger of cluster {cluster} lacks"
                 ));
             }
-            // Even a test shows how far this cluster's own entries went.
+            // Even a test copy shows how far this cluster's own entries went.
             let inherited = of_relative
                 .ends
                 .iter()
@@ -276,12 +281,13 @@ impl Reading<'_> {
         Ok(read)
     }
 
-    /// The gap if the state's own ledger is shorter than the state has seen it.
-    fn lost_end(&self, copies: &Copies) -> Option<String> {
+    /// Describes the gap if the stored ledger of the state's cluster is shorter than the state has
+    /// recorded.
+    fn truncation(&self, copies: &LedgerCopies) -> Option<String> {
         let (cluster, recorded) = (&self.lineage.cluster_id, self.stages.recorded);
         if copies.ends.is_empty() && copies.gaps.is_empty() {
             return (self.stages.is_kept || recorded > 0)
-                .then(|| format!("cluster {cluster} kept a ledger, but no place has it"));
+                .then(|| format!("cluster {cluster} kept a ledger, but no backup location has it"));
         }
         (copies.last() < recorded).then(|| {
             format!(
@@ -291,14 +297,14 @@ impl Reading<'_> {
         })
     }
 
-    /// Reads the ledger of another cluster. `None`: it turns out to be about other people.
-    pub(super) async fn relative(
+    /// Reads the ledger of another cluster. `None`: that cluster turns out to be unrelated.
+    pub(super) async fn read_relative(
         &self,
         cluster: &String,
-        copies: &Copies,
-    ) -> Result<Option<Read>, BackupError> {
+        copies: &LedgerCopies,
+    ) -> Result<Option<ReadEntries>, BackupError> {
         if let Some(repeated) = self.stages.repeated.get(cluster) {
-            return self.after(cluster, copies, *repeated).await.map(Some);
+            return self.read_after(cluster, copies, *repeated).await.map(Some);
         }
         let first_file = copies.files.first().map(|(file, _)| file.first.saturating_sub(1));
         let inherited = copies
@@ -307,10 +313,11 @@ impl Reading<'_> {
             .map(|end| end.inherited)
             .or(first_file)
             .unwrap_or(0);
-        if self.is_of_line(cluster) {
-            // Release 0.3.0 has restored the state. It gave each repeated entry its original time.
+        if self.is_in_lineage(cluster) {
+            // Release 0.3.0 has restored the state. It gave each re-applied entry its original
+            // time.
             let until = match self.known {
-                Known::All => Stamp(stamp_of(self.view, self.stages.inherited)?).millis(),
+                StateScope::All => Stamp(stamp_of(self.view, self.stages.inherited)?).millis(),
                 _ => Millis(u64::MAX),
             };
             let ends = copies
@@ -320,13 +327,13 @@ impl Reading<'_> {
             let files = copies.files.iter().map(|(file, _)| (file.last, file.time));
             let seen = ends.chain(files).filter(|(_, time)| *time <= until).max();
             let mut read = self
-                .after(cluster, copies, seen.map_or(inherited, |(last, _)| last))
+                .read_after(cluster, copies, seen.map_or(inherited, |(last, _)| last))
                 .await?;
             read.entries.retain(|entry| entry.stamp.millis() > until);
             return Ok(Some(read));
         }
-        let read = self.after(cluster, copies, inherited).await?;
-        // Without its end, only the entries show whose people a ledger is about.
+        let read = self.read_after(cluster, copies, inherited).await?;
+        // Without an end marker, only the entries show whether the ledger's cluster is related.
         if copies.ends.is_empty() && read.gaps == copies.gaps {
             let realms: Vec<_> = realm::all(self.view)
                 .collect::<Result<_, _>>()
@@ -337,17 +344,17 @@ impl Reading<'_> {
         Ok(Some(read))
     }
 
-    /// Reads the entries after this number.
-    pub(super) async fn after(
+    /// Reads a cluster's ledger entries after the number `last`.
+    pub(super) async fn read_after(
         &self,
         cluster: &str,
-        copies: &Copies,
+        copies: &LedgerCopies,
         mut last: u64,
-    ) -> Result<Read, BackupError> {
-        let mut read = Read {
+    ) -> Result<ReadEntries, BackupError> {
+        let mut read = ReadEntries {
             last: copies.last().max(last),
             gaps: copies.gaps.clone(),
-            ..Read::default()
+            ..ReadEntries::default()
         };
         let mut cause = None;
         for (file, ledger) in &copies.files {
@@ -355,15 +362,15 @@ impl Reading<'_> {
                 continue;
             }
             match ledger.read(file, self.keys).await {
-                Err(error) if error.trouble().is_some() && !error.is_of_one_backup() => return Err(error),
+                Err(error) if error.fault().is_some() && !error.affects_one_backup() => return Err(error),
                 Err(_) if matches!(cause, Some(BackupError::Unencrypted(_))) => {}
                 // Another file may have the same entries.
                 Err(error) => cause = Some(error),
                 Ok(found) => {
-                    read.lacks(cluster, last + 1, file.first - 1, cause.take());
+                    read.add_gap(cluster, last + 1, file.first - 1, cause.take());
                     let mut new = found.into_iter().filter(|entry| entry.number > last);
                     match self.known {
-                        Known::All => read.entries.extend(new),
+                        StateScope::All => read.entries.extend(new),
                         _ if read.entries.is_empty() => {
                             read.entries
                                 .extend(new.find(|entry| entry.erasure != Erasure::Replaced));
@@ -375,7 +382,7 @@ impl Reading<'_> {
                 }
             }
         }
-        read.lacks(cluster, last + 1, read.last, cause);
+        read.add_gap(cluster, last + 1, read.last, cause);
         let times = copies.ends.iter().map(|end| Millis(end.time_ms));
         read.known_until = times
             .chain(read.entries.last().map(|entry| entry.stamp.millis()))

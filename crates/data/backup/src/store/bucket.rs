@@ -11,15 +11,16 @@ use object_store::client::HttpError;
 use object_store::path::Path;
 use object_store::{Certificate, ClientOptions, Error, ObjectStore, RetryConfig};
 
-use super::patience::ATTEMPT;
 use super::real::{Medium, causes, describe};
-use super::{Client, Opened, Variables, Versions};
-use crate::error::{StoreError, Trouble};
+use super::retry::ATTEMPT_TIMEOUT;
+use super::{Backend, Client, Variables, Versioning};
+use crate::error::{Fault, StoreError};
 
 /// Makes the clients for a URL, without a connection.
 type Connect = fn(&str, &Settings<'_>) -> Result<Clients, String>;
 
-/// How the URLs of each service begin, and how the names of its variables do.
+/// For each storage service: its URL scheme, the prefix of its environment variables, and its
+/// client constructor.
 const SERVICES: [(&str, &str, Connect); 3] = [
     ("s3://", "AWS_", s3::connect),
     ("gs://", "GOOGLE_", google::connect),
@@ -27,27 +28,27 @@ const SERVICES: [(&str, &str, Connect); 3] = [
 ];
 
 /// What the codes of errors mean, where the HTTP status does not say it.
-const CODES: [(&str, Trouble); 18] = [
-    ("BlobArchived", Trouble::Cold),
-    ("BlobBeingRehydrated", Trouble::Cold),
-    ("BlobImmutableDueToPolicy", Trouble::Denied),
-    ("BlobImmutableDueToLegalHold", Trouble::Denied),
-    ("InvalidObjectState", Trouble::Cold),
-    ("SlowDown", Trouble::Passing),
-    ("InternalError", Trouble::Passing),
-    // The service that gives out temporary credentials sends these with the status 400.
-    ("IDPCommunicationError", Trouble::Passing),
-    ("Throttling", Trouble::Passing),
-    ("RequestLimitExceeded", Trouble::Passing),
+const ERROR_CODES: [(&str, Fault); 18] = [
+    ("BlobArchived", Fault::Cold),
+    ("BlobBeingRehydrated", Fault::Cold),
+    ("BlobImmutableDueToPolicy", Fault::Denied),
+    ("BlobImmutableDueToLegalHold", Fault::Denied),
+    ("InvalidObjectState", Fault::Cold),
+    ("SlowDown", Fault::Transient),
+    ("InternalError", Fault::Transient),
+    // The service for temporary credentials sends these codes with the status 400.
+    ("IDPCommunicationError", Fault::Transient),
+    ("Throttling", Fault::Transient),
+    ("RequestLimitExceeded", Fault::Transient),
     // The request was slow or was damaged on its way.
-    ("RequestTimeout", Trouble::Passing),
-    ("IncompleteBody", Trouble::Passing),
-    ("BadDigest", Trouble::Passing),
-    ("XAmzContentSHA256Mismatch", Trouble::Passing),
-    ("AccessDenied", Trouble::Denied),
-    ("ExpiredToken", Trouble::Denied),
-    ("InvalidToken", Trouble::Denied),
-    ("InvalidAccessKeyId", Trouble::Denied),
+    ("RequestTimeout", Fault::Transient),
+    ("IncompleteBody", Fault::Transient),
+    ("BadDigest", Fault::Transient),
+    ("XAmzContentSHA256Mismatch", Fault::Transient),
+    ("AccessDenied", Fault::Denied),
+    ("ExpiredToken", Fault::Denied),
+    ("InvalidToken", Fault::Denied),
+    ("InvalidAccessKeyId", Fault::Denied),
 ];
 
 /// A bucket that was opened.
@@ -56,17 +57,17 @@ pub(super) struct Bucket {
     credentials_hint: &'static str,
 }
 
-/// The parts of [`Opened`] that depend on the service.
+/// The parts of [`Backend`] that depend on the service.
 struct Clients {
     client: Client,
     basic_client: Option<Client>,
-    versions: Versions,
+    versions: Versioning,
     /// What to add to a failure that the credentials may have caused.
     credentials_hint: &'static str,
 }
 
 /// Opens `SCHEME://BUCKET/PREFIX`, without a connection.
-pub(super) fn open(url: &str, variables: &Variables) -> Result<Opened, String> {
+pub(super) fn open(url: &str, variables: &Variables) -> Result<Backend, String> {
     let service = SERVICES.into_iter().find(|(scheme, ..)| url.starts_with(scheme));
     let (scheme, prefix, connect) = service.ok_or(
         "it is neither a folder nor a bucket of the form s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX",
@@ -80,7 +81,7 @@ pub(super) fn open(url: &str, variables: &Variables) -> Result<Opened, String> {
         credentials_hint,
     } = connect(url, &Settings { prefix, variables })?;
     let root = url[scheme.len()..].split_once('/').map_or("", |(_, root)| root);
-    Ok(Opened {
+    Ok(Backend {
         client,
         basic_client,
         versions,
@@ -92,7 +93,8 @@ pub(super) fn open(url: &str, variables: &Variables) -> Result<Opened, String> {
     })
 }
 
-/// `Store::ask` repeats requests, for longer and in more cases than object_store would.
+/// Disables the retries of object_store. `Store::retry` retries instead, for longer and in more
+/// cases.
 fn no_retries() -> RetryConfig {
     RetryConfig {
         max_retries: 0,
@@ -121,26 +123,28 @@ impl Settings<'_> {
         ["1", "true", "on", "yes", "y"].contains(&value.as_str())
     }
 
-    /// Those that object_store knows. A value that was read from a file often ends with a newline.
-    fn known<K: FromStr>(&self) -> impl Iterator<Item = (K, &str)> {
+    /// The variables that object_store knows, with trimmed values. A value that was read from a
+    /// file often ends with a newline.
+    fn config_pairs<K: FromStr>(&self) -> impl Iterator<Item = (K, &str)> {
         self.variables.keys().filter_map(|name| {
             let value = self.get(name.strip_prefix(self.prefix)?)?;
             Some((name.to_ascii_lowercase().parse().ok()?, value.trim()))
         })
     }
 
-    /// No answer shows whether a bucket has soft delete, so only its owner can rule that out.
-    fn versions_or(&self, without_soft_delete: Versions) -> Versions {
+    /// No response shows whether a bucket has soft delete. So it is assumed, unless its owner sets
+    /// `DELETES_ARE_FINAL`.
+    fn versions_or(&self, without_soft_delete: Versioning) -> Versioning {
         match self.is_on("DELETES_ARE_FINAL") {
             true => without_soft_delete,
-            false => Versions::Assumed,
+            false => Versioning::Assumed,
         }
     }
 
-    /// The time limit, and whom the client trusts. `endpoints` are the variables that may name the
+    /// The client's timeout and trusted CAs. `endpoints` are the variables that may name the
     /// server. With `has_keys`, no other server is asked for credentials.
     fn client_options(&self, endpoints: &[&str], has_keys: bool) -> Result<ClientOptions, String> {
-        let (prefix, mut options) = (self.prefix, ClientOptions::new().with_timeout(ATTEMPT));
+        let (prefix, mut options) = (self.prefix, ClientOptions::new().with_timeout(ATTEMPT_TIMEOUT));
         if let Some((name, endpoint)) = endpoints.iter().find_map(|name| Some((name, self.get(name)?))) {
             let scheme = reqwest::Url::parse(endpoint).map(|url| url.scheme().to_owned());
             match scheme.as_deref() {
@@ -190,56 +194,56 @@ impl Settings<'_> {
 }
 
 impl Bucket {
-    /// What the failure of a request means.
-    pub(super) fn explain(&self, error: &Error) -> StoreError {
+    /// Classifies the error of a request, and adds a hint.
+    pub(super) fn classify(&self, error: &Error) -> StoreError {
         let why = describe(error);
         let is_unreachable = causes(error)
             .filter_map(|cause| cause.downcast_ref::<reqwest::Error>())
             .any(reqwest::Error::is_connect);
-        let trouble = if why.contains("invalid peer certificate") {
-            Trouble::Refused
+        let fault = if why.contains("invalid peer certificate") {
+            Fault::Refused
         } else if is_unreachable {
-            Trouble::Unreachable
+            Fault::Unreachable
         } else if causes(error).any(|cause| cause.is::<HttpError>()) {
-            Trouble::Passing
+            Fault::Transient
         } else {
-            of_answer(&why)
+            parse_fault(&why)
         };
-        let advice = match trouble {
-            Trouble::Cold => "; the file is in cold storage, so ask the bucket to restore it first",
-            Trouble::Refused if why.contains("invalid peer certificate") => &format!(
-                "; {}CA_BUNDLE names a PEM file with the authorities to trust",
+        let advice = match fault {
+            Fault::Cold => "; the file is in cold storage, so ask the bucket to restore it first",
+            Fault::Refused if why.contains("invalid peer certificate") => &format!(
+                "; {}CA_BUNDLE names a PEM file with the CAs to trust",
                 self.prefix
             ),
-            Trouble::Unreachable | Trouble::Denied | Trouble::Refused => self.credentials_hint,
+            Fault::Unreachable | Fault::Denied | Fault::Refused => self.credentials_hint,
             _ => "",
         };
-        StoreError::new(trouble, why + advice)
+        StoreError::new(fault, why + advice)
     }
 }
 
-/// What an answer means. object_store keeps the type with the status private, so it is read from
-/// the text.
-fn of_answer(text: &str) -> Trouble {
+/// Classifies an error response. object_store keeps the type with the HTTP status private, so the
+/// status is parsed from the text.
+fn parse_fault(text: &str) -> Fault {
     // The second form is for one of the files of a bulk delete.
     let has = |code: &str| {
         let forms = [format!("<Code>{code}</Code>"), format!("(code: {code})")];
         forms.iter().any(|form| text.contains(form))
     };
-    if let Some((_, trouble)) = CODES.iter().find(|(code, _)| has(code)) {
-        return *trouble;
+    if let Some((_, fault)) = ERROR_CODES.iter().find(|(code, _)| has(code)) {
+        return *fault;
     }
     // Azure gives each file of a bulk delete a status.
     let status = text
         .split_once("non-2xx status code: ")
         .or(text.split_once("(code: "));
     match status.and_then(|(_, rest)| rest.get(..3)?.parse::<u16>().ok()) {
-        Some(401 | 403) => Trouble::Denied,
-        Some(501 | 505) => Trouble::Refused,
-        Some(408 | 409 | 429 | 500..) => Trouble::Passing,
+        Some(401 | 403) => Fault::Denied,
+        Some(501 | 505) => Fault::Refused,
+        Some(408 | 409 | 429 | 500..) => Fault::Transient,
         // A proxy in trouble may answer with a page of its own, or with half of the answer.
-        None if text.contains("Got invalid") => Trouble::Passing,
-        _ => Trouble::Refused,
+        None if text.contains("Got invalid") => Fault::Transient,
+        _ => Fault::Refused,
     }
 }
 
@@ -249,29 +253,29 @@ mod tests {
 
     #[test]
     fn passing_errors_are_recognised_whatever_their_status() {
-        for (text, trouble) in [
+        for (text, fault) in [
             (
                 "Bulk delete request failed for key a: Server Busy (code: 503)",
-                Trouble::Passing,
+                Fault::Transient,
             ),
             (
                 "Bulk delete request failed for key a: Forbidden (code: 403)",
-                Trouble::Denied,
+                Fault::Denied,
             ),
             (
                 "non-2xx status code: 400 Bad Request: <Code>IDPCommunicationError</Code>",
-                Trouble::Passing,
+                Fault::Transient,
             ),
             (
                 "non-2xx status code: 400 Bad Request: <Code>Throttling</Code>",
-                Trouble::Passing,
+                Fault::Transient,
             ),
             (
                 "non-2xx status code: 400 Bad Request: <Code>InvalidArgument</Code>",
-                Trouble::Refused,
+                Fault::Refused,
             ),
         ] {
-            assert_eq!(of_answer(text), trouble, "{text}");
+            assert_eq!(parse_fault(text), fault, "{text}");
         }
     }
 }

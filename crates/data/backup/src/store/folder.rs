@@ -12,32 +12,32 @@ use object_store::path::Path;
 use rustix::fs::{Dir, Mode, OFlags, openat};
 use rustix::io::Errno;
 
-use super::Opened;
+use super::Backend;
 use super::real::{Medium, causes, describe};
-use crate::error::{StoreError, Trouble};
+use crate::error::{Fault, StoreError};
 
 /// object_store writes a file as `NAME#NUMBER`, and then renames it.
-const PART: char = '#';
+const PARTIAL_MARK: char = '#';
 
 /// A folder that was opened.
 #[derive(Clone)]
 pub(super) struct Folder {
     pub(super) path: PathBuf,
-    /// The file system that it was on.
+    /// The device number of the folder's file system when it was opened.
     device: u64,
 }
 
 /// Opens a folder that exists.
-pub(super) fn open(place: &str) -> Result<Opened, String> {
+pub(super) fn open(place: &str) -> Result<Backend, String> {
     let found = fs::metadata(place).ok().filter(fs::Metadata::is_dir);
     let found = found.ok_or_else(|| format!("there is no folder {place}"))?;
     let failed = |why: String| format!("cannot open {place}: {why}");
     let path = fs::canonicalize(place).map_err(|error| failed(error.to_string()))?;
     let client = LocalFileSystem::new_with_prefix(&path).map_err(|error| failed(describe(&error)))?;
-    Ok(Opened {
+    Ok(Backend {
         client: Arc::new(client.with_fsync(true).with_automatic_cleanup(true)),
         basic_client: None,
-        versions: super::Versions::RuledOut,
+        versions: super::Versioning::RuledOut,
         root: Path::default(),
         medium: Medium::Folder(Folder {
             path,
@@ -51,12 +51,13 @@ impl Folder {
     /// create the folder on the wrong disk, and a list would show no backups.
     pub(super) async fn check(&self) -> Result<(), StoreError> {
         let Folder { path, device } = self.clone();
-        blocking(move || {
+        run_blocking(move || {
             let found = fs::metadata(&path).map_err(|error| match error.kind() {
                 io::ErrorKind::NotFound => io::Error::other("the folder is gone; put it back"),
                 _ => error,
             })?;
-            // A lost mount leaves an empty folder. A new mount may have another number, too.
+            // A lost mount leaves an empty folder. The device number alone proves nothing, because
+            // a remount may change it.
             if found.dev() != device && fs::read_dir(&path)?.next().is_none() {
                 let why = "the folder is empty and on another file system than before; mount it again, or \
                            restart if this is intended";
@@ -67,46 +68,47 @@ impl Folder {
         .await
     }
 
-    /// See [`Store::share`](super::Store::share).
-    pub(super) async fn share(&self, directory: &str) -> Result<(), StoreError> {
+    /// See [`Store::grant_access`](super::Store::grant_access).
+    pub(super) async fn grant_access(&self, directory: &str) -> Result<(), StoreError> {
         let (folder, directory) = (self.path.clone(), self.path.join(directory));
-        blocking(move || {
+        run_blocking(move || {
             let model = fs::metadata(folder)?;
-            // The nodes can write here, so a link must not lead root elsewhere. Only what is open
-            // is changed, because a name may become a link at any moment.
+            // The nodes can write here, so a link must not redirect a command that runs as root.
+            // Only open file descriptors are changed, because a name may become a link at any time.
             let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
             let directory = File::from(rustix::fs::open(&directory, flags, Mode::empty())?);
             for entry in Dir::read_from(&directory)? {
                 match openat(&directory, entry?.file_name(), flags, Mode::empty()) {
-                    Ok(file) => share_if(
+                    Ok(file) => copy_access(
                         &File::from(file),
                         |found| found.is_file() && found.nlink() == 1,
                         &model,
                     )?,
-                    // A part that has got its final name by now, a link, or another user's file.
+                    // A partial file that has been renamed by now, a symbolic link, or another
+                    // user's file.
                     Err(Errno::NOENT | Errno::LOOP | Errno::ACCESS) => {}
                     Err(error) => return Err(error.into()),
                 }
             }
-            share_if(&directory, Metadata::is_dir, &model)
+            copy_access(&directory, Metadata::is_dir, &model)
         })
         .await
     }
 
-    /// See [`Store::delete_parts`](super::Store::delete_parts).
-    pub(super) async fn delete_parts(&self, directory: &str, age: Duration) -> Result<(), StoreError> {
+    /// See [`Store::delete_partial`](super::Store::delete_partial).
+    pub(super) async fn delete_partial(&self, directory: &str, age: Duration) -> Result<(), StoreError> {
         let directory = self.path.join(directory);
-        blocking(move || {
+        run_blocking(move || {
             let files = match fs::read_dir(&directory) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
                 other => other?,
             };
             for file in files {
                 let file = file?;
-                // A part that is being written may get its final name at any moment.
+                // A partial file that is still being written may be renamed at any time.
                 let written = || file.metadata().and_then(|found| found.modified()).ok();
                 let is_old = || written().is_some_and(|time| time.elapsed().unwrap_or_default() >= age);
-                if file.file_name().to_string_lossy().contains(PART) && is_old() {
+                if file.file_name().to_string_lossy().contains(PARTIAL_MARK) && is_old() {
                     fs::remove_file(file.path())?;
                 }
             }
@@ -118,8 +120,8 @@ impl Folder {
     }
 }
 
-/// Gives a file of the expected kind the owner and the readers of `model`.
-fn share_if(file: &File, is_expected: fn(&Metadata) -> bool, model: &Metadata) -> io::Result<()> {
+/// Gives a file of the expected kind the owner and read permissions of `model`.
+fn copy_access(file: &File, is_expected: fn(&Metadata) -> bool, model: &Metadata) -> io::Result<()> {
     let found = file.metadata()?;
     if is_expected(&found) && (found.uid(), found.gid()) != (model.uid(), model.gid()) {
         // Only root can give a file away, and some mounts have no owners. Then the permissions
@@ -134,22 +136,22 @@ fn share_if(file: &File, is_expected: fn(&Metadata) -> bool, model: &Metadata) -
     Ok(())
 }
 
-/// What the failure of a request to a folder means.
-pub(super) fn explain(error: &(dyn std::error::Error + 'static)) -> StoreError {
+/// Classifies the error of a request to a folder.
+pub(super) fn classify(error: &(dyn std::error::Error + 'static)) -> StoreError {
     let mut kinds = causes(error).filter_map(|cause| Some(cause.downcast_ref::<io::Error>()?.kind()));
-    let trouble = if kinds.any(|kind| kind == io::ErrorKind::PermissionDenied) {
-        Trouble::Denied
+    let fault = if kinds.any(|kind| kind == io::ErrorKind::PermissionDenied) {
+        Fault::Denied
     } else {
-        Trouble::Folder
+        Fault::Folder
     };
-    StoreError::new(trouble, describe(error))
+    StoreError::new(fault, describe(error))
 }
 
 /// Runs work on another thread, because a mount may hang.
-async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> Result<(), StoreError> {
+async fn run_blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> Result<(), StoreError> {
     let ended = tokio::task::spawn_blocking(work).await;
     let ended = ended.unwrap_or_else(|error| Err(io::Error::other(error)));
-    ended.map_err(|error| explain(&error))
+    ended.map_err(|error| classify(&error))
 }
 
 #[cfg(test)]
@@ -193,8 +195,8 @@ mod tests {
             device: 0,
         };
 
-        folder.share("one").await.unwrap();
-        folder.share("two").await.unwrap_err();
+        folder.grant_access("one").await.unwrap();
+        folder.grant_access("two").await.unwrap_err();
         assert_eq!(["place/one", "place/one/own"].map(owner), [nodes; 2]);
         assert_eq!(["outside", "outside/soft", "outside/hard"].map(owner), [own; 3]);
     }

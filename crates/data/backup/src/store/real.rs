@@ -7,7 +7,7 @@ use object_store::Error;
 
 use super::bucket::{self, Bucket};
 use super::folder::{self, Folder};
-use super::{Opened, Variables};
+use super::{Backend, Variables};
 use crate::error::StoreError;
 use crate::{BackupError, Workers};
 
@@ -17,14 +17,14 @@ impl Default for Workers {
     }
 }
 
-/// What holds the files.
+/// The kind of storage behind a backup location.
 pub(super) enum Medium {
     Folder(Folder),
     Bucket(Bucket),
 }
 
 /// Opens a bucket, or a folder that exists.
-pub(super) fn open(place: &str, variables: &Variables) -> Result<Opened, BackupError> {
+pub(super) fn open(place: &str, variables: &Variables) -> Result<Backend, BackupError> {
     let opened = if crate::Place::is_bucket(place) {
         bucket::open(place, variables).map_err(|why| format!("cannot open {place}: {why}"))
     } else {
@@ -43,7 +43,7 @@ pub(crate) fn create_folder(place: &str) -> Result<(), BackupError> {
 }
 
 impl Medium {
-    /// Checks that a request would reach the place that was opened.
+    /// Checks that a request would reach the backup location that was opened.
     pub(super) async fn check(&self) -> Result<(), StoreError> {
         match self {
             Medium::Folder(folder) => folder.check().await,
@@ -51,10 +51,10 @@ impl Medium {
         }
     }
 
-    /// See [`Store::delete_parts`](super::Store::delete_parts).
-    pub(super) async fn delete_parts(&self, directory: &str, age: Duration) -> Result<(), StoreError> {
+    /// See [`Store::delete_partial`](super::Store::delete_partial).
+    pub(super) async fn delete_partial(&self, directory: &str, age: Duration) -> Result<(), StoreError> {
         match self {
-            Medium::Folder(folder) => folder.delete_parts(directory, age).await,
+            Medium::Folder(folder) => folder.delete_partial(directory, age).await,
             Medium::Bucket(_) => Ok(()),
         }
     }
@@ -67,19 +67,19 @@ impl Medium {
         }
     }
 
-    /// See [`Store::share`](super::Store::share).
-    pub(super) async fn share(&self, directory: &str) -> Result<(), StoreError> {
+    /// See [`Store::grant_access`](super::Store::grant_access).
+    pub(super) async fn grant_access(&self, directory: &str) -> Result<(), StoreError> {
         match self {
-            Medium::Folder(folder) => folder.share(directory).await,
+            Medium::Folder(folder) => folder.grant_access(directory).await,
             Medium::Bucket(_) => Ok(()),
         }
     }
 
-    /// What the failure of a request means.
-    pub(super) fn explain(&self, error: &Error) -> StoreError {
+    /// Classifies the error of a request.
+    pub(super) fn classify(&self, error: &Error) -> StoreError {
         match self {
-            Medium::Folder(_) => folder::explain(error),
-            Medium::Bucket(bucket) => bucket.explain(error),
+            Medium::Folder(_) => folder::classify(error),
+            Medium::Bucket(bucket) => bucket.classify(error),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Places in memory, which all nodes of a simulation share. They survive the end of every node.
+//! Backup locations in memory, which all nodes of a simulation share. They survive the end of every
+//! node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,24 +10,24 @@ use object_store::memory::InMemory;
 use object_store::path::Path;
 use parking_lot::Mutex;
 
-use super::{Opened, Variables};
-use crate::error::{StoreError, Trouble};
+use super::{Backend, Variables};
+use crate::error::{Fault, StoreError};
 use crate::{BackupError, Ledger, Workers};
 
-/// The stores by place.
+/// The stores by backup location.
 static STORES: Mutex<BTreeMap<String, Arc<InMemory>>> = Mutex::new(BTreeMap::new());
 
-/// Memory, which is always there and has only whole files.
+/// In-memory storage, which never fails and has no partial files.
 pub(super) struct Medium;
 
-/// Opens a place. All places exist.
-pub(super) fn open(place: &str, _variables: &Variables) -> Result<Opened, BackupError> {
+/// Opens a backup location. All locations exist.
+pub(super) fn open(place: &str, _variables: &Variables) -> Result<Backend, BackupError> {
     let mut stores = STORES.lock();
     let client: Arc<InMemory> = stores.entry(place.to_owned()).or_default().clone();
-    Ok(Opened {
+    Ok(Backend {
         client,
         basic_client: None,
-        versions: super::Versions::RuledOut,
+        versions: super::Versioning::RuledOut,
         root: Path::default(),
         medium: Medium,
     })
@@ -42,7 +43,7 @@ impl Medium {
         Ok(())
     }
 
-    pub(super) async fn delete_parts(&self, _directory: &str, _age: Duration) -> Result<(), StoreError> {
+    pub(super) async fn delete_partial(&self, _directory: &str, _age: Duration) -> Result<(), StoreError> {
         Ok(())
     }
 
@@ -50,12 +51,12 @@ impl Medium {
         None
     }
 
-    pub(super) async fn share(&self, _directory: &str) -> Result<(), StoreError> {
+    pub(super) async fn grant_access(&self, _directory: &str) -> Result<(), StoreError> {
         Ok(())
     }
 
-    pub(super) fn explain(&self, error: &Error) -> StoreError {
-        StoreError::new(Trouble::Refused, error.to_string())
+    pub(super) fn classify(&self, error: &Error) -> StoreError {
+        StoreError::new(Fault::Refused, error.to_string())
     }
 }
 
@@ -67,7 +68,8 @@ impl Default for Workers {
 }
 
 impl Ledger {
-    /// Deletes the files with the first entry, so that a judge can see whether that is noticed.
+    /// Deletes the files with the first ledger entry, so that the simulation can check that the
+    /// loss is detected.
     pub async fn lose_first_entry(&self) -> Result<(), BackupError> {
         self.archive().delete(|file| file.first == 1).await
     }

@@ -6,13 +6,18 @@ use super::*;
 async fn large_group() -> Group {
     let group = empty_group().await;
     for n in 0..64 {
-        put(&group, n, 1, 512 << 10).await;
+        put_row(&group, n, 1, 512 << 10).await;
     }
     group
 }
 
 /// Writes the rest of the backup from its stored progress.
-async fn resume(group: &Group, reserved: &Reserved<'_>, progress: Progress, key: Option<&Key>) -> Manifest {
+async fn resume(
+    group: &Group,
+    reserved: &Reservation<'_>,
+    progress: Progress,
+    key: Option<&Key>,
+) -> Manifest {
     let export = group.export_state(group.view()).unwrap().unwrap();
     assert!(progress.is_of(&source(&export)));
     let export = export.after(progress.bookmark().last_row()).unwrap();
@@ -38,7 +43,7 @@ async fn a_backup_continues_behind_its_stored_files() {
     for wrong in [None, Some(&other)] {
         assert!(place.progress("monday", wrong).await.unwrap().is_none());
     }
-    flip(&path);
+    flip_bit(&path);
     assert!(place.progress("monday", Some(&key)).await.unwrap().is_none());
 
     let first_file = fs::read(directory.path().join("monday/rows-00000")).unwrap();
@@ -63,11 +68,11 @@ async fn a_backup_continues_behind_its_stored_files() {
     first.clear().await;
     first.discard().await;
     assert_eq!(place.manifest("monday").await.unwrap(), manifest);
-    assert!(restored(&place, &manifest, Some(&key)).await.unwrap() > 32 << 20);
+    assert!(restore_bytes(&place, &manifest, Some(&key)).await.unwrap() > 32 << 20);
     let complete = place.take_over("monday").await;
     assert!(matches!(complete, Err(BackupError::Exists { .. })));
 
-    put(&group, 0, 2, 1).await;
+    put_row(&group, 0, 2, 1).await;
     let later = group.export_state(group.view()).unwrap().unwrap();
     assert!(!progress.is_of(&source(&later)));
     group.shutdown().await;
@@ -98,7 +103,7 @@ async fn a_backup_that_has_lost_a_file_is_not_completed() {
 async fn restore_until_cut(
     place: &Place,
     disk: &FaultyDisk,
-    until: Option<Moment>,
+    until: Option<PointInTime>,
     is_cut: impl Fn(&[RestoreStep]) -> bool,
 ) -> (Vec<RestoreStep>, Result<Replayed, BackupError>) {
     let manifest = place.manifest("monday").await.unwrap();
@@ -114,7 +119,7 @@ async fn restore_until_cut(
     (steps, ended)
 }
 
-fn loaded(steps: &[RestoreStep]) -> usize {
+fn count_loaded(steps: &[RestoreStep]) -> usize {
     steps
         .iter()
         .filter(|step| matches!(step, RestoreStep::Loaded(_)))
@@ -128,7 +133,7 @@ async fn a_restore_continues_behind_its_staged_rows_unless_they_are_of_another_b
     let place = Place::open(directory.path().to_str().unwrap()).unwrap();
     let reserved = back_up(&group, &place, "monday", None, usize::MAX).await;
     let disk = FaultyDisk::new(1);
-    let (_, ended) = restore_until_cut(&place, &disk, None, |steps| loaded(steps) == 58).await;
+    let (_, ended) = restore_until_cut(&place, &disk, None, |steps| count_loaded(steps) == 58).await;
     assert!(ended.is_err());
     let (steps, ended) = restore_until_cut(&place, &disk, None, |_| false).await;
     assert_eq!(ended.unwrap().restored.state().digest, group.applied().1.digest);
@@ -136,11 +141,11 @@ async fn a_restore_continues_behind_its_staged_rows_unless_they_are_of_another_b
         matches!(steps[0], RestoreStep::Found(bytes) if bytes > 22 << 20),
         "{steps:?}"
     );
-    assert!(loaded(&steps) < 22, "{steps:?}");
+    assert!(count_loaded(&steps) < 22, "{steps:?}");
 
-    put(&group, 0, 2, 1).await;
+    put_row(&group, 0, 2, 1).await;
     reserved.clear().await;
-    write(&group, &reserved, None, usize::MAX).await;
+    write_backup(&group, &reserved, None, usize::MAX).await;
     let small = FaultyDisk::new(2);
     small.configure(|faults| faults.capacity_bytes = Some(1 << 20));
     let (steps, ended) = restore_until_cut(&place, &small, None, |_| false).await;
@@ -148,27 +153,27 @@ async fn a_restore_continues_behind_its_staged_rows_unless_they_are_of_another_b
     assert!(steps.is_empty() && refused.contains("needs 2 MiB"), "{refused}");
     let (steps, ended) = restore_until_cut(&place, &disk, None, |_| false).await;
     assert_eq!(ended.unwrap().restored.state().digest, group.applied().1.digest);
-    assert_eq!(loaded(&steps), steps.len());
+    assert_eq!(count_loaded(&steps), steps.len());
     group.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replay_continues_unless_it_has_passed_the_moment() {
     let group = empty_group().await;
-    put(&group, 0, 1, 10).await;
+    put_row(&group, 0, 1, 10).await;
     let directory = tempfile::tempdir().unwrap();
     let place = Place::open(directory.path().to_str().unwrap()).unwrap();
     back_up(&group, &place, "monday", None, usize::MAX).await;
     let (archive, base) = (LogArchive::new(&place, "1"), group.applied_index());
     let mut files = Vec::new();
     for n in 1..=10 {
-        let index = put(&group, n, u64::from(n) * 1_000, 10).await;
+        let index = put_row(&group, n, u64::from(n) * 1_000, 10).await;
         files.push(archive_log(&group, &archive, index, None).await);
     }
     let (disk, last) = (FaultyDisk::new(1), base + 10);
     let applied = |index| RestoreStep::Applied { index, last };
     let is_cut = |steps: &[RestoreStep]| steps.last() == Some(&applied(last - 1));
-    let newest = Some(Moment::Newest);
+    let newest = Some(PointInTime::Newest);
     assert!(restore_until_cut(&place, &disk, newest, is_cut).await.1.is_err());
     let (steps, ended) = restore_until_cut(&place, &disk, newest, |_| false).await;
     assert_eq!(steps[1..], [applied(last - 1), applied(last)]);
@@ -187,14 +192,18 @@ async fn a_replay_continues_unless_it_has_passed_the_moment() {
     assert!(matches!(differs, Err(BackupError::Replay(_))));
 
     for (until, index, loads) in [
-        (Some(Moment::Index(base + 3)), base + 3, true),
-        (Some(Moment::Time(Millis(5_500))), base + 5, false),
-        (Some(Moment::Time(Millis(2_500))), base + 2, true),
+        (Some(PointInTime::Index(base + 3)), base + 3, true),
+        (Some(PointInTime::Time(Millis(5_500))), base + 5, false),
+        (Some(PointInTime::Time(Millis(2_500))), base + 2, true),
         (None, base, true),
     ] {
         let (steps, ended) = restore_until_cut(&place, &disk, until, |_| false).await;
         let replayed = ended.unwrap();
-        let found = (replayed.position.index, replayed.is_proven, loaded(&steps) > 0);
+        let found = (
+            replayed.position.index,
+            replayed.is_proven,
+            count_loaded(&steps) > 0,
+        );
         assert_eq!(found, (index, true, loads), "{until:?}");
         assert!(disk.written().get(Family::Account, &[10]).unwrap().is_none());
     }

@@ -1,5 +1,5 @@
-//! Which format is written, and that the stored sample of the second one is still read. The samples
-//! of the first one are in the repository's `tests/released`.
+//! Which backup format is written, and that the stored sample of format 2 is still read. The
+//! samples of format 1 are in the repository's `tests/released`.
 
 use super::*;
 
@@ -31,7 +31,7 @@ async fn files_are_compressed_once_no_node_of_release_0_2_0_can_share_the_place(
         assert_eq!(manifest.format, format);
         assert!(sizes.contains(&manifest.bytes()), "{}", manifest.bytes());
         assert_eq!(manifest.shards[0].files[0].nonce.is_some(), format == 2);
-        restored(&place, &manifest, Some(&key)).await.unwrap();
+        restore_bytes(&place, &manifest, Some(&key)).await.unwrap();
 
         let format = Format::at_level(feature_level);
         archive.write(&file, &content, format, Some(&key)).await.unwrap();
@@ -53,11 +53,19 @@ async fn files_are_compressed_once_no_node_of_release_0_2_0_can_share_the_place(
 #[tokio::test]
 async fn the_sample_of_the_second_format_is_read() {
     let (place, key) = (Place::open(SAMPLE).unwrap(), sample_key());
-    let manifest = place.newest(Moment::Newest, None).await.unwrap();
+    let manifest = place.newest(PointInTime::Newest, None).await.unwrap();
     assert_eq!((manifest.name.as_str(), manifest.format), ("monday", 2));
     let disk = FaultyDisk::new(1);
     let (engine, keys) = (Arc::new(disk.open().unwrap()), key.clone().into());
-    let replayed = restore(&place, &manifest, Some(Moment::Newest), &keys, engine, |_| {}).await;
+    let replayed = restore(
+        &place,
+        &manifest,
+        Some(PointInTime::Newest),
+        &keys,
+        engine,
+        |_| {},
+    )
+    .await;
     assert!(replayed.unwrap().is_proven);
     for (n, text) in [(1, "in the backup"), (2, "in the log")] {
         let row = disk.written().get(Family::Account, &[n]).unwrap().unwrap();
@@ -77,8 +85,8 @@ async fn keep_the_sample() {
     back_up(&group, &place, "monday", Some(&key), usize::MAX).await;
     let index = put_value(&group, 2, 2_000, "in the log".repeat(100).into()).await;
     archive_log(&group, &LogArchive::new(&place, "1"), index, Some(&key)).await;
-    put(&group, 3, 3_000, 65 << 10).await;
+    put_row(&group, 3, 3_000, 65 << 10).await;
     back_up(&group, &place, "tuesday", Some(&key), 1).await;
-    // Only its progress is of interest, but that counts only while the file exists.
+    // Only this backup's progress file is tested, but it is valid only while the row file exists.
     fs::write(Path::new(SAMPLE).join("tuesday/rows-00000"), "").unwrap();
 }

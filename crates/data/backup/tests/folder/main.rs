@@ -15,27 +15,27 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use holdfast_backup::{
-    BackupError, Format, Holdings, Key, Keys, LogArchive, LogContent, LogFile, Manifest, Place, Progress,
-    Reserved, Source, Writer, delete_expired, scheduled_name, time_text,
+    BackupError, Format, Key, Keys, LogArchive, LogContent, LogFile, Manifest, OldestData, Place, Progress,
+    Reservation, Source, Writer, delete_expired, scheduled_name, time_text,
 };
 use holdfast_consensus::{
-    ConsensusConfig, EncodedCommand, FatalSink, Group, LogWriter, Moment, PeerAddresses, Replayed,
+    ConsensusConfig, EncodedCommand, FatalSink, Group, LogWriter, PeerAddresses, PointInTime, Replayed,
     StateExport,
 };
 use holdfast_machine::{Body, Command, Mutation, Write};
 use holdfast_restore::{RestoreStep, restore};
 use holdfast_storage::command;
 use holdfast_storage::engine::Engine;
-use holdfast_storage::faulty::FaultyDisk;
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::{ClusterId, Family, Millis, ShardEpoch};
 use tokio::time::Instant;
 use uuid::Uuid;
 
 /// A group of one node with a few large rows.
-async fn group() -> Group {
+async fn small_group() -> Group {
     let group = empty_group().await;
     for n in 0..10 {
-        put(&group, n, 1, 2 << 20).await;
+        put_row(&group, n, 1, 2 << 20).await;
     }
     group
 }
@@ -56,7 +56,7 @@ async fn empty_group() -> Group {
 
 /// Writes a row of this size that cannot be compressed, with `wall_ms` as the leader's time.
 /// Returns the log index.
-async fn put(group: &Group, n: u8, wall_ms: u64, bytes: usize) -> u64 {
+async fn put_row(group: &Group, n: u8, wall_ms: u64, bytes: usize) -> u64 {
     let mut value = vec![0; bytes];
     blake3::Hasher::new().update(&[n]).finalize_xof().fill(&mut value);
     put_value(group, n, wall_ms, value).await
@@ -115,13 +115,13 @@ async fn back_up<'p>(
     name: &str,
     key: Option<&Key>,
     chunks: usize,
-) -> Reserved<'p> {
+) -> Reservation<'p> {
     let reserved = place.reserve(name).await.unwrap();
-    write(group, &reserved, key, chunks).await;
+    write_backup(group, &reserved, key, chunks).await;
     reserved
 }
 
-async fn write(group: &Group, reserved: &Reserved<'_>, key: Option<&Key>, count: usize) {
+async fn write_backup(group: &Group, reserved: &Reservation<'_>, key: Option<&Key>, count: usize) {
     let export = group.export_state(group.view()).unwrap().unwrap();
     let mut writer = Writer::begin(reserved, source(&export), key);
     let written = writer.write(chunks(export).take(count)).await;
@@ -132,7 +132,7 @@ async fn write(group: &Group, reserved: &Reserved<'_>, key: Option<&Key>, count:
     }
 }
 
-async fn restored(place: &Place, manifest: &Manifest, key: Option<&Key>) -> Result<u64, BackupError> {
+async fn restore_bytes(place: &Place, manifest: &Manifest, key: Option<&Key>) -> Result<u64, BackupError> {
     let engine = Arc::new(FaultyDisk::new(2).open().unwrap());
     let mut bytes = 0;
     let count = |step| {
@@ -148,7 +148,7 @@ fn keys(key: Option<&Key>) -> Keys {
     key.cloned().map(Keys::from).unwrap_or_default()
 }
 
-fn flip(path: &Path) {
+fn flip_bit(path: &Path) {
     let mut content = fs::read(path).unwrap();
     let middle = content.len() / 2;
     content[middle] ^= 1;
@@ -157,12 +157,12 @@ fn flip(path: &Path) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_is_restored_if_it_is_complete_and_undamaged() {
-    let group = group().await;
+    let group = small_group().await;
     let directory = tempfile::tempdir().unwrap();
     let place = Place::create(directory.path().join("backups").to_str().unwrap()).unwrap();
     assert!(place.list().await.unwrap().is_empty());
     assert!(matches!(
-        place.newest(Moment::Newest, None).await,
+        place.newest(PointInTime::Newest, None).await,
         Err(BackupError::Invalid(_))
     ));
     back_up(&group, &place, "monday", None, usize::MAX).await;
@@ -183,10 +183,10 @@ async fn a_backup_is_restored_if_it_is_complete_and_undamaged() {
         Err(BackupError::Invalid(_))
     ));
 
-    let manifest = place.newest(Moment::Newest, None).await.unwrap();
+    let manifest = place.newest(PointInTime::Newest, None).await.unwrap();
     assert_eq!(manifest.name, "monday");
     assert!(manifest.shards[0].files.len() > 1);
-    assert!(restored(&place, &manifest, None).await.unwrap() > 20 << 20);
+    assert!(restore_bytes(&place, &manifest, None).await.unwrap() > 20 << 20);
 
     let nightly = place.reserve("nightly").await.unwrap();
     for name in ["monday", "interrupted", "nightly"] {
@@ -198,11 +198,11 @@ async fn a_backup_is_restored_if_it_is_complete_and_undamaged() {
     assert_eq!(place.list().await.unwrap().len(), 1);
 
     let file = directory.path().join("backups/monday/rows-00001");
-    flip(&file);
-    let damaged = restored(&place, &manifest, None).await.unwrap_err();
+    flip_bit(&file);
+    let damaged = restore_bytes(&place, &manifest, None).await.unwrap_err();
     assert!(damaged.to_string().contains("rows-00001"), "{damaged}");
     fs::remove_file(file).unwrap();
-    let missing = restored(&place, &manifest, None).await.unwrap_err();
+    let missing = restore_bytes(&place, &manifest, None).await.unwrap_err();
     assert!(missing.to_string().contains("missing"), "{missing}");
 
     // A manifest that cannot be read does not hide the other backups.
@@ -211,16 +211,16 @@ async fn a_backup_is_restored_if_it_is_complete_and_undamaged() {
     let listed = place.list().await.unwrap();
     assert!(listed[0].problem.clone().unwrap().contains("monday"));
     assert_eq!((listed[1].name.as_str(), &listed[1].problem), ("friday", &None));
-    let newest = place.newest(Moment::Newest, None).await.unwrap_err();
+    let newest = place.newest(PointInTime::Newest, None).await.unwrap_err();
     assert!(newest.to_string().contains("name the one to use"), "{newest}");
     group.shutdown().await;
 }
 
-/// A cluster may be restored only to inspect its data. If it then makes backups in the same place,
-/// the next restore must not choose one of them by mistake.
+/// A cluster may be restored only to inspect its data. If it then makes backups in the same backup
+/// location, the next restore must not choose one of them by mistake.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_newest_backup_of_a_place_that_clusters_share_is_of_the_named_one() {
-    let group = group().await;
+    let group = small_group().await;
     let directory = tempfile::tempdir().unwrap();
     let place = Place::open(directory.path().to_str().unwrap()).unwrap();
     back_up(&group, &place, "monday", None, usize::MAX).await;
@@ -231,11 +231,11 @@ async fn the_newest_backup_of_a_place_that_clusters_share_is_of_the_named_one() 
     fs::write(manifest, serde_json::to_vec(&copy).unwrap()).unwrap();
 
     for (cluster, name) in [("1", "monday"), ("2", "tuesday")] {
-        let newest = place.newest(Moment::Newest, Some(cluster)).await.unwrap();
+        let newest = place.newest(PointInTime::Newest, Some(cluster)).await.unwrap();
         assert_eq!(newest.name, name);
     }
     for (cluster, why) in [(None, "--cluster: 1, 2"), (Some("3"), "of cluster 3")] {
-        let refused = place.newest(Moment::Newest, cluster).await.unwrap_err();
+        let refused = place.newest(PointInTime::Newest, cluster).await.unwrap_err();
         assert!(refused.to_string().contains(why), "{refused}");
     }
     group.shutdown().await;
@@ -243,15 +243,15 @@ async fn the_newest_backup_of_a_place_that_clusters_share_is_of_the_named_one() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_encrypted_backup_needs_its_key() {
-    let group = group().await;
+    let group = small_group().await;
     let directory = tempfile::tempdir().unwrap();
     let place = Place::open(directory.path().to_str().unwrap()).unwrap();
     let key = |digit: &str| Key::parse(&digit.repeat(64)).unwrap();
     back_up(&group, &place, "secret", Some(&key("1")), usize::MAX).await;
     let manifest = place.manifest("secret").await.unwrap();
-    assert!(restored(&place, &manifest, Some(&key("1"))).await.is_ok());
+    assert!(restore_bytes(&place, &manifest, Some(&key("1"))).await.is_ok());
     for wrong in [None, Some(&key("2"))] {
-        let refused = restored(&place, &manifest, wrong).await;
+        let refused = restore_bytes(&place, &manifest, wrong).await;
         assert!(matches!(refused, Err(BackupError::Key(_))));
     }
     group.shutdown().await;
@@ -260,7 +260,7 @@ async fn an_encrypted_backup_needs_its_key() {
 /// The files of an interrupted attempt may still exist, because credentials may not allow deleting.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_attempt_replaces_the_files_of_an_interrupted_one() {
-    let group = group().await;
+    let group = small_group().await;
     let directory = tempfile::tempdir().unwrap();
     let place = Place::open(directory.path().to_str().unwrap()).unwrap();
     let reserved = back_up(&group, &place, "nightly", None, 9).await;
@@ -272,9 +272,9 @@ async fn another_attempt_replaces_the_files_of_an_interrupted_one() {
                 Err(BackupError::Exists { .. })
             ));
         }
-        write(&group, &reserved, None, usize::MAX).await;
+        write_backup(&group, &reserved, None, usize::MAX).await;
         let manifest = place.manifest("nightly").await.unwrap();
-        assert!(restored(&place, &manifest, None).await.is_ok());
+        assert!(restore_bytes(&place, &manifest, None).await.is_ok());
     }
     group.shutdown().await;
 }
@@ -308,7 +308,11 @@ async fn archive_log(group: &Group, archive: &LogArchive, first: u64, key: Optio
     file
 }
 
-async fn restored_until(place: &Place, key: Option<&Key>, until: Moment) -> Result<Replayed, BackupError> {
+async fn restore_until(
+    place: &Place,
+    key: Option<&Key>,
+    until: PointInTime,
+) -> Result<Replayed, BackupError> {
     let manifest = place.newest(until, None).await?;
     let engine = Arc::new(FaultyDisk::new(2).open().unwrap());
     restore(place, &manifest, Some(until), &keys(key), engine, |_| {}).await
@@ -316,7 +320,7 @@ async fn restored_until(place: &Place, key: Option<&Key>, until: Moment) -> Resu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_after_a_backup_leads_to_later_moments() {
-    let group = group().await;
+    let group = small_group().await;
     let directory = tempfile::tempdir().unwrap();
     let place = Place::open(directory.path().to_str().unwrap()).unwrap();
     let key = Key::parse(&"1".repeat(64)).unwrap();
@@ -326,7 +330,7 @@ async fn the_log_after_a_backup_leads_to_later_moments() {
     let base = group.applied_index();
     let mut ends = Vec::new();
     for (n, wall_ms) in [(20, 2_000), (21, 3_000), (22, 4_000)] {
-        let index = put(&group, n, wall_ms, 10).await;
+        let index = put_row(&group, n, wall_ms, 10).await;
         // The first file overlaps with the backup.
         let first = if n == 20 { base } else { index };
         let file = archive_log(&group, &archive, first, Some(&key)).await;
@@ -340,19 +344,19 @@ async fn the_log_after_a_backup_leads_to_later_moments() {
 
     let last = ends[2].last;
     for (until, index) in [
-        (Moment::Newest, last),
-        (Moment::Index(last), last),
-        (Moment::Index(base), base),
-        (Moment::Time(Millis(3_500)), ends[1].last),
-        (Moment::Time(Millis(1_999)), base),
+        (PointInTime::Newest, last),
+        (PointInTime::Index(last), last),
+        (PointInTime::Index(base), base),
+        (PointInTime::Time(Millis(3_500)), ends[1].last),
+        (PointInTime::Time(Millis(1_999)), base),
     ] {
-        let replayed = restored_until(&place, Some(&key), until).await.unwrap();
+        let replayed = restore_until(&place, Some(&key), until).await.unwrap();
         assert_eq!(replayed.position.index, index, "{until:?}");
         assert!(replayed.is_proven, "{until:?}");
     }
-    let later = restored_until(&place, Some(&key), Moment::Time(Millis(5_000))).await;
+    let later = restore_until(&place, Some(&key), PointInTime::Time(Millis(5_000))).await;
     assert!(matches!(later, Err(BackupError::LogEnds { index, .. }) if index == last));
-    let earlier = restored_until(&place, Some(&key), Moment::Time(Millis(0))).await;
+    let earlier = restore_until(&place, Some(&key), PointInTime::Time(Millis(0))).await;
     assert!(matches!(earlier, Err(BackupError::Invalid(_))));
 
     // A missing file is reported as a gap, and a damaged file by its name.
@@ -361,11 +365,15 @@ async fn the_log_after_a_backup_leads_to_later_moments() {
     let mut changed = content.clone();
     *changed.last_mut().unwrap() ^= 1;
     fs::write(&path, changed).unwrap();
-    let damaged = restored_until(&place, Some(&key), Moment::Newest).await;
+    let damaged = restore_until(&place, Some(&key), PointInTime::Newest).await;
     assert!(matches!(damaged, Err(BackupError::DamagedLog { .. })));
     fs::remove_file(&path).unwrap();
-    for until in [Moment::Newest, Moment::Index(last), Moment::Time(Millis(3_500))] {
-        let gap = restored_until(&place, Some(&key), until).await;
+    for until in [
+        PointInTime::Newest,
+        PointInTime::Index(last),
+        PointInTime::Time(Millis(3_500)),
+    ] {
+        let gap = restore_until(&place, Some(&key), until).await;
         let missing = ends[1].last;
         assert!(
             matches!(gap, Err(BackupError::LogGap { first, last, .. }) if (first, last) == (missing, missing)),
@@ -394,7 +402,7 @@ async fn the_log_after_a_backup_leads_to_later_moments() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_file_needs_its_own_key_and_a_key_refuses_plain_files() {
-    let group = group().await;
+    let group = small_group().await;
     let directory = tempfile::tempdir().unwrap();
     let place = Place::open(directory.path().to_str().unwrap()).unwrap();
     let [old, new] = ["1", "2"].map(|digit| Key::parse(&digit.repeat(64)).unwrap());
@@ -407,11 +415,18 @@ async fn each_file_needs_its_own_key_and_a_key_refuses_plain_files() {
             allow_unencrypted,
         };
         let engine = Arc::new(FaultyDisk::new(2).open().unwrap());
-        let restored = restore(&place, &manifest, Some(Moment::Newest), &keys, engine, |_| {});
+        let restored = restore(
+            &place,
+            &manifest,
+            Some(PointInTime::Newest),
+            &keys,
+            engine,
+            |_| {},
+        );
         restored.await.map(|replayed| replayed.position.index)
     };
 
-    let index = put(&group, 20, 2_000, 10).await;
+    let index = put_row(&group, 20, 2_000, 10).await;
     archive_log(&group, &archive, index, Some(&new)).await;
     for (given, missing) in [(&old, &new), (&new, &old)] {
         let refused = with(&[given], false).await.unwrap_err().to_string();
@@ -420,14 +435,14 @@ async fn each_file_needs_its_own_key_and_a_key_refuses_plain_files() {
     }
     assert_eq!(with(&[&new, &old], false).await.unwrap(), index);
 
-    let index = put(&group, 21, 3_000, 10).await;
+    let index = put_row(&group, 21, 3_000, 10).await;
     archive_log(&group, &archive, index, None).await;
     let refused = with(&[&new, &old], false).await;
     assert!(matches!(refused, Err(BackupError::Unencrypted(_))));
     assert_eq!(with(&[&new, &old], true).await.unwrap(), index);
 
     back_up(&group, &place, "plain", None, usize::MAX).await;
-    let refused = restored(&place, &place.manifest("plain").await.unwrap(), Some(&new)).await;
+    let refused = restore_bytes(&place, &place.manifest("plain").await.unwrap(), Some(&new)).await;
     assert!(matches!(refused, Err(BackupError::Unencrypted(_))));
     group.shutdown().await;
 }
@@ -506,7 +521,7 @@ async fn a_backup_that_cannot_be_read_keeps_its_log_and_is_reported_once_it_has_
         });
         fs::create_dir(path(number)).unwrap();
         fs::write(path(number).join("manifest.json"), manifest.to_string()).unwrap();
-        // A writer that was killed leaves such a file.
+        // A writer that was killed leaves such a partial file.
         fs::write(path(number).join("rows-00000#1"), "personal data").unwrap();
         let file = log_file(number + 5, day(number + 5).0);
         archive
@@ -566,13 +581,13 @@ fn a_place_is_a_folder_or_a_bucket() {
 #[tokio::test]
 async fn an_incomplete_backup_may_be_of_any_age_unless_its_name_tells() {
     let (group, folder) = (empty_group().await, tempfile::tempdir().unwrap());
-    let index = put(&group, 0, 1, 10).await;
+    let index = put_row(&group, 0, 1, 10).await;
     let place = Place::open(folder.path().to_str().unwrap()).unwrap();
     let of_day = |day: u64| scheduled_name(Millis(day * 86_400_000));
     back_up(&group, &place, &of_day(2), None, usize::MAX).await;
     for (name, oldest) in [(of_day(3), index), (of_day(1), 0), ("manual".into(), 0)] {
         let reserved = place.reserve(&name).await.unwrap();
-        let found = Holdings::read(&place, "1").await.unwrap();
+        let found = OldestData::read(&place, "1").await.unwrap();
         assert_eq!((found.oldest, found.doubt.is_some()), (oldest, true), "{name}");
         reserved.discard().await;
     }

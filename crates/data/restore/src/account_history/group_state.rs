@@ -2,7 +2,7 @@
 //!
 //! A successor's log does not continue the previous log. It begins at the restored point in time,
 //! plus the changes that its restore re-applied. No log contains those, so
-//! [`GroupState::take_over`] computes them.
+//! [`GroupState::inherit_restrictions`] computes them.
 
 use std::collections::BTreeMap;
 
@@ -23,20 +23,20 @@ pub(crate) struct MemberState {
 pub(crate) struct GroupState(pub(crate) BTreeMap<AccountId, MemberState>);
 
 impl GroupState {
-    fn of(&mut self, id: &AccountId) -> &mut MemberState {
+    fn member(&mut self, id: &AccountId) -> &mut MemberState {
         self.0.entry(id.clone()).or_default()
     }
 
     /// The account, and those that it is merged into.
-    fn holders<'s>(&'s self, id: &'s AccountId) -> impl Iterator<Item = &'s AccountId> {
+    fn merge_chain<'s>(&'s self, id: &'s AccountId) -> impl Iterator<Item = &'s AccountId> {
         let survivor = |id: &&AccountId| Some(&self.0.get(*id)?.merge.as_ref()?.0);
         // Merges can form a cycle only if the log has a gap.
         std::iter::successors(Some(id), survivor).take(self.0.len())
     }
 
     /// The last survivor of an account, or else itself.
-    pub(crate) fn person<'s>(&'s self, id: &'s AccountId) -> &'s AccountId {
-        self.holders(id).last().unwrap_or(id)
+    pub(crate) fn last_survivor<'s>(&'s self, id: &'s AccountId) -> &'s AccountId {
+        self.merge_chain(id).last().unwrap_or(id)
     }
 
     /// The restrictions of the account, and of all accounts that are merged with it.
@@ -45,7 +45,7 @@ impl GroupState {
         for (_, part) in self
             .0
             .iter()
-            .filter(|(part, _)| self.person(part) == self.person(id))
+            .filter(|(part, _)| self.last_survivor(part) == self.last_survivor(id))
         {
             add_stricter(&mut all, &part.restrictions);
         }
@@ -65,7 +65,7 @@ impl GroupState {
             survivor,
         } = &step.action
         {
-            let one = self.of(owner);
+            let one = self.member(owner);
             one.brought = std::mem::replace(&mut one.restrictions, restrictions.clone());
             one.merge = survivor.clone().map(|survivor| (survivor, step.number));
         }
@@ -75,16 +75,16 @@ impl GroupState {
     pub(crate) fn apply_unspared(&mut self, owner: &AccountId, step: &Step) {
         match &step.action {
             Action::Merge(survivor) => {
-                self.of(owner).merge = (!step.is_spared).then(|| (survivor.clone(), step.number));
+                self.member(owner).merge = (!step.is_spared).then(|| (survivor.clone(), step.number));
             }
-            Action::Unmerge(_) => self.of(owner).merge = None,
+            Action::Unmerge(_) => self.member(owner).merge = None,
             Action::Restrict { code, after, .. } if !step.is_spared => {
                 let parts = self
                     .0
                     .keys()
-                    .filter(|id| self.holders(id).any(|one| one == owner));
+                    .filter(|id| self.merge_chain(id).any(|one| one == owner));
                 for part in Vec::from_iter(parts.cloned()) {
-                    let all = &mut self.of(&part).restrictions;
+                    let all = &mut self.member(&part).restrictions;
                     all.retain(|one| one.code != *code);
                     all.extend(after.clone());
                 }
@@ -95,30 +95,30 @@ impl GroupState {
 
     /// Undoes the merge of an account if it is older than the step with this number.
     pub(crate) fn separate(&mut self, id: &AccountId, number: u64) {
-        let Some((survivor, _)) = self.of(id).merge.take_if(|(_, made)| *made <= number) else {
+        let Some((survivor, _)) = self.member(id).merge.take_if(|(_, made)| *made <= number) else {
             return;
         };
-        let mut brought = std::mem::take(&mut self.of(id).brought);
-        let theirs = &mut self.of(&survivor).restrictions;
+        let mut brought = std::mem::take(&mut self.member(id).brought);
+        let theirs = &mut self.member(&survivor).restrictions;
         brought.retain(|one| theirs.iter().any(|other| other.code == one.code));
         theirs.retain(|one| !brought.contains(one));
-        add_stricter(&mut self.of(id).restrictions, &brought);
+        add_stricter(&mut self.member(id).restrictions, &brought);
     }
 
     /// Adds the final restrictions of the `replaced` cluster, as a restore of this state does.
-    pub(crate) fn take_over(&mut self, replaced: &GroupState) {
+    pub(crate) fn inherit_restrictions(&mut self, replaced: &GroupState) {
         for (owner, theirs) in replaced.0.iter().filter(|(_, one)| !one.restrictions.is_empty()) {
             // The owner gets them even if it is merged here, because the restore may have undone
             // that merge as disputed.
-            add_stricter(&mut self.of(owner).restrictions, &theirs.restrictions);
+            add_stricter(&mut self.member(owner).restrictions, &theirs.restrictions);
             for part in replaced
                 .0
                 .keys()
-                .filter(|part| replaced.person(part) == replaced.person(owner))
+                .filter(|part| replaced.last_survivor(part) == replaced.last_survivor(owner))
             {
-                let holder = self.person(part).clone();
-                if holder != *self.person(owner) {
-                    add_stricter(&mut self.of(&holder).restrictions, &theirs.restrictions);
+                let holder = self.last_survivor(part).clone();
+                if holder != *self.last_survivor(owner) {
+                    add_stricter(&mut self.member(&holder).restrictions, &theirs.restrictions);
                 }
             }
         }

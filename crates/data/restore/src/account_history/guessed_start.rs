@@ -12,8 +12,8 @@ use super::restrictions::RestrictionDiff;
 use super::{AccountHistory, Action, GroupState, MergeGroup, SharedRealm};
 
 impl AccountHistory {
-    /// If this is a successor's first change of them: the restrictions that its restore may have
-    /// given the account.
+    /// The restrictions that a successor's restore may have given the account. `None` if the
+    /// successor's log has already changed them.
     pub(super) fn guess_start(
         &self,
         realm: &SharedRealm,
@@ -28,10 +28,10 @@ impl AccountHistory {
                 _ => {}
             }
         }
-        // It may also have those of an account that it was merged with.
+        // The account may also have the restrictions of an account that it was merged with.
         let group = MergeGroup::of(std::slice::from_ref(id), |id| self.steps(&realm.value, id))?;
-        let now = group.last(
-            &group.first(restored)?,
+        let now = group.final_state(
+            &group.initial_state(restored)?,
             &self.starts[..self.log],
             GroupState::apply_actual,
         );
@@ -44,7 +44,8 @@ impl RestrictionDiff<'_> {
     /// Adds the steps of an entry before which a restore may have re-applied any of `guessed`.
     pub(super) fn store_with_guess(&self, guessed: &[Restriction]) -> Result<(), EngineError> {
         let maybe_lifted = self.lifted_from(guessed);
-        // The entry has changed something. If there is only one candidate, no restore did that.
+        // The entry has changed some restriction. If there is only one candidate, the entry made
+        // that change, not the restore.
         let is_unambiguous = self.changed().count() == 1 && maybe_lifted.is_empty();
         let (mut has_set, mut named) = (false, 0);
         for (new, mut authors) in self.newly_set() {

@@ -68,13 +68,13 @@ impl MergeGroup {
     }
 
     /// The group in the restored state. `restored` reads an account's restrictions there.
-    pub(crate) fn first(
+    pub(crate) fn initial_state(
         &self,
         restored: impl Fn(&AccountId) -> Result<Vec<Restriction>, EngineError>,
     ) -> Result<GroupState, EngineError> {
         let mut first = GroupState::default();
         for (id, steps) in &self.0 {
-            // The restored state has a merge if the first step about one undoes it.
+            // The account is merged in the restored state if its first merge step is an unmerge.
             let merge = steps.iter().find_map(|step| match &step.action {
                 Action::Merge(_) => Some(None),
                 Action::Unmerge(survivor) => Some(Some((survivor.clone(), 0))),
@@ -93,7 +93,7 @@ impl MergeGroup {
 
     /// The group after the first log and the logs of the successors with these `starts`. `follow`
     /// applies one step.
-    pub(crate) fn last(
+    pub(crate) fn final_state(
         &self,
         first: &GroupState,
         starts: &[Option<RestorePoint>],
@@ -126,7 +126,7 @@ impl MergeGroup {
                     next.separate(id, step.number);
                 }
             }
-            next.take_over(&at(&starts_by_log, replaced, u64::MAX));
+            next.inherit_restrictions(&at(&starts_by_log, replaced, u64::MAX));
             starts_by_log.push(next);
         }
         at(&starts_by_log, starts.len(), u64::MAX)
@@ -152,7 +152,7 @@ impl MergeGroup {
         let mut all = Vec::from_iter(real.iter().filter(|one| !is_mistake(one)).cloned());
         if spared().next().is_some() {
             let mut replayed = self
-                .last(first, starts, GroupState::apply_unspared)
+                .final_state(first, starts, GroupState::apply_unspared)
                 .restrictions(id);
             replayed.retain(|one| has_spared_merge || spared().any(|step| step.is_about(&one.code)));
             add_stricter(&mut all, &replayed);

@@ -35,7 +35,7 @@ impl AccountWrites {
     }
 
     /// The events that name this field.
-    fn changing(&self, field: &str) -> impl Iterator<Item = &(ChangeEvent, Millis)> {
+    fn events_changing(&self, field: &str) -> impl Iterator<Item = &(ChangeEvent, Millis)> {
         let events = self.events.iter();
         events.filter(move |(event, _)| event.fields.iter().any(|name| name == field))
     }
@@ -101,7 +101,7 @@ impl AccountHistory {
                 .events
                 .iter()
                 .any(|(event, _)| event.kind == ChangeKind::Purged);
-            // A successor may have given the number to another realm, whose slots differ.
+            // A successor may have given the realm number to another realm, whose slots differ.
             let is_same = |realm: &&SharedRealm| {
                 writes
                     .key
@@ -169,7 +169,7 @@ impl AccountHistory {
         id: &AccountId,
         writes: &AccountWrites,
     ) -> Result<(), EngineError> {
-        let is_changed = |field| writes.changing(field).next().is_some();
+        let is_changed = |field| writes.events_changing(field).next().is_some();
         // Record a survivor that was created later. Otherwise the credentials that it took over
         // would count as revoked.
         let is_new_survivor = writes.has_merge() && self.account(None, realm, id)?.is_none();
@@ -184,11 +184,11 @@ impl AccountHistory {
         };
         // The expiry of a restriction has no author.
         let restricting = writes
-            .changing("restrictions")
+            .events_changing("restrictions")
             .filter(|(event, _)| !is_merge(event) && event.request_id.is_some());
         let authors = Vec::from_iter(restricting.map(author));
         self.store_restrictions(realm, (before.as_ref(), &after), &authors, writes.has_merge())?;
-        for event in writes.changing("merged_into") {
+        for event in writes.events_changing("merged_into") {
             // The event of an imported merge does not name the survivor, so take it from the row.
             let mut stored = [&after]
                 .into_iter()
@@ -227,7 +227,7 @@ impl AccountHistory {
         writes: &AccountWrites,
         claims: &BTreeSet<Claim>,
     ) -> Result<(), EngineError> {
-        let changes = writes.changing("identifiers");
+        let changes = writes.events_changing("identifiers");
         let changes = Vec::from_iter(changes.filter(|(event, _)| event.kind != ChangeKind::Created));
         let Some(row) = writes.account.as_ref().filter(|_| !changes.is_empty()) else {
             return Ok(());
@@ -335,7 +335,7 @@ impl AccountHistory {
         // Undoing a merge writes no row for an account without credentials. Record an empty one,
         // because the restore also undoes that merge, and may give the account credentials.
         let has_left = writes
-            .changing("merged_into")
+            .events_changing("merged_into")
             .any(|(event, _)| event.kind == ChangeKind::MergeUndone);
         let row = match &writes.credentials {
             Some(row) => row.clone(),
@@ -385,14 +385,16 @@ impl AccountHistory {
             let uses = before.iter().map(|one| (one.id.to_string(), use_times(one)));
             used.extend(uses.filter(|(id, times)| ids.contains(id) && !times.is_empty()));
         }
-        let authors = Vec::from_iter(writes.changing("credentials").map(author));
+        let authors = Vec::from_iter(writes.events_changing("credentials").map(author));
         if authors.is_empty() {
             return Ok(());
         }
         let action = Action::ChangeCredentials {
             ids: Vec::from_iter(ids),
             used,
-            is_of_merge: writes.changing("credentials").all(|(event, _)| is_merge(event)),
+            is_of_merge: writes
+                .events_changing("credentials")
+                .all(|(event, _)| is_merge(event)),
         };
         self.add_step(&realm.value, id, action, authors)
     }

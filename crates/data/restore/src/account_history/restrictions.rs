@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use holdfast_storage::engine::EngineError;
 use holdfast_types::{Account, Millis, Realm, Restriction};
 
-use super::{AccountHistory, Action, Author, SharedRealm, lasts_as_long};
+use super::{AccountHistory, Action, Author, SharedRealm, covers_restriction};
 
 /// The restrictions of one account before and after one log entry.
 pub(super) struct RestrictionDiff<'d> {
@@ -57,7 +57,7 @@ impl AccountHistory {
         }
         let after = &account.restrictions;
         diff.old
-            .retain(|one| one.stands_at(last.time) || after.contains(one));
+            .retain(|one| one.is_in_force(last.time) || after.contains(one));
         match guessed {
             Some(guessed) => diff.store_with_guess(&guessed),
             None => diff.store(),
@@ -109,14 +109,14 @@ impl RestrictionDiff<'_> {
     /// The codes of the restrictions in `earlier` that were still in force, and that the account
     /// lacks after the entry.
     pub(super) fn lifted_from(&self, earlier: &[Restriction]) -> BTreeSet<String> {
-        let in_force = earlier.iter().filter(|one| one.stands_at(self.time));
+        let in_force = earlier.iter().filter(|one| one.is_in_force(self.time));
         let is_gone = |code: &String| self.account.restrictions.iter().all(|one| one.code != *code);
         in_force.map(|one| one.code.clone()).filter(is_gone).collect()
     }
 
     pub(super) fn store_set(&self, new: &Restriction, authors: Vec<Author>) -> Result<(), EngineError> {
         let mut replaced = self.old.iter().filter(|one| one.code == new.code);
-        let is_shorter = replaced.any(|one| !lasts_as_long(&self.account.restrictions, one));
+        let is_shorter = replaced.any(|one| !covers_restriction(&self.account.restrictions, one));
         self.add_step(&new.code, Some(new), is_shorter, authors)
     }
 

@@ -23,7 +23,7 @@ pub(crate) enum Action {
         lifts: bool,
     },
     ChangeCredentials {
-        /// Empty if the credentials cannot be opened.
+        /// The IDs of the changed credentials. Empty if they cannot be decrypted.
         ids: Vec<String>,
         /// The changed sets of recovery codes, with the time at which each code had been used.
         used: Vec<(String, Vec<Option<Millis>>)>,
@@ -56,7 +56,7 @@ pub(crate) struct Step {
     pub(crate) number: u64,
     /// The number of the log with the step's entry.
     pub(crate) log: usize,
-    /// The index of that entry.
+    /// The index of the step's log entry.
     pub(crate) index: u64,
     pub(crate) action: Action,
     /// The callers, oldest first. Empty if an earlier restore made the change.

@@ -17,12 +17,12 @@ use serde::{Deserialize, Serialize};
 use super::{AccountHistory, Action, SharedRealm, Step};
 use crate::support::damaged;
 
-/// An entry of [`holdfast_backup::Start`], as JSON.
+/// An entry of [`holdfast_backup::StartRecord`], as JSON.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
-enum Entry {
+enum StartEntry {
     Account {
-        /// The key of its row.
+        /// The key of the account's row.
         key: Vec<u8>,
         restrictions: Vec<Restriction>,
     },
@@ -31,7 +31,7 @@ enum Entry {
     },
 }
 
-impl Entry {
+impl StartEntry {
     fn encode(&self) -> Result<Bytes, EngineError> {
         Ok(serde_json::to_vec(self).map_err(damaged)?.into())
     }
@@ -54,8 +54,8 @@ impl AccountHistory {
     /// Adds an entry from the start of the successor with this log. Earlier logs must come first.
     pub(crate) fn note_start(&mut self, log: usize, json: &[u8]) -> Result<(), EngineError> {
         let (key, restrictions) = match serde_json::from_slice(json).map_err(damaged)? {
-            Entry::Account { key, restrictions } => (key, restrictions),
-            Entry::OpenEnd { open_end } => {
+            StartEntry::Account { key, restrictions } => (key, restrictions),
+            StartEntry::OpenEnd { open_end } => {
                 self.open_ends.push((log, open_end));
                 return Ok(());
             }
@@ -105,7 +105,7 @@ impl AccountHistory {
         writer: &mut StartWriter<'_>,
     ) -> Result<(), BackupError> {
         if let Some(open_end) = open_end {
-            writer.add(Entry::OpenEnd { open_end }.encode()?).await?;
+            writer.add(StartEntry::OpenEnd { open_end }.encode()?).await?;
         }
         let later = self.view();
         for family in [Family::Account, Family::Credential, Family::Audit] {
@@ -136,7 +136,7 @@ impl AccountHistory {
 
     /// The entries for the account with this key, and for its survivors, which receive its
     /// restrictions.
-    fn entries_for(&self, view: &Arc<dyn View>, key: &[u8]) -> Result<Vec<Entry>, EngineError> {
+    fn entries_for(&self, view: &Arc<dyn View>, key: &[u8]) -> Result<Vec<StartEntry>, EngineError> {
         let owner = account::decode_key(key)?;
         let is_same = |realm: &&SharedRealm| account::key(&realm.value, &owner.id) == key;
         let Some(realm) = self.realms.get(&owner.realm).filter(is_same) else {
@@ -145,7 +145,7 @@ impl AccountHistory {
         let holders = self.survivor(Some(view), realm, &owner.id)?;
         let holders = holders.map_or(vec![owner.id], |(_, holders)| holders);
         let entry = |id: &AccountId| {
-            Ok(Entry::Account {
+            Ok(StartEntry::Account {
                 key: account::key(&realm.value, id).to_vec(),
                 restrictions: self.restrictions_in(view, realm, id)?,
             })
@@ -170,15 +170,15 @@ mod tests {
             case_reference: "c".into(),
             actor: "kim".into(),
         };
-        let entry = Entry::Account {
+        let entry = StartEntry::Account {
             key: vec![0, 1, 97],
             restrictions: vec![restriction],
         };
-        assert_eq!(serde_json::from_str::<Entry>(stored).unwrap(), entry);
-        let end = serde_json::from_str::<Entry>(r#"{"open_end":["c",7]}"#).unwrap();
+        assert_eq!(serde_json::from_str::<StartEntry>(stored).unwrap(), entry);
+        let end = serde_json::from_str::<StartEntry>(r#"{"open_end":["c",7]}"#).unwrap();
         assert_eq!(
             end,
-            Entry::OpenEnd {
+            StartEntry::OpenEnd {
                 open_end: ("c".into(), 7)
             }
         );

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use holdfast_backup::History;
+use holdfast_backup::LedgerHistory;
 use holdfast_storage::schema::ledger::Entry;
 use holdfast_types::{CaseId, Erasure};
 
@@ -15,20 +15,26 @@ use super::final_states::Subject;
 
 /// The history and number of each entry that protects a subject from a purge. A hold is listed
 /// under its case.
-type Protections = BTreeMap<Option<CaseId>, (Arc<History>, u64)>;
+type Protections = BTreeMap<Option<CaseId>, (Arc<LedgerHistory>, u64)>;
 
 /// The entries that protect or purge the subjects of one realm.
 #[derive(Default)]
 pub(super) struct ContestedPurges {
     protections: BTreeMap<Subject, Protections>,
     /// The histories with a purge that the state lacks.
-    purges: BTreeMap<Subject, Vec<Arc<History>>>,
+    purges: BTreeMap<Subject, Vec<Arc<LedgerHistory>>>,
 }
 
 impl ContestedPurges {
     /// Adds the next entry in the order of time. An entry that is not new is already in the
     /// restored state.
-    pub(super) fn follow(&mut self, subject: Subject, entry: &Entry, is_new: bool, history: &Arc<History>) {
+    pub(super) fn apply_entry(
+        &mut self,
+        subject: Subject,
+        entry: &Entry,
+        is_new: bool,
+        history: &Arc<LedgerHistory>,
+    ) {
         let (case, is_kept) = match &entry.erasure {
             Erasure::Purged { .. } | Erasure::RealmPurged if is_new => {
                 return self.purges.entry(subject).or_default().push(history.clone());
@@ -58,8 +64,9 @@ impl ContestedPurges {
         let Some(purges) = self.purges.get(subject) else {
             return false;
         };
-        let is_unknown =
-            |(of, number): &(Arc<History>, u64)| !purges.iter().any(|one| one.knows_original(of, *number));
+        let is_unknown = |(of, number): &(Arc<LedgerHistory>, u64)| {
+            !purges.iter().any(|one| one.knows_original(of, *number))
+        };
         let mut own = covered
             .iter()
             .filter_map(|one| self.protections.get(one))

@@ -7,21 +7,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_accounts::View as _;
-use holdfast_backup::Later;
+use holdfast_backup::LaterErasures;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::RowView;
 use holdfast_types::{AccountState, Deletion, Erasure, RealmNumber};
 
 use super::final_states::{FinalStates, Subject, name_of};
 use super::losses::has_data;
-use super::realms;
+use super::unpurged_realms;
 
 /// An account or a realm that has escaped a purge or a deletion.
 pub(crate) struct Exemption {
     pub(crate) name: String,
     realm: RealmNumber,
     subject: Subject,
-    /// Whether its merge was spared.
+    /// Whether the account's merge was spared.
     is_separated: bool,
     /// The account's last survivor, or the subject itself.
     person: Subject,
@@ -33,9 +33,9 @@ pub(crate) struct Exemption {
 pub(crate) struct StatesBeforeSparing(Vec<(RowView, FinalStates)>);
 
 impl StatesBeforeSparing {
-    pub(crate) fn of(view: &Arc<dyn View>, later: &Later) -> Result<Self, EngineError> {
+    pub(crate) fn of(view: &Arc<dyn View>, later: &LaterErasures) -> Result<Self, EngineError> {
         let mut all = Vec::new();
-        for realm in realms(&**view)? {
+        for realm in unpurged_realms(&**view)? {
             let final_states = FinalStates::read(&**view, &realm.value, later, Vec::new())?;
             all.push((RowView::new(view.clone(), realm), final_states));
         }
@@ -43,12 +43,12 @@ impl StatesBeforeSparing {
     }
 
     /// The subjects that the `amended` entries no longer erase, or only delete and no longer purge.
-    pub(crate) fn exemptions(self, amended: &Later) -> Result<Vec<Exemption>, EngineError> {
+    pub(crate) fn exemptions(self, amended: &LaterErasures) -> Result<Vec<Exemption>, EngineError> {
         let mut found = Vec::new();
         for (rows, before) in self.0 {
             let after = FinalStates::read(rows.stored(), rows.realm(), amended, Vec::new())?;
-            let still = erased(&after);
-            for (subject, is_purged) in erased(&before) {
+            let still = erased_subjects(&after);
+            for (subject, is_purged) in erased_subjects(&before) {
                 let person = subject.as_ref().map(|one| after.last_survivor(one).clone());
                 if still.get(&subject) >= Some(&is_purged) || !has_data(&rows, &after, &person)? {
                     continue;
@@ -75,14 +75,16 @@ impl StatesBeforeSparing {
 }
 
 /// All subjects that the entries erase, each with whether it is purged.
-fn erased(final_states: &FinalStates) -> BTreeMap<Subject, bool> {
+fn erased_subjects(final_states: &FinalStates) -> BTreeMap<Subject, bool> {
     let mut all = BTreeMap::new();
     for (subject, final_state) in final_states
         .all
         .iter()
         .filter(|(_, final_state)| final_state.is_erased())
     {
-        let parts = subject.iter().flat_map(|account| final_states.person(account));
+        let parts = subject
+            .iter()
+            .flat_map(|account| final_states.merged_accounts(account));
         for one in parts.map(Some).chain([subject.clone()]) {
             *all.entry(one).or_insert(false) |= final_state.purged.is_some();
         }
@@ -101,7 +103,7 @@ pub(super) fn entries(exemptions: &[Exemption], rows: &RowView) -> Result<Vec<Er
                 Some(found) if found.id != *account || found.state() == AccountState::Deleted => continue,
                 Some(found) => found.deletion,
                 None => {
-                    let survivor = rows.standing(one.person.as_ref().unwrap_or(account))?;
+                    let survivor = rows.account_header(one.person.as_ref().unwrap_or(account))?;
                     survivor.map_or(one.deletion, |row| row.value.deletion)
                 }
             },

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_accounts::Reinstatement;
-use holdfast_backup::{History, Later};
+use holdfast_backup::{LaterErasures, LedgerHistory};
 use holdfast_markers::planted;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::ledger::{self, Entry};
@@ -20,7 +20,7 @@ use super::merges::Merges;
 /// An account. `None`: the realm itself.
 pub(super) type Subject = Option<AccountId>;
 
-/// The name that operators use.
+/// The resource name of an account or realm, as operators write it.
 pub(super) fn name_of(realm: &Realm, subject: &Subject) -> String {
     match subject {
         Some(account) => format!("realms/{}/accounts/{account}", realm.id),
@@ -47,7 +47,8 @@ pub(super) struct FinalState {
     /// Whether a rule for retention has requested its deletion.
     pub(super) is_by_rule: bool,
     pub(super) is_spared: bool,
-    /// Whether the last word on its deletion is a new entry that spares it or undoes the deletion.
+    /// Whether the last entry about its deletion is a new one that spares it or undoes the
+    /// deletion.
     is_deletion_cancelled: bool,
     /// The account's holds in the restored state, if other accounts were merged into it.
     pub(super) stored_holds: Vec<(CaseId, Option<Millis>)>,
@@ -67,7 +68,7 @@ impl FinalState {
 
     /// Applies the next entry. One that is not new is already in the restored state, so it only
     /// overrules earlier entries.
-    fn follow(&mut self, entry: &Entry, is_new: bool) {
+    fn apply_entry(&mut self, entry: &Entry, is_new: bool) {
         self.time = entry.stamp.millis();
         self.is_deletion_cancelled = match entry.erasure {
             Erasure::Spared(_) | Erasure::Undeleted(_) => is_new,
@@ -137,7 +138,7 @@ impl FinalStates {
     pub(super) fn read(
         view: &dyn View,
         realm: &Realm,
-        later: &Later,
+        later: &LaterErasures,
         others: Vec<Subject>,
     ) -> Result<Self, EngineError> {
         let new: Vec<&Entry> = later.entries.iter().filter(|entry| entry.is_of(realm)).collect();
@@ -164,16 +165,16 @@ impl FinalStates {
         for stored in ledger::stored_after(view, 0) {
             let known = Entry::decode(&stored?)?;
             while let Some(entry) = waiting.next_if(|entry| entry.stamp < known.stamp) {
-                final_states.follow(entry, true, later);
+                final_states.apply_entry(entry, true, later);
             }
             if known.realm == realm.number {
-                final_states.follow(&known, false, later);
-                final_states.follow_merges(&known.erasure);
+                final_states.apply_entry(&known, false, later);
+                final_states.track_merges(&known.erasure);
             }
         }
-        waiting.for_each(|entry| final_states.follow(entry, true, later));
+        waiting.for_each(|entry| final_states.apply_entry(entry, true, later));
         new.iter()
-            .for_each(|entry| final_states.follow_merges(&entry.erasure));
+            .for_each(|entry| final_states.track_merges(&entry.erasure));
         final_states
             .survivors
             .retain(|merged, _| !final_states.merges.disputed.contains(merged));
@@ -188,7 +189,7 @@ impl FinalStates {
         Ok(final_states)
     }
 
-    fn follow(&mut self, entry: &Entry, is_new: bool, later: &Later) {
+    fn apply_entry(&mut self, entry: &Entry, is_new: bool, later: &LaterErasures) {
         let Some(subject) = subject_of(&entry.erasure) else {
             return;
         };
@@ -198,25 +199,31 @@ impl FinalStates {
             &later.own
         };
         if let Some(account) = subject.as_ref().filter(|_| !self.merges.disputed.is_empty()) {
-            self.follow_in_disputed_parts(account, entry, is_new, history);
+            self.apply_to_disputed(account, entry, is_new, history);
         }
-        self.follow_in(subject, entry, is_new, history);
+        self.apply_to_subject(subject, entry, is_new, history);
     }
 
-    fn follow_in(&mut self, subject: Subject, entry: &Entry, is_new: bool, history: &Arc<History>) {
+    fn apply_to_subject(
+        &mut self,
+        subject: Subject,
+        entry: &Entry,
+        is_new: bool,
+        history: &Arc<LedgerHistory>,
+    ) {
         if let Some(final_state) = self.all.get_mut(&subject) {
-            final_state.follow(entry, is_new);
+            final_state.apply_entry(entry, is_new);
         }
-        self.contested_purges.follow(subject, entry, is_new, history);
+        self.contested_purges.apply_entry(subject, entry, is_new, history);
     }
 
     /// Passes an entry about a survivor on to the accounts of disputed merges that it covers.
-    fn follow_in_disputed_parts(
+    fn apply_to_disputed(
         &mut self,
         account: &AccountId,
         entry: &Entry,
         is_new: bool,
-        history: &Arc<History>,
+        history: &Arc<LedgerHistory>,
     ) {
         let mut covered = self.merges.parts(history, account, entry.stamp);
         let is_about_deletion = matches!(
@@ -241,7 +248,7 @@ impl FinalStates {
                     .filter(|_| covered.contains(part))
                     .cloned();
                 for hold in holds.into_iter().flat_map(BTreeMap::into_values) {
-                    self.follow_in(Some(part.clone()), &hold, true, history);
+                    self.apply_to_subject(Some(part.clone()), &hold, true, history);
                 }
                 return;
             }
@@ -260,7 +267,7 @@ impl FinalStates {
                 self.requests.remove(&part);
             }
             self.shared.insert(part.clone(), account.clone());
-            self.follow_in(Some(part), entry, is_new, history);
+            self.apply_to_subject(Some(part), entry, is_new, history);
         }
     }
 
@@ -306,13 +313,13 @@ impl FinalStates {
             .filter(|(_, final_state)| final_state.is_deletion_cancelled);
         reprieved.filter_map(|(subject, final_state)| match subject {
             _ if final_state.is_spared => Some((final_state.time, Erasure::Spared(subject.clone()))),
-            // The entry would say that it is not merged.
+            // An `Undeleted` entry would imply that the account is not merged.
             Some(account) if self.survivors.contains_key(account) => None,
             _ => Some((final_state.time, Erasure::Undeleted(subject.clone()))),
         })
     }
 
-    fn follow_merges(&mut self, erasure: &Erasure) {
+    fn track_merges(&mut self, erasure: &Erasure) {
         match erasure {
             Erasure::Merged { account, survivor } => {
                 drop(self.survivors.insert(account.clone(), survivor.clone()))
@@ -353,12 +360,12 @@ impl FinalStates {
     /// The last survivor of an account's merges, or the account itself.
     pub(super) fn last_survivor<'f>(&'f self, account: &'f AccountId) -> &'f AccountId {
         let chain = std::iter::successors(Some(account), |one| self.survivors.get(*one));
-        // Imported merges may form a circle.
+        // Imported merges may form a cycle.
         chain.take(self.survivors.len() + 1).last().unwrap_or(account)
     }
 
     /// This account, and the accounts that end up merged into it.
-    pub(super) fn person(&self, account: &AccountId) -> Vec<AccountId> {
+    pub(super) fn merged_accounts(&self, account: &AccountId) -> Vec<AccountId> {
         let parts = self.parts.get(account).into_iter().flatten();
         [account].into_iter().chain(parts).cloned().collect()
     }

@@ -5,23 +5,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_accounts::View as _;
-use holdfast_backup::Later;
+use holdfast_backup::LaterErasures;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::change::ChangeLog;
 use holdfast_storage::schema::{RowView, merge};
 use holdfast_types::{AccountId, AccountState, Erasure, Millis, RowKind, ShardId};
 
 use super::final_states::{FinalStates, Subject, name_of, subjects};
-use super::{ErasureReplay, due_purges, realms};
+use super::{ErasureReplay, due_purges, unpurged_realms};
 
 /// A later erasure of an account or a realm that the restored state still has.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Loss {
-    /// Whether it was purged. Otherwise its deletion is pending.
+    /// Whether the account or realm was purged. Otherwise its deletion is pending.
     pub is_purged: bool,
-    /// When that was requested, as far as the ledger and the state know.
+    /// When the erasure was requested, as far as the ledger and the state know.
     pub request_time: Millis,
-    /// Whether a rule for retention is known to have requested it.
+    /// Whether a retention rule is known to have requested the erasure.
     pub is_by_rule: bool,
 }
 
@@ -30,9 +30,9 @@ pub struct Loss {
 ///
 /// # Errors
 /// If the state cannot be read.
-pub fn losses(view: &Arc<dyn View>, later: &Later) -> Result<BTreeMap<String, Loss>, EngineError> {
+pub fn losses(view: &Arc<dyn View>, later: &LaterErasures) -> Result<BTreeMap<String, Loss>, EngineError> {
     let (mut losses, mut pending) = (BTreeMap::new(), due_purges(&**view, Millis(u64::MAX))?);
-    for realm in realms(&**view)? {
+    for realm in unpurged_realms(&**view)? {
         let accounts = pending
             .remove(&realm.value.number)
             .into_iter()
@@ -57,7 +57,7 @@ fn loss(rows: &RowView, final_states: &FinalStates, subject: &Subject) -> Result
     let stored = match subject {
         None => rows.realm().deletion,
         Some(_) if !has_data(rows, final_states, subject)? => return Ok(None),
-        Some(account) => rows.standing(account)?.and_then(|row| row.value.deletion),
+        Some(account) => rows.account_header(account)?.and_then(|row| row.value.deletion),
     };
     let pending = final_state.change.deletion.unwrap_or(stored);
     let time = pending
@@ -76,7 +76,10 @@ pub(super) fn has_data(
     final_states: &FinalStates,
     subject: &Subject,
 ) -> Result<bool, EngineError> {
-    for account in subject.iter().flat_map(|account| final_states.person(account)) {
+    for account in subject
+        .iter()
+        .flat_map(|account| final_states.merged_accounts(account))
+    {
         if holdfast_accounts::find_person(rows, &account)?
             .is_some_and(|one| one.state() != AccountState::Deleted)
         {
@@ -93,7 +96,7 @@ fn stays_merged(
     final_states: &FinalStates,
     account: &AccountId,
 ) -> Result<bool, EngineError> {
-    let Some(stored) = rows.standing(account)?.and_then(|row| row.value.merge) else {
+    let Some(stored) = rows.account_header(account)?.and_then(|row| row.value.merge) else {
         return Ok(false);
     };
     let is_purged = |one: &AccountId| {
@@ -121,12 +124,12 @@ fn stays_merged(
 fn conflicts(
     rows: &RowView,
     final_states: &FinalStates,
-    later: &Later,
+    later: &LaterErasures,
 ) -> Result<BTreeMap<Subject, &'static str>, EngineError> {
-    const CONTESTED: &str = "was spared, undeleted or held in one cluster, and purged by another that may not have \
+    const CONTESTED_HINT: &str = "was spared, undeleted or held in one cluster, and purged by another that may not have \
                              known that; spare it, and purge it in the new cluster if that was asked for";
-    const FINAL: &str = "was separated from its survivor in another cluster, but that merge is final in this state; \
-                         restore an earlier moment, or spare it, and remove that person's credentials and data from \
+    const FINAL_MERGE_HINT: &str = "was separated from its survivor in another cluster, but that merge is final in this state; \
+                         restore an earlier point in time, or spare it, and remove that person's credentials and data from \
                          the survivor before clients connect";
     let mut found = BTreeMap::new();
     for (subject, _) in final_states
@@ -135,13 +138,16 @@ fn conflicts(
         .filter(|(_, final_state)| final_state.purged.is_some())
     {
         let mut covered = vec![subject.clone()];
-        for account in subject.iter().flat_map(|account| final_states.person(account)) {
+        for account in subject
+            .iter()
+            .flat_map(|account| final_states.merged_accounts(account))
+        {
             let holder = holdfast_accounts::find_person(rows, &account)?;
             covered.extend(holder.map(|one| Some(one.id)));
             covered.push(Some(account));
         }
         if final_states.contested_purges.is_contested(subject, &covered) {
-            found.insert(subject.clone(), CONTESTED);
+            found.insert(subject.clone(), CONTESTED_HINT);
         }
     }
     for entry in &later.entries {
@@ -149,7 +155,7 @@ fn conflicts(
             && entry.is_of(rows.realm())
             && stays_merged(rows, final_states, account)?
         {
-            found.insert(Some(account.clone()), FINAL);
+            found.insert(Some(account.clone()), FINAL_MERGE_HINT);
         }
     }
     Ok(found)
@@ -165,13 +171,17 @@ impl ErasureReplay<'_> {
         &self,
         view: &Arc<dyn View>,
     ) -> Result<BTreeMap<String, &'static str>, EngineError> {
-        const ABSENT: &str =
-            "does not exist at the restored moment; check the name, and choose a moment before the purge";
-        const KEPT: &str = "is not deleted, and the ledger has no purge of it after the restored moment";
-        const MERGED: &str = "was merged; name the survivor of the merge";
-        const IN_REALM: &str = "is in a realm that was deleted; spare the realm, too";
-        let mut wrong: BTreeMap<_, _> = self.spared.iter().map(|name| (name.clone(), ABSENT)).collect();
-        for realm in realms(&**view)? {
+        const ABSENT_HINT: &str = "does not exist at the restored point in time; check the name, and choose a time before the purge";
+        const NOT_ERASED_HINT: &str =
+            "is not deleted, and the ledger has no purge of it after the restored point in time";
+        const MERGED_HINT: &str = "was merged; name the survivor of the merge";
+        const REALM_DELETED_HINT: &str = "is in a realm that was deleted; spare the realm, too";
+        let mut wrong: BTreeMap<_, _> = self
+            .spared
+            .iter()
+            .map(|name| (name.clone(), ABSENT_HINT))
+            .collect();
+        for realm in unpurged_realms(&**view)? {
             let spared = subjects(&realm.value, self.spared);
             if spared.is_empty() && !self.later.entries.iter().any(|entry| entry.is_of(&realm.value)) {
                 continue;
@@ -188,20 +198,21 @@ impl ErasureReplay<'_> {
             }
             for subject in &spared {
                 let name = name_of(&realm.value, subject);
-                // An earlier restore may have spared it, or someone has undone the deletion.
+                // An earlier restore may have spared the subject, or someone has undone its
+                // deletion.
                 let was_deleted = final_states
                     .all
                     .get(subject)
                     .is_some_and(|final_state| final_state.change.deletion.is_some());
                 match subject {
                     _ if !has_data(&rows, &final_states, subject)? => None,
-                    _ if loses_realm => wrong.insert(name, IN_REALM),
+                    _ if loses_realm => wrong.insert(name, REALM_DELETED_HINT),
                     _ if conflicts.contains_key(subject) => wrong.remove(&name),
                     Some(account) if final_states.survivors.contains_key(account) => {
-                        wrong.insert(name, MERGED)
+                        wrong.insert(name, MERGED_HINT)
                     }
                     _ if was_deleted || loss(&rows, &final_states, subject)?.is_some() => wrong.remove(&name),
-                    _ => wrong.insert(name, KEPT),
+                    _ => wrong.insert(name, NOT_ERASED_HINT),
                 };
             }
         }

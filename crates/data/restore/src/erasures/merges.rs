@@ -8,27 +8,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_backup::{History, Later};
+use holdfast_backup::{LaterErasures, LedgerHistory};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::ledger::{self, Entry};
 use holdfast_types::{AccountId, Erasure, Realm, Stamp};
 
 /// A merge of an account, or its undoing.
-struct Event {
+struct MergeEvent {
     stamp: Stamp,
     number: u64,
-    history: Arc<History>,
+    history: Arc<LedgerHistory>,
     /// `None`: the event undoes a merge.
     survivor: Option<AccountId>,
     /// Whether an earlier restore of this state has read the event, and has not re-applied it.
     is_earlier: bool,
     /// The entries that dispute the merge. A cluster that has re-applied one has separated the
     /// accounts.
-    disputes: Vec<(Arc<History>, u64)>,
+    disputes: Vec<(Arc<LedgerHistory>, u64)>,
 }
 
-impl Event {
-    fn counts_in(&self, history: &History) -> bool {
+impl MergeEvent {
+    fn counts_in(&self, history: &LedgerHistory) -> bool {
         history.has(&self.history, self.number)
             || (self.survivor.is_none() && history.knows(&self.history, self.number))
     }
@@ -37,8 +37,8 @@ impl Event {
 /// The merges in one realm.
 #[derive(Default)]
 pub(super) struct Merges {
-    /// By merged account, in the order of time.
-    events: BTreeMap<AccountId, Vec<Event>>,
+    /// The merges and unmerges of each merged account, oldest first.
+    events: BTreeMap<AccountId, Vec<MergeEvent>>,
     /// By survivor, all accounts that were ever merged into it.
     ever_merged: BTreeMap<AccountId, BTreeSet<AccountId>>,
     /// The merged accounts of the disputed merges.
@@ -61,7 +61,7 @@ fn accounts_of(erasure: &Erasure) -> &[AccountId] {
 }
 
 impl Merges {
-    pub(super) fn read(view: &dyn View, realm: &Realm, later: &Later) -> Result<Self, EngineError> {
+    pub(super) fn read(view: &dyn View, realm: &Realm, later: &LaterErasures) -> Result<Self, EngineError> {
         let mut merges = Merges::default();
         for stored in ledger::stored_after(view, 0) {
             let known = Entry::decode(&stored?)?;
@@ -100,7 +100,7 @@ impl Merges {
         Ok(merges)
     }
 
-    fn add(&mut self, entry: &Entry, history: &Arc<History>, is_earlier: bool) {
+    fn add(&mut self, entry: &Entry, history: &Arc<LedgerHistory>, is_earlier: bool) {
         let (account, survivor) = match &entry.erasure {
             Erasure::Merged { account, survivor } => {
                 self.ever_merged
@@ -113,7 +113,7 @@ impl Merges {
             _ => return,
         };
         let events = self.events.entry(account.clone()).or_default();
-        let event = Event {
+        let event = MergeEvent {
             stamp: entry.stamp,
             number: entry.number,
             history: history.clone(),
@@ -125,7 +125,12 @@ impl Merges {
     }
 
     /// Notes which merges an entry about this account disputes, and returns their merged accounts.
-    fn disputed_by(&mut self, entry: &Entry, history: &Arc<History>, account: &AccountId) -> Vec<AccountId> {
+    fn disputed_by(
+        &mut self,
+        entry: &Entry,
+        history: &Arc<LedgerHistory>,
+        account: &AccountId,
+    ) -> Vec<AccountId> {
         let mut found = Vec::new();
         for merged in self
             .ever_merged
@@ -152,14 +157,20 @@ impl Merges {
 
     /// Whether an account is merged in this history by an entry that an earlier restore has read,
     /// and the state's own history has not merged it likewise.
-    fn was_left_out(&self, account: &AccountId, history: &History, at: Stamp, later: &Later) -> bool {
+    fn was_left_out(
+        &self,
+        account: &AccountId,
+        history: &LedgerHistory,
+        at: Stamp,
+        later: &LaterErasures,
+    ) -> bool {
         let own = self.merge_in(&later.own, account, Stamp(u64::MAX));
         self.merge_in(history, account, at)
             .is_some_and(|merge| merge.is_earlier && own.is_none_or(|own| own.survivor != merge.survivor))
     }
 
     /// The merge that an account had in a history at this time.
-    fn merge_in(&self, history: &History, account: &AccountId, at: Stamp) -> Option<&Event> {
+    fn merge_in(&self, history: &LedgerHistory, account: &AccountId, at: Stamp) -> Option<&MergeEvent> {
         let last = self
             .events
             .get(account)?
@@ -173,14 +184,19 @@ impl Merges {
     }
 
     /// The accounts that were merged into this one, directly or not, in a history at this time.
-    pub(super) fn parts(&self, history: &History, account: &AccountId, at: Stamp) -> BTreeSet<AccountId> {
+    pub(super) fn parts(
+        &self,
+        history: &LedgerHistory,
+        account: &AccountId,
+        at: Stamp,
+    ) -> BTreeSet<AccountId> {
         let (mut waiting, mut parts) = (vec![account], BTreeSet::new());
         while let Some(survivor) = waiting.pop() {
             for merged in self.ever_merged.get(survivor).into_iter().flatten() {
                 let into = self
                     .merge_in(history, merged, at)
                     .and_then(|one| one.survivor.as_ref());
-                // Imported merges may form a circle.
+                // Imported merges may form a cycle.
                 if into == Some(survivor) && parts.insert(merged.clone()) {
                     waiting.push(merged);
                 }
@@ -193,7 +209,7 @@ impl Merges {
     /// that still has the merge would then erase another person with the survivor.
     pub(super) fn is_undone(&self, account: &AccountId, survivor: &AccountId) -> bool {
         let events = self.events.get(account).map_or(&[][..], Vec::as_slice);
-        let is_merge = |one: &&Event| one.survivor.as_ref() == Some(survivor);
+        let is_merge = |one: &&MergeEvent| one.survivor.as_ref() == Some(survivor);
         // A merge from before the ledger began has no entry.
         let merge = events.iter().rfind(is_merge);
         let mut since = events.iter().rev().take_while(|one| !is_merge(one));

@@ -16,7 +16,7 @@ use holdfast_types::{
 };
 
 use super::final_states::FinalStates;
-use super::{CALLER, ErasureReplay, Repeated, ReplayFailure};
+use super::{CALLER, ErasureReplay, Reapplied, ReplayFailure};
 
 /// One change to an account or to the realm.
 pub(super) enum Edit {
@@ -59,15 +59,16 @@ impl<'r> RealmWriter<'r> {
     pub(super) async fn undo_merges(
         mut self,
         final_states: &mut FinalStates,
-        repeated: &mut Repeated,
+        repeated: &mut Reapplied,
     ) -> Result<(), ReplayFailure> {
         let mut concerned = final_states.merges.disputed.clone();
         for (account, final_state) in final_states.of_accounts() {
             if final_state.is_erased() || final_state.change.holds.values().any(Option::is_some) {
-                concerned.extend(final_states.person(account));
+                concerned.extend(final_states.merged_accounts(account));
             }
         }
-        // Otherwise one person's password would open another's account again.
+        // An undone merge must be undone here too, or one person's password would open another's
+        // account again.
         for account in &final_states.merges.undone {
             if let Some(survivor) = accounts::find_person(&self.rows(), account)?
                 && (survivor.id != *account
@@ -81,7 +82,7 @@ impl<'r> RealmWriter<'r> {
             self.finish_move(account).await?;
             let rows = self.rows();
             let own = rows
-                .standing(account)?
+                .account_header(account)?
                 .and_then(|row| row.value.merge)
                 .map(|merge| (account.clone(), merge.survivor));
             let remains = rows
@@ -102,14 +103,14 @@ impl<'r> RealmWriter<'r> {
                 self.finish_move(&survivor).await?;
                 self.finish_move(&merged).await?;
                 if self
-                    .change(&merged, Operation::Lifecycle(Lifecycle::UndoMerge), Millis(0))
+                    .execute(&merged, Operation::Lifecycle(Lifecycle::UndoMerge), Millis(0))
                     .await?
                 {
                     self.finish_move(&merged).await?;
                     final_states.separate(&merged, &survivor);
                     repeated.separated += 1;
                 } else if !is_merged_in_the_end {
-                    self.require_same_fate(final_states, merged, survivor)?;
+                    self.require_both_erased(final_states, merged, survivor)?;
                 }
             }
         }
@@ -117,7 +118,7 @@ impl<'r> RealmWriter<'r> {
     }
 
     /// Fails if only one of two people is erased whose merge cannot be undone here.
-    fn require_same_fate(
+    fn require_both_erased(
         &self,
         final_states: &FinalStates,
         merged: AccountId,
@@ -166,18 +167,18 @@ impl<'r> RealmWriter<'r> {
         Ok(())
     }
 
-    /// Makes a change as of this time, and counts it.
-    pub(super) async fn take(
+    /// Applies an edit as of this time, and counts it.
+    pub(super) async fn apply_edit(
         mut self,
         edit: Edit,
         time: Millis,
-        repeated: &mut Repeated,
+        repeated: &mut Reapplied,
     ) -> Result<(), ReplayFailure> {
         match edit {
             Edit::Purge(account) => {
                 let existed = self.rows().has_account(&account)?;
                 let changed = self
-                    .change(&account, Operation::Privacy(Privacy::PurgeAgain), time)
+                    .execute(&account, Operation::Privacy(Privacy::PurgeAgain), time)
                     .await?;
                 repeated.accounts += u64::from(existed && changed);
             }
@@ -186,7 +187,7 @@ impl<'r> RealmWriter<'r> {
                     && !self.is_overruled(&holder.id, key, time)?
                 {
                     let operation = Operation::Privacy(Privacy::WithdrawAgain(key));
-                    repeated.keys += u64::from(self.change(&holder.id, operation, time).await?);
+                    repeated.keys += u64::from(self.execute(&holder.id, operation, time).await?);
                 }
             }
             Edit::Reinstate(account, mut change) => {
@@ -204,7 +205,7 @@ impl<'r> RealmWriter<'r> {
                 let has_holds = !change.holds.is_empty();
                 self.finish_move(&before.id).await?;
                 let changed = self
-                    .change(&before.id, Operation::Privacy(Privacy::Reinstate(change)), time)
+                    .execute(&before.id, Operation::Privacy(Privacy::Reinstate(change)), time)
                     .await?;
                 repeated.holds += u64::from(changed && has_holds);
             }
@@ -225,7 +226,7 @@ impl<'r> RealmWriter<'r> {
                 if let Erasure::Undeleted(Some(account)) = &entry
                     && self
                         .rows()
-                        .standing(account)?
+                        .account_header(account)?
                         .is_some_and(|row| row.value.merge.is_some())
                 {
                     return Ok(());
@@ -260,7 +261,7 @@ impl<'r> RealmWriter<'r> {
             else {
                 return Ok(());
             };
-            if !self.change(&from, Operation::Tidy(edit), log_clock).await? {
+            if !self.execute(&from, Operation::Tidy(edit), log_clock).await? {
                 return Err(ReplayFailure::Rules(from, "its items do not move".into()));
             }
         }
@@ -268,7 +269,7 @@ impl<'r> RealmWriter<'r> {
 
     /// Evaluates and applies an operation, as the sequencer would. Returns whether anything has
     /// changed.
-    async fn change(
+    async fn execute(
         &mut self,
         account: &AccountId,
         operation: Operation,

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_backup::Later;
+use holdfast_backup::LaterErasures;
 use holdfast_markers::planted;
 use holdfast_types::{Erasure, Millis, Realm};
 
@@ -14,7 +14,7 @@ use super::merges::Merges;
 use super::realm_writer::Edit;
 
 /// The later withdrawals in one realm, with their times.
-pub(super) fn edits(later: &Later, realm: &Realm, merges: &Merges) -> Vec<(Millis, Edit)> {
+pub(super) fn edits(later: &LaterErasures, realm: &Realm, merges: &Merges) -> Vec<(Millis, Edit)> {
     let mut edits = Vec::new();
     for entry in later.entries.iter().filter(|entry| entry.is_of(realm)) {
         if let Erasure::Withdrawn { accounts, key } = &entry.erasure

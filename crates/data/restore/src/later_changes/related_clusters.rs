@@ -16,22 +16,25 @@ use holdfast_types::Millis;
 use super::LaterChanges;
 use crate::erasures::ErasureReplay;
 use crate::log_reader::LogReader;
-use crate::options::Surroundings;
+use crate::options::RestoreHost;
 use crate::report::Changes;
-use crate::support::local;
+use crate::support::local_error;
 
 impl LaterChanges<'_> {
     /// Finds the logs of related clusters. Returns whether one has entries that no earlier restore
     /// of this state has read.
     pub(super) async fn find_relatives(&mut self) -> Result<bool, BackupError> {
-        let (kin, stages) = (&self.asked.kin, ledger::stages(&*self.view)?.value);
-        let answers = kin.lineage.answers(&stages);
+        let (kin, stages) = (&self.preflight.kin, ledger::stages(&*self.view)?.value);
+        let answers = kin.lineage.decisions(&stages);
         let mut ids = BTreeSet::from_iter(stages.logs.keys().chain(answers.keys()));
         ids.retain(|id| *answers.get(*id).unwrap_or(&!stages.copy_of.contains(id)));
         ids.retain(|id| self.logs.iter().all(|log| log.cluster_id() != *id));
         let mut has_news = false;
         for id in ids {
-            let (mark, is_named) = (stages.logs.get(id), self.asked.order.relatives.contains_key(id));
+            let (mark, is_named) = (
+                stages.logs.get(id),
+                self.preflight.options.relatives.contains_key(id),
+            );
             // A restore by an earlier release has fenced that cluster and re-applied its log, but
             // stored no position.
             if mark.is_none() && !is_named && stages.ancestors.contains(id) {
@@ -39,7 +42,7 @@ impl LaterChanges<'_> {
             }
             let (index, fork) = mark.map_or((0, self.since), |mark| (mark.index, Millis(mark.fork_ms)));
             let mut log = LogReader::of_relative(kin, id.clone(), index, fork);
-            has_news |= log.find().await?;
+            has_news |= log.list_files().await?;
             if is_named && !log.is_archived {
                 log.problems
                     .push("it has no archived log, so its changes are not listed".into());
@@ -55,13 +58,13 @@ impl LaterChanges<'_> {
         state: &mut Amending,
         erasure_replay: Option<&ErasureReplay<'_>>,
         changes: &mut Changes,
-        surroundings: &mut dyn Surroundings,
+        host: &mut dyn RestoreHost,
     ) -> Result<(), BackupError> {
         let mut read = mem::take(&mut self.logs);
         for log in mem::take(&mut self.relatives) {
             (self.history, self.logs, self.starts) = (None, vec![log], Vec::new());
-            Box::pin(self.read_new_files(surroundings)).await?;
-            Box::pin(self.compare(state, erasure_replay, changes, surroundings)).await?;
+            Box::pin(self.read_new_files(host)).await?;
+            Box::pin(self.compare(state, erasure_replay, changes, host)).await?;
             let of = |flaw| format!("cluster {}: {flaw}", self.logs[0].cluster_id());
             changes.unknown.extend(self.logs[0].problems.iter().map(of));
             read.append(&mut self.logs);
@@ -74,6 +77,6 @@ impl LaterChanges<'_> {
             stages.value.logs.insert(id, LogMark { index, fork_ms });
         }
         let stored = state.apply(Body::Mutate(stages.mutation()), Millis(0)).await;
-        stored.map(drop).map_err(local)
+        stored.map(drop).map_err(local_error)
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use holdfast_backup::{BackupError, Known};
+use holdfast_backup::{BackupError, StateScope};
 use holdfast_storage::engine::{Direction, EngineError, Row};
 use holdfast_storage::schema::account;
 use holdfast_storage::schema::ledger::Entry;
@@ -13,31 +13,31 @@ use holdfast_types::{Erasure, Family, Millis};
 
 use crate::account_history::{AccountHistory, Action, Step};
 use crate::later_changes::LaterChanges;
-use crate::options::Surroundings;
-use crate::preflight::Asked;
+use crate::options::RestoreHost;
+use crate::preflight::Preflight;
 use crate::report::Changes;
-use crate::sparing::{LedgerEvent, Line, lifecycle_event, lines_of, name_of};
+use crate::sparing::{LedgerEvent, PlanLine, lifecycle_event, lines_of, name_of};
 use crate::support::damaged;
 
 /// The key of an account has this many bytes before its id.
-const KEY_HEAD: usize = 8;
+const KEY_PREFIX_BYTES: usize = 8;
 
-impl Asked<'_> {
+impl Preflight<'_> {
     /// Calls `take` with each line, except those of restrictions that have expired by `now`.
     /// Returns how complete the lines are.
     pub(super) async fn each_line(
         &self,
-        surroundings: &mut dyn Surroundings,
+        host: &mut dyn RestoreHost,
         now: Millis,
-        mut take: impl FnMut(Line) -> Result<(), BackupError>,
+        mut take: impl FnMut(PlanLine) -> Result<(), BackupError>,
     ) -> Result<Changes, BackupError> {
         let then = Box::pin(self.metadata.at_target(&self.origin, &self.kin)).await?;
-        let later = self.ledgers(Known::Meta, &then.meta).await?;
+        let later = self.ledgers(StateScope::Meta, &then.meta).await?;
         let mut later_changes = LaterChanges::after(self, (Arc::new(then.meta), then.state, then.position));
         if then.log_end.is_some() {
             later_changes = later_changes.inexact();
         }
-        Box::pin(later_changes.read_new_files(surroundings)).await?;
+        Box::pin(later_changes.read_new_files(host)).await?;
         let mut coverage = later_changes.coverage().await?;
         coverage.unknown.extend(
             later
@@ -46,7 +46,7 @@ impl Asked<'_> {
                 .filter(|gap| !self.kin.gaps.contains(gap))
                 .cloned(),
         );
-        let (history, mut of_realms) = (&*later_changes.open(surroundings).await?, BTreeMap::new());
+        let (history, mut of_realms) = (&*later_changes.open_history(host).await?, BTreeMap::new());
         let mut sources = later.sources;
         sources.sort_by_key(|(_, file, _)| file.time);
         for (ledger, file, after) in sources {
@@ -56,7 +56,7 @@ impl Asked<'_> {
                 .iter()
                 .filter(|entry| entry.number > after)
             {
-                note(history, entry, &mut of_realms)?;
+                add_ledger_event(history, entry, &mut of_realms)?;
             }
         }
         for (name, events) in of_realms {
@@ -66,7 +66,7 @@ impl Asked<'_> {
         let view = history.view();
         for family in [Family::Due, Family::Change] {
             for row in view.scan(family, Bound::Unbounded, Bound::Unbounded, Direction::Forward) {
-                lines(history, family, &row?, now)?
+                lines_of_row(history, family, &row?, now)?
                     .into_iter()
                     .try_for_each(&mut take)?;
             }
@@ -76,7 +76,7 @@ impl Asked<'_> {
 }
 
 /// Adds a ledger entry to the events of its account or realm.
-fn note(
+fn add_ledger_event(
     history: &AccountHistory,
     entry: &Entry,
     of_realms: &mut BTreeMap<String, Vec<LedgerEvent>>,
@@ -123,18 +123,18 @@ fn note(
 }
 
 /// The lines for a row of the history. There are none if the restore would ignore the change.
-fn lines(
+fn lines_of_row(
     history: &AccountHistory,
     family: Family,
     (key, value): &Row,
     now: Millis,
-) -> Result<Vec<Line>, EngineError> {
+) -> Result<Vec<PlanLine>, EngineError> {
     let id_len = key
         .iter()
-        .skip(KEY_HEAD)
+        .skip(KEY_PREFIX_BYTES)
         .take_while(|byte| **byte != b'/')
         .count();
-    let owner = &key[..KEY_HEAD + id_len];
+    let owner = &key[..KEY_PREFIX_BYTES + id_len];
     let account = account::decode_key(owner)?;
     let Some(realm) = history.realms.get(&account.realm) else {
         return Ok(Vec::new());
@@ -149,6 +149,6 @@ fn lines(
         return Ok(lines.into_iter().map(|(line, _)| line).collect());
     }
     let step = Step::decode(value)?;
-    let has_ended = matches!(&step.action, Action::Restrict { after: Some(one), lifts: false, .. } if !one.stands_at(now));
-    Ok(Vec::from_iter(Line::of(name, &step).filter(|_| !has_ended)))
+    let has_ended = matches!(&step.action, Action::Restrict { after: Some(one), lifts: false, .. } if !one.is_in_force(now));
+    Ok(Vec::from_iter(PlanLine::of(name, &step).filter(|_| !has_ended)))
 }

@@ -7,25 +7,25 @@ use holdfast_machine::State;
 use holdfast_storage::engine::View;
 
 use crate::archive_directory::complete_log;
-use crate::options::{Origin, Surroundings};
-use crate::preflight::Asked;
+use crate::options::{Origin, RestoreHost};
+use crate::preflight::Preflight;
 
-impl Asked<'_> {
+impl Preflight<'_> {
     /// `view` and `state` are those of the old cluster, before any change is re-applied.
     pub(super) async fn complete_old_location(
         &self,
         view: &dyn View,
         state: &State,
-        surroundings: &mut dyn Surroundings,
+        host: &mut dyn RestoreHost,
     ) -> Result<(), BackupError> {
         let (id, keys) = (self.origin.cluster_id(), &self.kin.keys);
-        let Some(home) = self.generations.home(id).await? else {
+        let Some(home) = self.generations.fence_location(id).await? else {
             return Ok(());
         };
         let ledger = Ledger::new(&home, id);
         if let Err(error) = ledger.complete(view, state.stamp.millis(), keys).await {
-            surroundings.note(format!(
-                "warning: the ledger of cluster {id} lacks its last erasures, so restores of its earlier moments will \
+            host.note(format!(
+                "warning: the ledger of cluster {id} lacks its last erasures, so restores to its earlier points in time will \
                  report a gap: {error}"
             ));
         }

@@ -3,14 +3,14 @@
 
 use std::error::Error;
 
-use holdfast_backup::{BackupError, Later};
+use holdfast_backup::{BackupError, LaterErasures};
 use holdfast_consensus::Amending;
 use holdfast_keys::{ReceiptKey, Wrapped};
 use holdfast_machine::{Body, Mutation};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{audit, give_up, keys, realm};
 use holdfast_types::{
-    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall, Erasure, Feature, Millis,
+    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPosition, AuditedCall, Erasure, Feature, Millis,
 };
 
 /// The keys that replace the lost ones.
@@ -36,7 +36,7 @@ pub(super) async fn give_up_secrets(
     let given_up = async {
         let then = state.state().stamp.millis();
         if let Some(new) = new {
-            let decision = decision(state, new, actor, now)?;
+            let decision = replace_keys(state, new, actor, now)?;
             state.apply(Body::Mutate(decision), then).await?;
         }
         let (mut progress, mut has_begun) = (give_up::Progress::default(), false);
@@ -57,7 +57,7 @@ pub(super) async fn give_up_secrets(
 /// survivor. They cannot be undone here, because only sealed rows say which data belongs to whom.
 pub(super) fn irreversible_merges(
     view: &dyn View,
-    later: &Later,
+    later: &LaterErasures,
 ) -> Result<Vec<(String, AccountId)>, EngineError> {
     let mut merges = Vec::new();
     for realm in realm::all(view) {
@@ -74,12 +74,17 @@ pub(super) fn irreversible_merges(
 }
 
 /// The new keys, and the record for the audit log.
-fn decision(state: &Amending, new: &NewKeys, actor: &Actor, now: Millis) -> Result<Mutation, EngineError> {
+fn replace_keys(
+    state: &Amending,
+    new: &NewKeys,
+    actor: &Actor,
+    now: Millis,
+) -> Result<Mutation, EngineError> {
     let view = state.view();
     let mut stored = keys::read(&*view)?;
     // The time is part of an audit record's key, and the record of the erasures may follow in the
     // same millisecond.
-    let place = AuditPlace {
+    let place = AuditPosition {
         time: now.minus(1),
         node: 0,
         kind: AuditKind::Act,

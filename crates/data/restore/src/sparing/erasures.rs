@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_accounts::View as _;
-use holdfast_backup::Later;
+use holdfast_backup::LaterErasures;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{RowView, realm};
 use holdfast_types::{AccountId, Erasure, Millis};
 
-use super::{Line, Sparing, UNDELETED, name_of};
+use super::{PlanLine, Sparing, UNDELETED, name_of};
 use crate::account_history::{AccountHistory, Action, Step};
 use crate::erasures::{Exemption, StatesBeforeSparing, losses};
 
@@ -34,10 +34,10 @@ pub(crate) fn lifecycle_event(erasure: &Erasure) -> Option<(Option<&AccountId>, 
 
 /// The lines for the entries about one account or realm, oldest first. Each comes with the
 /// positions of its entries in `events`.
-pub(crate) fn lines_of(name: &str, events: Vec<LedgerEvent>, steps: &[Step]) -> Vec<(Line, Vec<usize>)> {
+pub(crate) fn lines_of(name: &str, events: Vec<LedgerEvent>, steps: &[Step]) -> Vec<(PlanLine, Vec<usize>)> {
     let mut events = Vec::from_iter(events.into_iter().enumerate());
     events.sort_by_key(|(_, (_, time))| *time);
-    let mut lines: Vec<(Line, Vec<usize>)> = Vec::new();
+    let mut lines: Vec<(PlanLine, Vec<usize>)> = Vec::new();
     for (at, (what, time)) in events {
         let is_it = |step: &&Step| match step.action {
             Action::Erase => [DELETED, PURGED].contains(&what.as_str()),
@@ -51,7 +51,7 @@ pub(crate) fn lines_of(name: &str, events: Vec<LedgerEvent>, steps: &[Step]) -> 
         let authors = Vec::from_iter(own.flat_map(|step| step.authors.clone()));
         let last = lines
             .iter_mut()
-            .rfind(|(line, _)| line.mark().is_some() || line.what == "kept");
+            .rfind(|(line, _)| line.key().is_some() || line.what == "kept");
         match last {
             // A purge at the end of a grace period shares the line of its deletion, which the
             // operator may have marked already.
@@ -64,7 +64,7 @@ pub(crate) fn lines_of(name: &str, events: Vec<LedgerEvent>, steps: &[Step]) -> 
             _ => {
                 let name = name.to_owned();
                 lines.push((
-                    Line {
+                    PlanLine {
                         name,
                         what,
                         time,
@@ -81,11 +81,11 @@ pub(crate) fn lines_of(name: &str, events: Vec<LedgerEvent>, steps: &[Step]) -> 
 impl Sparing {
     /// Removes the entries from `later` that only spared steps have caused. Returns the names that
     /// must also be spared as a whole, and the accounts that the removal has already exempted.
-    pub(crate) fn amend(
+    pub(crate) fn drop_spared(
         &self,
         view: &Arc<dyn View>,
         history: Option<&AccountHistory>,
-        later: &mut Later,
+        later: &mut LaterErasures,
     ) -> Result<(Vec<String>, Vec<Exemption>), EngineError> {
         if self.is_empty() {
             return Ok(Default::default());
@@ -135,7 +135,7 @@ impl Sparing {
         &self,
         rows: &RowView,
         id: Option<&AccountId>,
-        lines: &[(Line, Vec<usize>)],
+        lines: &[(PlanLine, Vec<usize>)],
     ) -> Result<Option<Vec<usize>>, EngineError> {
         let count = lines
             .iter()
@@ -152,7 +152,7 @@ impl Sparing {
             // This purge has no author, so the operator means the deletion that led to it.
             (None, [(only, _)]) if only.what == PURGED && only.authors.is_empty() => false,
             (None, _) => match id {
-                Some(id) => rows.standing(id)?.is_some_and(|row| row.value.deletion.is_some()),
+                Some(id) => rows.account_header(id)?.is_some_and(|row| row.value.deletion.is_some()),
                 None => rows.realm().deletion.is_some(),
             },
         };
@@ -169,7 +169,7 @@ impl Sparing {
 /// entries of those merges.
 fn drop_spared_merges(
     rows: &RowView,
-    later: &mut Later,
+    later: &mut LaterErasures,
     steps: impl Fn(&AccountId) -> Result<Vec<Step>, EngineError>,
 ) -> Result<Vec<usize>, EngineError> {
     let (mut positions, mut separate) = (Vec::new(), BTreeSet::new());

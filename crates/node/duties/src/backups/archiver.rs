@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_backup::{BackupError, Format, Keys, LogArchive, LogContent, LogFile, Pace, Place};
+use holdfast_backup::{BackupError, Format, Keys, LogArchive, LogContent, LogFile, Place, RateLimiter};
 use holdfast_consensus::{AppliedLog, GroupStatus, LogPart, MemberRole};
 use holdfast_markers::{crash_point, unlucky};
 use holdfast_node_base::budget::Priority;
@@ -13,7 +13,7 @@ use holdfast_types::NodeId;
 use tokio::time::Instant;
 
 use super::turn::Turn;
-use super::{Problem, open_place, present_key};
+use super::{Problem, current_key, open_place};
 use crate::TICK;
 use crate::backups::Backups;
 
@@ -22,27 +22,27 @@ const FILE_BYTES: usize = 32 << 20;
 /// If this node's log lacks the next entry, it waits this many intervals for another node to
 /// archive the entry. Then it leaves a gap in the archive.
 const INTERVALS_BEFORE_A_GAP: u32 = 10;
-/// The pause between two checks of an archive that is due, but was not continued.
-const RETRY: Duration = Duration::from_secs(5);
+/// The pause between two checks of an archive that is due, but that no node has continued.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// How long this node waits to catch up, if the archive is ahead of it.
-const CATCH_UP: Duration = Duration::from_secs(2);
+const BARRIER_WAIT: Duration = Duration::from_secs(2);
 /// How long the archive of a new cluster waits for its ledger.
-const FIRST_LEDGER: Duration = Duration::from_secs(5);
+const LEDGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Archives the log when it is this node's turn.
 pub async fn archive_log(backups: Arc<Backups>) {
     let Some(section) = &backups.node.config.backup else {
         return;
     };
-    // Each look continues where the last one has failed. With a lower priority, the archive would
-    // fall behind on a busy node.
-    let place = open_place(&backups, section, Priority::Normal).await.briefly();
+    // Retries are short, because each check continues where the last one has failed. With a lower
+    // priority, the archive would fall behind on a busy node.
+    let place = open_place(&backups, section, Priority::Normal).await.fail_fast();
     let mut archiver = Archiver::new(&backups, section, place);
     loop {
         archiver.track_voters();
-        if archiver.needs_look() {
-            let looked = archiver.look().await;
-            backups.archive.note_log_problem(looked.err());
+        if archiver.is_poll_due() {
+            let polled = archiver.poll().await;
+            backups.archive.note_log_problem(polled.err());
         }
         tokio::time::sleep(TICK).await;
     }
@@ -62,15 +62,15 @@ pub(crate) async fn finish_log(backups: &Backups, place: &Place) -> Result<(), P
         (archiver.is_same_history, archiver.end) = (state.end.is_some(), state.end.clone());
     }
     let applied = backups.shard.group.applied_index();
-    if archiver.reaches(applied).await? {
+    if archiver.has_entry(applied).await? {
         return Ok(());
     }
     let mut continued = Ok(());
     if archiver.find_end(Duration::ZERO).await? {
-        continued = archiver.continue_archive(Pace::new(f64::INFINITY)).await;
+        continued = archiver.continue_archive(RateLimiter::new(f64::INFINITY)).await;
     }
     // A locked bucket refuses the file if another node has just written it.
-    match archiver.reaches(applied).await? {
+    match archiver.has_entry(applied).await? {
         true => Ok(()),
         false => continued.and(Err(Problem::NotCaughtUp)),
     }
@@ -87,7 +87,7 @@ struct Archiver<'c> {
     is_same_history: bool,
     /// The file with the newest archived entry.
     end: Option<LogFile>,
-    /// Whether this node has written that file.
+    /// Whether this node has written the file `end`.
     is_mine: bool,
     /// For how long this node has seen no new file. Time during which it could not check the
     /// archive does not count, because the other nodes probably could not write it either.
@@ -95,7 +95,7 @@ struct Archiver<'c> {
     /// When `stalled` was last updated. `None`: the last check has failed.
     stalled_updated: Option<Instant>,
     /// When the last check began.
-    last_look: Option<Instant>,
+    last_poll: Option<Instant>,
     /// The voters, as of the last second.
     voters: Vec<NodeId>,
     /// Whether this node must archive now, out of turn, because the voters have changed.
@@ -117,7 +117,7 @@ impl<'c> Archiver<'c> {
             is_mine: false,
             stalled: Duration::ZERO,
             stalled_updated: None,
-            last_look: None,
+            last_poll: None,
             voters: Vec::new(),
             is_urgent: false,
             files_with_other_key: 0,
@@ -125,18 +125,18 @@ impl<'c> Archiver<'c> {
     }
 
     /// Whether any node has archived this entry.
-    async fn reaches(&self, index: u64) -> Result<bool, BackupError> {
+    async fn has_entry(&self, index: u64) -> Result<bool, BackupError> {
         let newest = self.archive.newest(self.end.as_ref(), index).await?;
         Ok(newest.is_some_and(|end| end.last >= index))
     }
 
-    /// Lets the leader begin the ledger first, because a restore takes a reservation without a
-    /// ledger for a lost one.
+    /// Waits for the leader to create the ledger first. A restore that finds a reserved cluster id
+    /// without a ledger assumes that the ledger is lost.
     async fn await_ledger(&self, at_most: Duration) {
         let (shard, began) = (&self.backups.shard, Instant::now());
         let is_awaited = || {
             shard
-                .look(ledger::stages)
+                .read_applied(ledger::stages)
                 .is_ok_and(|stages| !stages.value.is_kept)
         };
         while is_awaited() && began.elapsed() < at_most {
@@ -154,7 +154,7 @@ impl<'c> Archiver<'c> {
         let status = self.backups.shard.group.status();
         let old = std::mem::replace(&mut self.voters, voters(&status));
         if old != self.voters && old.contains(&status.node_id) {
-            (self.is_urgent, self.last_look) = (true, None);
+            (self.is_urgent, self.last_poll) = (true, None);
         }
     }
 
@@ -170,8 +170,8 @@ impl<'c> Archiver<'c> {
     }
 
     /// A node checks the archive when its turn begins, and at least once per interval.
-    fn needs_look(&self) -> bool {
-        let since = self.last_look.map_or(Duration::MAX, |last| last.elapsed());
+    fn is_poll_due(&self) -> bool {
+        let since = self.last_poll.map_or(Duration::MAX, |last| last.elapsed());
         if since >= self.interval() {
             return true;
         }
@@ -179,18 +179,18 @@ impl<'c> Archiver<'c> {
         let is_hopeless = state.log_problem.as_ref().is_some_and(Problem::needs_operator);
         drop(state);
         let is_due = |age| self.is_urgent || self.turn().has_begun(age, self.stalled + since);
-        since >= RETRY && !is_hopeless && self.age().is_some_and(is_due)
+        since >= RETRY_PAUSE && !is_hopeless && self.age().is_some_and(is_due)
     }
 
     /// Checks how far the log is archived, and continues the archive if it is this node's turn.
-    async fn look(&mut self) -> Result<(), Problem> {
-        self.last_look = Some(Instant::now());
-        if unlucky!("backup.place-out-of-reach") || !self.find_end(FIRST_LEDGER).await? {
+    async fn poll(&mut self) -> Result<(), Problem> {
+        self.last_poll = Some(Instant::now());
+        if unlucky!("backup.place-out-of-reach") || !self.find_end(LEDGER_TIMEOUT).await? {
             return Ok(());
         }
         let age = self.age().unwrap_or_default();
         if self.is_urgent || self.turn().allows_writing(age, self.stalled) {
-            let pace = Pace::new(self.section.rate_mb_max as f64);
+            let pace = RateLimiter::new(self.section.rate_mb_max as f64);
             self.continue_archive(pace).await?;
             self.is_urgent = false;
         }
@@ -201,26 +201,26 @@ impl<'c> Archiver<'c> {
     /// tell yet. A new archive waits for its ledger for at most `first_ledger`.
     async fn find_end(&mut self, first_ledger: Duration) -> Result<bool, Problem> {
         let stalled_updated = self.stalled_updated.take();
-        if self.backups.shard.group.founding().is_none() {
+        if self.backups.shard.group.bootstrap_id().is_none() {
             return Ok(false);
         }
-        let is_reserved = self.backups.shard.check_place(&self.place).await?;
+        let is_reserved = self.backups.shard.check_location(&self.place).await?;
         if !is_reserved {
-            // Another folder may have been mounted there.
+            // Another folder may have been mounted at the backup location, so forget the known end.
             (self.is_same_history, self.end, self.is_mine) = (false, None, false);
         }
         let applied = self.backups.shard.group.applied_index();
         let end = self.archive.newest(self.end.as_ref(), applied).await?;
         self.backups.archive.note_newest(end.as_ref());
         if let Some(end) = end.as_ref().filter(|_| !self.is_same_history)
-            && !self.compare(end, is_reserved).await?
+            && !self.compare_end(end, is_reserved).await?
         {
             return Ok(false);
         }
         self.is_same_history = true;
         if !is_reserved {
             self.await_ledger(first_ledger).await;
-            self.backups.shard.reserve_place(&self.place).await?;
+            self.backups.shard.reserve_location(&self.place).await?;
         }
         let is_new = end != self.end;
         if is_new {
@@ -236,10 +236,10 @@ impl<'c> Archiver<'c> {
 
     /// Checks that the last archived entry is the one in this node's log. Terms do not prove that:
     /// another history has the same ones. `false`: this node cannot tell yet.
-    async fn compare(&self, end: &LogFile, is_reserved: bool) -> Result<bool, Problem> {
+    async fn compare_end(&self, end: &LogFile, is_reserved: bool) -> Result<bool, Problem> {
         let group = &self.backups.shard.group;
         if group.applied_index() < end.last {
-            if group.read_barrier(Instant::now() + CATCH_UP).await.is_err() {
+            if group.read_barrier(Instant::now() + BARRIER_WAIT).await.is_err() {
                 return Ok(false);
             }
             // Only committed entries are archived, and this node now has all of those.
@@ -250,20 +250,21 @@ impl<'c> Archiver<'c> {
         let Some(own) = self.log.read(end.last, 1).await? else {
             return Ok(false);
         };
-        // Without the entries, only the time shows an archive of an earlier founding.
+        // If the entries cannot be compared, only the time reveals the archive of an earlier
+        // cluster with the same id.
         let is_earlier = group
-            .founding()
+            .bootstrap_id()
             .is_some_and(|founding| (1..founding.time.0).contains(&end.time.0));
         let by_time = match is_earlier && !is_reserved {
             true => Err(Problem::OtherHistory(end.last)),
             false => Ok(true),
         };
-        // The entry is purged, or it is the first one, which each founder writes for itself.
+        // The entry is purged, or it is the first one, which each initial member writes for itself.
         if own.first() > end.last || end.last == 0 {
             return by_time;
         }
         let keys = Keys {
-            keys: Vec::from_iter(present_key(self.section)?),
+            keys: Vec::from_iter(current_key(self.section)?),
             allow_unencrypted: true,
         };
         match self.archive.read(end.clone(), &keys).await {
@@ -272,7 +273,7 @@ impl<'c> Archiver<'c> {
             // A former key or a damaged file must not end all further backups.
             Err(error)
                 if matches!(error, BackupError::Key(_) | BackupError::DamagedLog { .. })
-                    || error.is_of_one_backup() =>
+                    || error.affects_one_backup() =>
             {
                 tracing::warn!(%error, "the end of the archive is compared with the log only by its term and time");
                 by_time
@@ -284,13 +285,13 @@ impl<'c> Archiver<'c> {
     /// Checks that this node could continue the archive, also if it is not its turn. `is_new`: the
     /// last file was written since the previous check.
     async fn check_key(&mut self, is_new: bool) -> Result<(), Problem> {
-        let key = present_key(self.section)?;
+        let key = current_key(self.section)?;
         let encryption = match self.end.as_ref().filter(|_| !self.is_mine) {
             None => None,
             Some(end) => match self.archive.encryption(end).await {
                 // The file is deleted once a full backup has its entries.
                 Err(BackupError::DamagedLog { .. }) => None,
-                Err(error) if error.is_of_one_backup() => None,
+                Err(error) if error.affects_one_backup() => None,
                 read => read?,
             },
         };
@@ -302,7 +303,7 @@ impl<'c> Archiver<'c> {
             true => self.files_with_other_key + u32::from(is_new),
             false => 0,
         };
-        // One such file is usual after a change of the key.
+        // One file with another key is normal right after a key change.
         self.backups.archive.lock().has_other_key = self.files_with_other_key > 1;
         Ok(())
     }
@@ -315,7 +316,7 @@ impl<'c> Archiver<'c> {
     }
 
     /// Archives what this node has applied since the end of the archive.
-    async fn continue_archive(&mut self, mut pace: Pace) -> Result<(), Problem> {
+    async fn continue_archive(&mut self, mut pace: RateLimiter) -> Result<(), Problem> {
         let (applied, state) = self.backups.shard.group.applied();
         self.backups.archive.note_digest(applied, state.digest);
         while !self.backups.node.fatal.has_failed() {
@@ -323,8 +324,9 @@ impl<'c> Archiver<'c> {
             let Some(mut part) = self.log.read(next, FILE_BYTES).await? else {
                 break;
             };
-            self.check(&part, next)?;
-            // A restore finds an entry that sets the clock by its file, which has no other.
+            self.check_next(&part, next)?;
+            // An entry that sets the clock gets a file of its own, so that a restore finds it by
+            // the file's name.
             let clock_setting = part.clock_setting();
             if let Some(index) = clock_setting {
                 part.end_at(index.saturating_sub(1).max(part.first()));
@@ -352,7 +354,7 @@ impl<'c> Archiver<'c> {
     }
 
     /// Checks that these entries continue the archive, whose next entry is `next`.
-    fn check(&self, part: &LogPart, next: u64) -> Result<(), Problem> {
+    fn check_next(&self, part: &LogPart, next: u64) -> Result<(), Problem> {
         let Some(end) = &self.end else { return Ok(()) };
         if part.first() > next {
             if self.stalled < self.interval() * INTERVALS_BEFORE_A_GAP {
@@ -383,7 +385,7 @@ impl<'c> Archiver<'c> {
             state_digest,
             entries: part.stored().collect(),
         };
-        let key = present_key(self.section)?;
+        let key = current_key(self.section)?;
         let format = Format::at_level(self.backups.shard.group.state().feature_level);
         self.archive.write(&file, &content, format, key.as_ref()).await?;
         self.end = Some(file);

@@ -1,15 +1,17 @@
 //! Copies this node's state into a scheduled backup.
 //!
-//! The state is read from a kept view. So if the node is restarted, or the place fails for long,
-//! the node continues its backup from the stored progress. No other node can do that, because each
-//! has the state of another log index by then.
+//! The state is read from a kept view. So if the node is restarted, or the backup location fails
+//! for long, the node continues its backup from the stored progress. No other node can do that,
+//! because each has the state of another log index by then.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use holdfast_backup::{Key, Manifest, Pace, Place, Reserved, Source, Writer, scheduled_name, time_text};
+use holdfast_backup::{
+    Key, Manifest, Place, RateLimiter, Reservation, Source, Writer, scheduled_name, time_text,
+};
 use holdfast_consensus::StateExport;
 use holdfast_markers::{reached, unlucky};
 use holdfast_node_base::budget::{Priority, yield_cpu};
@@ -25,21 +27,21 @@ use super::due::Schedule;
 use crate::backups::Backups;
 
 /// The name of the kept view.
-const VIEW: &str = "scheduled";
+const VIEW_NAME: &str = "scheduled";
 
 /// Makes and continues the backups of this node.
 pub(super) struct Copier<'c> {
     backups: &'c Backups,
     section: &'c BackupSection,
     place: &'c Place,
-    /// The interval of the signs of life.
+    /// The interval of the heartbeats that show other nodes that the backup is in progress.
     tick: Duration,
     /// Whether the engine may have the view of an interrupted backup.
     pub(super) may_resume: bool,
     /// Whether the engine has released the view during the last attempt. The next attempt then
     /// reads an ordinary view, which needs less disk space.
     has_lost_view: bool,
-    /// When the last copy ended that had stored something, or else when this node started.
+    /// When a copy that stored some rows last ended, or else when this node started.
     progressed: Instant,
 }
 
@@ -67,7 +69,7 @@ impl<'c> Copier<'c> {
         let mut kept = None;
         if !std::mem::take(&mut self.has_lost_view) {
             self.may_resume = true;
-            let view = shard.engine.kept_views().keep(VIEW).await;
+            let view = shard.engine.kept_views().keep(VIEW_NAME).await;
             let warn = |error: &EngineError| tracing::warn!(%error, "this backup cannot be continued if it is interrupted");
             kept = view.inspect_err(warn).ok().map(Arc::from);
         }
@@ -85,17 +87,18 @@ impl<'c> Copier<'c> {
         schedule: &Schedule<'_>,
         key: Option<&Key>,
     ) -> Result<Option<Manifest>, Problem> {
-        // Each attempt opens the view, so the engine would keep it for as long as the place fails.
-        // It has accounts that were purged since.
+        // Each attempt opens the view, so the engine would keep it for as long as the backup
+        // location fails. The view has accounts that were purged since, so it is released in the
+        // end.
         if self.progressed.elapsed() >= IDLE_MAX {
             self.release().await;
             return Ok(None);
         }
-        let view = self.backups.shard.engine.kept_views().open(VIEW).await;
+        let view = self.backups.shard.engine.kept_views().open(VIEW_NAME).await;
         let found = view.ok().flatten().map(|view| self.export(view.into(), true));
         if let Some(Ok((export, source))) = found {
             for name in schedule.newest(self.now()).await?.1 {
-                let progress = self.place.briefly().progress(&name, key).await?;
+                let progress = self.place.fail_fast().progress(&name, key).await?;
                 let Some(progress) = progress.filter(|progress| progress.is_of(&source)) else {
                     continue;
                 };
@@ -113,13 +116,13 @@ impl<'c> Copier<'c> {
         Ok(None)
     }
 
-    /// Names and manifests have whole seconds. They order the backups, so their time must not be
-    /// one that may be set back.
+    /// The time for a backup's name and manifest, in whole seconds. It orders the backups, so it
+    /// leaves out unconfirmed clock jumps, which may be undone.
     pub(super) fn now(&self) -> Millis {
         let shard = &self.backups.shard;
         // A row that cannot be read has stopped the node.
         let recorded_ms = shard.unconfirmed_ms(&*shard.group.view()).unwrap_or_default();
-        let (now, doubt) = shard.doubt(shard.group.state().stamp, recorded_ms);
+        let (now, doubt) = shard.time_and_doubt(shard.group.state().stamp, recorded_ms);
         Millis(now.minus(doubt.unconfirmed_ms).0 / 1_000 * 1_000)
     }
 
@@ -139,7 +142,7 @@ impl<'c> Copier<'c> {
             state_digest: export.state().digest,
             disk_bytes: size_of(&shard.engine.usage().unwrap_or_default(), &Family::STATE),
             root_key: Some(export.root_key().to_owned()),
-            kept_state: is_kept.then(|| VIEW.to_owned()),
+            kept_state: is_kept.then(|| VIEW_NAME.to_owned()),
         };
         Ok((export, source))
     }
@@ -148,12 +151,12 @@ impl<'c> Copier<'c> {
     async fn copy(
         &mut self,
         export: StateExport,
-        reserved: &Reserved<'_>,
+        reserved: &Reservation<'_>,
         mut writer: Writer<'_>,
     ) -> Result<Manifest, Problem> {
         let streams = &self.backups.streams;
         let _running = streams.running_backups.begin(&export);
-        let pace = Pace::new(self.section.rate_mb_max as f64);
+        let pace = RateLimiter::new(self.section.rate_mb_max as f64);
         let chunks = stream::try_unfold((Box::new(export), pace), |(export, mut pace)| async move {
             if unlucky!("backup.interrupted") {
                 return Err(Problem::Interrupted);
@@ -177,11 +180,11 @@ impl<'c> Copier<'c> {
             self.progressed = Instant::now();
         }
         if let Err(problem) = &made {
-            let may_pass = match problem {
-                Problem::Backup(error) => error.may_pass(),
+            let is_resumable = match problem {
+                Problem::Backup(error) => error.is_resumable(),
                 other => matches!(other, Problem::Interrupted),
             };
-            if may_pass && writer.progress().kept_state().is_some() {
+            if is_resumable && writer.progress().kept_state().is_some() {
                 return made;
             }
             self.has_lost_view = matches!(problem, Problem::ViewLost(_));
@@ -194,7 +197,7 @@ impl<'c> Copier<'c> {
 
     async fn release(&mut self) {
         self.may_resume = false;
-        if let Err(error) = self.backups.shard.engine.kept_views().release(VIEW).await {
+        if let Err(error) = self.backups.shard.engine.kept_views().release(VIEW_NAME).await {
             tracing::warn!(%error, "the state that was kept for a backup takes disk space for another day");
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_backup::{
-    BackupError, Continuation, Encryption, Examined, Key, LogArchive, Manifest, Place, scheduled_name,
+    BackupError, Continuation, Encryption, Key, KeyCheckMark, LogArchive, Manifest, Place, scheduled_name,
 };
 use holdfast_markers::sizes;
 use holdfast_types::Millis;
@@ -59,7 +59,7 @@ pub(super) struct Schedule<'p> {
 /// What is known about the archived log after a backup.
 struct LogAfter {
     backup: String,
-    examined: Option<Examined>,
+    examined: Option<KeyCheckMark>,
     /// The number of files that were examined since that was stored.
     unstored_files: usize,
     /// When all files were last listed, without a gap among them.
@@ -68,7 +68,7 @@ struct LogAfter {
 
 struct Watched {
     name: String,
-    sign_of_life: Option<Bytes>,
+    heartbeat: Option<Bytes>,
     /// Since when the sign is the same. The clocks of the writer and of the place do not matter.
     since: Instant,
     /// How much longer the writer is waited for, because it can continue after a restart.
@@ -101,7 +101,7 @@ impl<'p> Schedule<'p> {
                 Err(BackupError::Unfinished { .. }) => unfinished.push(name),
                 // The backup of another cluster, or none.
                 Ok(_) | Err(BackupError::NotFound { .. } | BackupError::Invalid(_)) => {}
-                Err(error) if error.is_of_one_backup() => {}
+                Err(error) if error.affects_one_backup() => {}
                 Err(error) => return Err(error),
             }
         }
@@ -137,18 +137,18 @@ impl<'p> Schedule<'p> {
         watched: Option<Watched>,
         key: Option<&Key>,
     ) -> Result<bool, BackupError> {
-        let sign_of_life = match self.place.sign_of_life(&name).await {
-            Err(error) if error.is_of_one_backup() => None,
+        let heartbeat = match self.place.heartbeat(&name).await {
+            Err(error) if error.affects_one_backup() => None,
             other => other?,
         };
-        let same = watched.filter(|watched| watched.name == name && watched.sign_of_life == sign_of_life);
+        let same = watched.filter(|watched| watched.name == name && watched.heartbeat == heartbeat);
         let (since, grace) = match same {
             Some(watched) => (watched.since, watched.grace),
             None => {
                 let progress = self.place.progress(&name, key).await?;
                 (
                     Instant::now(),
-                    progress.map_or(Duration::ZERO, |progress| progress.worth_waiting()),
+                    progress.map_or(Duration::ZERO, |progress| progress.resume_timeout()),
                 )
             }
         };
@@ -161,7 +161,7 @@ impl<'p> Schedule<'p> {
         }
         self.watched = Some(Watched {
             name,
-            sign_of_life,
+            heartbeat,
             since,
             grace,
         });
@@ -202,7 +202,7 @@ impl<'p> Schedule<'p> {
             Some(log) => log,
             None => LogAfter {
                 backup: backup.to_owned(),
-                examined: Examined::read(self.place, backup).await,
+                examined: KeyCheckMark::read(self.place, backup).await,
                 unstored_files: 0,
                 listed: None,
             },
@@ -247,10 +247,10 @@ impl<'p> Schedule<'p> {
                 Ok(_) => return Ok(Some(Why::Key)),
                 // No restore gets past this file.
                 Err(BackupError::DamagedLog { .. }) => return Ok(Some(Why::Gap)),
-                Err(error) if error.is_of_one_backup() => {}
+                Err(error) if error.affects_one_backup() => {}
                 Err(error) => return Err(error),
             }
-            let examined = log.examined.insert(Examined {
+            let examined = log.examined.insert(KeyCheckMark {
                 key_fingerprint: key_fingerprint.clone(),
                 until: files[files.len() - 1].clone(),
             });
@@ -287,8 +287,8 @@ mod tests {
         ));
 
         schedule.watched.as_mut().unwrap().since -= silence;
-        let before = place.sign_of_life("scheduled-1").await.unwrap();
-        let changed = async { while place.sign_of_life("scheduled-1").await.unwrap() == before {} };
+        let before = place.heartbeat("scheduled-1").await.unwrap();
+        let changed = async { while place.heartbeat("scheduled-1").await.unwrap() == before {} };
         tokio::select! {
             () = changed => {}
             never = reserved.keep_alive(Duration::from_millis(200)) => match never {},

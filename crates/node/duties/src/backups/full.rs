@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_backup::{Deletion, Key, Manifest, Patience, Place, ShardCopy, delete_expired};
+use holdfast_backup::{Deletion, Key, Manifest, Place, RetryPolicy, ShardCopy, delete_expired};
 use holdfast_markers::reached;
 use holdfast_node_base::budget::Priority;
 use holdfast_node_calls::call::Call;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::copy::Copier;
 use super::due::{Next, Schedule, Why};
-use super::{Problem, full_interval, open_place, present_key};
+use super::{Problem, current_key, full_interval, open_place};
 use crate::backups::Backups;
 
 /// Pause after the start, and the longest tick. At each tick, this node checks whether it archives
@@ -41,13 +41,13 @@ pub async fn make_full_backups(backups: Arc<Backups>) {
         return;
     };
     let tick = TICK_MAX.min(Duration::from_secs(section.log_interval_seconds));
-    let patience = Patience::default()
+    let retries = RetryPolicy::default()
         .reporting(|error| tracing::warn!(%error, "a request for a backup failed, and is repeated"));
     let place = open_place(&backups, section, Priority::Scheduled)
         .await
-        .with_patience(patience);
+        .with_retries(retries);
     // A look is repeated anyway, and its failure raises the alarm.
-    let brief = place.briefly();
+    let brief = place.fail_fast();
     let cluster = backups.node.cluster_id().to_string();
     let interval_ms = full_interval(section).as_secs() * 1_000;
     let mut maker = Maker {
@@ -72,7 +72,7 @@ pub async fn make_full_backups(backups: Arc<Backups>) {
             (planned, maker.deleted) = (None, None);
             continue;
         }
-        let key = present_key(section);
+        let key = current_key(section);
         let fingerprint = key.as_ref().ok().and_then(Option::as_ref).map(Key::fingerprint);
         if planned
             .as_ref()
@@ -107,7 +107,7 @@ impl Maker<'_> {
     /// look.
     async fn look(&mut self, key: Option<&Key>, is_archiver: bool) -> Result<Duration, Problem> {
         // The archiver reserves the place once it has found this cluster's history there.
-        if !self.backups.shard.check_place(&self.place.briefly()).await? {
+        if !self.backups.shard.check_location(&self.place.fail_fast()).await? {
             return Ok(Duration::ZERO);
         }
         if self.copier.may_resume
@@ -155,7 +155,7 @@ impl Maker<'_> {
     /// Deletes what has expired. Returns why some of it is still there.
     async fn delete_old(&self) -> Option<String> {
         let (shard, cluster) = (&self.backups.shard, self.backups.node.cluster_id().to_string());
-        let (Ok(now), Ok(stages)) = (shard.sure_time(&*shard.group.view()), shard.look(ledger::stages))
+        let (Ok(now), Ok(stages)) = (shard.sure_time(&*shard.group.view()), shard.read_applied(ledger::stages))
         else {
             return Some("this node cannot read its state".to_owned());
         };
@@ -192,7 +192,7 @@ async fn record(calls: &Calls, manifest: &Manifest) {
             size_bytes: manifest.bytes(),
         }),
     };
-    let call = Call::of_the_cluster(RECORD);
+    let call = Call::internal(RECORD);
     if let Err(failure) = Box::pin(router::route(calls, &step, &call, None)).await {
         tracing::warn!(
             name = manifest.name,

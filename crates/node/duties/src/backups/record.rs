@@ -7,7 +7,7 @@ use holdfast_machine::Expect;
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
-use holdfast_node_calls::call::{Call, context_of_the_cluster};
+use holdfast_node_calls::call::{Call, internal_context};
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_write::change::{Basis, Decision};
 use holdfast_storage::schema::backup::{self as row, Backup};
@@ -34,7 +34,7 @@ impl OnLeader<Backups> for v1::RecordBackupRequest {
         let change = calls
             .writer
             .change("the record of the newest backup", Basis::Applied, |view| {
-                // A time in the future would hide all later backups.
+                // A backup time in the future would hide all later backups.
                 let log_clock = calls.shard.group.state().stamp.millis();
                 if backup.state_time > log_clock {
                     let violation =
@@ -76,7 +76,7 @@ impl OnLeader<Backups> for BackupStep {
     ) -> Result<v1::RecordBackupResponse, Failure> {
         let request = v1::RecordBackupRequest {
             backup: self.backup,
-            context: Some(context_of_the_cluster("it was scheduled")),
+            context: Some(internal_context("it was scheduled")),
         };
         request.run(calls, call, permit).await
     }

@@ -17,7 +17,7 @@ const STEP_MIN: Duration = Duration::from_secs(2);
 pub(super) struct Turn {
     /// A node without a vote only checks the archive, after all turns.
     is_voter: bool,
-    /// The time that the earlier nodes get.
+    /// The time that the nodes with earlier turns get to write the archive.
     delay: Duration,
     /// The age of the newest archived entry at which the turn begins.
     due_age: Duration,

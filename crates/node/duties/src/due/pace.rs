@@ -10,14 +10,14 @@ use holdfast_markers::sizes::STEP_ITEMS_MAX;
 use super::{CHANGES_PER_ENTRY, ENTRIES_MAX};
 
 /// How many items are removed for each one written. The surplus covers the pauses between rounds.
-const SURPLUS: usize = 2;
+const REMOVALS_PER_WRITE: usize = 2;
 /// The most cleanups in an urgent step. This bounds its memory.
 const CLEANUPS_MAX: usize = ENTRIES_MAX * CHANGES_PER_ENTRY;
 /// The cap on the debt. It bounds the time for which clients are slowed down after a long wait.
 const DEBT_MAX: usize = 100_000;
 
 /// Computes the size of the next cleanup step.
-pub(super) struct Pace {
+pub(super) struct CleanupPacer {
     /// The count of written items when the last step began.
     written: u64,
     /// The debt: how many items must still be removed to keep up with the writes.
@@ -30,9 +30,9 @@ pub(super) struct Pace {
     pub(super) entries: usize,
 }
 
-impl Pace {
+impl CleanupPacer {
     pub(super) fn new(written: u64) -> Self {
-        Pace {
+        CleanupPacer {
             written,
             owed: 0,
             cleanups: CHANGES_PER_ENTRY,
@@ -44,7 +44,7 @@ impl Pace {
     /// Begins a step, and returns how many cleanups are urgent. `None`: a normal step keeps up.
     pub(super) fn begin(&mut self, written: u64) -> Option<usize> {
         let came = written - std::mem::replace(&mut self.written, written);
-        let more = usize::try_from(came).map_or(usize::MAX, |came| came.saturating_mul(SURPLUS));
+        let more = usize::try_from(came).map_or(usize::MAX, |came| came.saturating_mul(REMOVALS_PER_WRITE));
         self.owed = self.owed.saturating_add(more).min(DEBT_MAX);
         self.entries = more
             .div_ceil(STEP_ITEMS_MAX)
@@ -70,7 +70,7 @@ mod tests {
 
     /// The cleanups of six steps, if `came` items are written during each.
     fn steps(came: u64, items_per_cleanup: usize) -> [Option<usize>; 6] {
-        let mut pace = Pace::new(0);
+        let mut pace = CleanupPacer::new(0);
         [1, 2, 3, 4, 5, 6].map(|step| {
             let urgent = pace.begin(step * came);
             let cleanups = urgent.unwrap_or(CHANGES_PER_ENTRY);
@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn one_deadline_gets_many_entries_only_under_a_lasting_load() {
         let entries = |written: [u64; 5]| {
-            let mut pace = Pace::new(0);
+            let mut pace = CleanupPacer::new(0);
             written.map(|written| pace.begin(written).map(|_| pace.entries).unwrap())
         };
         assert_eq!(entries([5_000, 5_020, 5_040, 5_060, 5_080]), [2, 1, 1, 1, 1]);
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn steps_follow_the_writes() {
         assert_eq!(steps(15, 1), [None; 6]);
-        // What the first steps leave undone is not forgotten.
+        // The debt that the first steps leave is paid by later ones.
         assert_eq!(steps(200, 1), [64, 128, 256, 512, 1_024, 416].map(Some));
         assert_eq!(steps(200, 100), [64, 4, 4, 4, 4, 4].map(Some));
         assert_eq!(steps(1 << 40, 0)[5], Some(CLEANUPS_MAX));

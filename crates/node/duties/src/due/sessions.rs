@@ -14,20 +14,20 @@ use holdfast_node_write as write;
 use holdfast_storage::schema::session::{DueSession, due_until};
 use holdfast_wire::status::Reason;
 
-use super::pace::Pace;
+use super::pace::CleanupPacer;
 use super::{CHANGES_PER_ENTRY, ENTRIES_MAX};
-use crate::runner::{Duty, is_temporary};
-use crate::{PROPOSAL_TIMEOUT, tidying};
+use crate::runner::{Task, is_temporary};
+use crate::{PROPOSAL_TIMEOUT, item_cleanup};
 
 /// Removes or postpones each session that is due now. Later deadlines wait for the next round, so
 /// that a busy realm does not starve the others.
-pub async fn expire_sessions(calls: &Calls, duty: &Duty) -> Result<(), Failure> {
-    let mut pace = Pace::new(calls.writer.items_written());
+pub async fn expire_sessions(calls: &Calls, task: &Task) -> Result<(), Failure> {
+    let mut pace = CleanupPacer::new(calls.writer.items_written());
     let (mut until, mut after) = (None, None);
     loop {
         let urgent = pace.begin(calls.writer.items_written());
         let count = urgent.unwrap_or(CHANGES_PER_ENTRY).min(DUE_MAX);
-        let read = duty.read(move |input| {
+        let read = task.read(move |input| {
             let until = until.unwrap_or(input.sure_time);
             Ok((Some(until), due_until(&*input.view, until, after, count)?))
         });
@@ -39,7 +39,7 @@ pub async fn expire_sessions(calls: &Calls, duty: &Duty) -> Result<(), Failure> 
             .chunks(CHANGES_PER_ENTRY)
             .map(|due| due.iter().map(request).collect())
             .collect();
-        let batches = stream::iter(entries).map(|requests| expire_batch(calls, duty, requests));
+        let batches = stream::iter(entries).map(|requests| expire_batch(calls, task, requests));
         budget::urgent_if(
             urgent.is_some(),
             batches.buffered(ENTRIES_MAX).try_collect::<()>(),
@@ -54,13 +54,13 @@ fn request(due: &DueSession) -> Request {
         place: due.key.item.place.clone(),
         deadline: due.key.deadline,
     };
-    tidying::request(due.realm, &due.key.item.account, operation, "")
+    item_cleanup::request(due.realm, &due.key.item.account, operation, "")
 }
 
 /// Executes the expiry requests of one log entry.
-async fn expire_batch(calls: &Calls, duty: &Duty, requests: Vec<Request>) -> Result<(), Failure> {
-    let _turn = duty.turn().await;
-    let deadline = Call::of_the_cluster(PROPOSAL_TIMEOUT).deadline;
+async fn expire_batch(calls: &Calls, task: &Task, requests: Vec<Request>) -> Result<(), Failure> {
+    let _turn = task.turn().await;
+    let deadline = Call::internal(PROPOSAL_TIMEOUT).deadline;
     let answers = write::run_all(&calls.writer, requests, deadline, None, ready(())).await?;
     for failure in answers.into_iter().filter_map(Result::err) {
         match failure.reason() {
@@ -70,9 +70,9 @@ async fn expire_batch(calls: &Calls, duty: &Duty, requests: Vec<Request>) -> Res
             // The next round begins at the same deadline.
             _ if is_temporary(&failure) => return Err(failure),
             // One session that cannot be removed must not block the others.
-            _ => duty.note(Err(failure)),
+            _ => task.record_error(Err(failure)),
         }
     }
-    duty.stepped(None);
+    task.count_step(None);
     Ok(())
 }

@@ -13,15 +13,15 @@ use holdfast_storage::schema::give_up::{self, Progress};
 use holdfast_storage::schema::keys::{self, Keys, WrappedKey};
 use holdfast_wire::status::Reason;
 
-use super::keys::{store, unusable};
-use crate::runner::{Duty, ScanStep};
+use super::keys::{key_error, store};
+use crate::runner::{ScanStep, Task};
 
-const SAVE_THEM: &str = "`holdfast key rotate --root-key-lost` saves them under a new root key";
+const ROTATE_HINT: &str = "`holdfast key rotate --root-key-lost` saves them under a new root key";
 
 /// Replaces the keys that needed this root key, and returns the generation of the new ones.
 pub async fn begin(writer: &Writer, lost_root_key: &str) -> Result<u64, Failure> {
     let shard = &writer.shard;
-    let (term, mut stored) = (proposal::leading(shard)?, shard.look(keys::read)?);
+    let (term, mut stored) = (proposal::leader_term(shard)?, shard.read_applied(keys::read)?);
     if stored.value.giving_up {
         return Ok(stored.value.generation);
     }
@@ -30,9 +30,10 @@ pub async fn begin(writer: &Writer, lost_root_key: &str) -> Result<u64, Failure>
         .await
         .map_err(not_lost)?;
     require_lost_elsewhere(shard).await.map_err(not_lost)?;
-    let (root, receipt_key) = (shard.keys.root().map_err(unusable)?, shard.keys.new_receipt_key());
+    let root = shard.keys.root().map_err(key_error)?;
+    let receipt_key = shard.keys.new_receipt_key();
     let wrapped = root.wrap(&[receipt_key.seed().clone(), DataKey::random()]).await;
-    let wrapped = wrapped.map_err(|error| unusable(error.to_string()))?;
+    let wrapped = wrapped.map_err(|error| key_error(error.to_string()))?;
     stored.value.give_up(&receipt_key, wrapped, shard.steady_now());
     store(writer, &stored, term).await
 }
@@ -49,13 +50,12 @@ async fn require_lost_here(shard: &Shard, stored: &Keys, lost_root_key: &str) ->
         ));
     }
     if !shard.keys.is_locked(stored) {
-        return Err(format!("the leader has the keys; {SAVE_THEM}"));
+        return Err(format!("the leader has the keys; {ROTATE_HINT}"));
     }
     // Wrapping the new keys tests the current root key's source. Nothing tests the previous one's.
     if shard.node.config.previous_root_key.is_some() {
         return Err(
-            "the leader's [previous_root_key] may only need a new token or path; mend it, or remove it"
-                .into(),
+            "the leader's [previous_root_key] may only need a new token or path; fix it, or remove it".into(),
         );
     }
     let Ok(root) = shard.keys.root() else {
@@ -85,7 +85,7 @@ async fn require_lost_elsewhere(shard: &Shard) -> Result<(), String> {
             }
             Some(its) if its.keys_in_memory => {
                 return Err(format!(
-                    "node {id} has the keys, so do not restart it; once it leads, {SAVE_THEM}"
+                    "node {id} has the keys, so do not restart it; once it leads, {ROTATE_HINT}"
                 ));
             }
             Some(its) if its.key_problem.is_empty() => {
@@ -98,8 +98,8 @@ async fn require_lost_elsewhere(shard: &Shard) -> Result<(), String> {
 }
 
 /// Deletes the unreadable secrets, step by step.
-pub(super) async fn lead(duty: &Duty) -> Result<(), Failure> {
-    duty.scan(Progress::default(), |input, progress| {
+pub(super) async fn delete_secrets(task: &Task) -> Result<(), Failure> {
+    task.scan(Progress::default(), |input, progress| {
         Ok(
             give_up::step(&input.view, &input.state, progress)?.map(|(mutation, next)| {
                 *progress = next;

@@ -20,14 +20,14 @@ use holdfast_wire::v1;
 use tokio::time::Instant;
 
 use super::Privacy;
-use crate::runner::Duty;
+use crate::runner::Task;
 
 /// How long a leader without keys waits for another member to take over.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The key rows of a new cluster. They have keys only if this node has a root key.
-pub(crate) async fn first(shard: &Shard) -> Result<Mutation, Failure> {
-    let (mut stored, mut visit) = (shard.look(keys::read)?, shard.look(visit::read)?);
+pub(crate) async fn initial_keys(shard: &Shard) -> Result<Mutation, Failure> {
+    let (mut stored, mut visit) = (shard.read_applied(keys::read)?, shard.read_applied(visit::read)?);
     let mut mutation = Mutation::default();
     if shard.keys.root().is_ok() {
         propose_first(shard, &mut stored.value).await?;
@@ -35,7 +35,7 @@ pub(crate) async fn first(shard: &Shard) -> Result<Mutation, Failure> {
         stored.value.resealed = true;
         mutation = stored.mutation();
     }
-    visit.value = visit::Visit::of_nothing(stored.value.current());
+    visit.value = visit::Visit::without_accounts(stored.value.current());
     mutation.extend(visit.mutation());
     Ok(mutation)
 }
@@ -51,7 +51,7 @@ async fn propose_first(shard: &Shard, stored: &mut Keys) -> Result<(), Failure> 
 }
 
 /// The failure of a leader whose root key does not work.
-pub(super) fn unusable(why: String) -> Failure {
+pub(super) fn key_error(why: String) -> Failure {
     Failure::new(
         Reason::RootKeyMissing,
         format!("the leader cannot use the root key: {why}"),
@@ -61,7 +61,7 @@ pub(super) fn unusable(why: String) -> Failure {
 /// Puts the keys into `stored.proposed`, wrapped by the newest root key. `wanted` says which keys
 /// to replace.
 async fn propose(shard: &Shard, stored: &mut Keys, wanted: &v1::RotateKeysRequest) -> Result<(), Failure> {
-    let root = shard.keys.root().map_err(unusable)?;
+    let root = shard.keys.root().map_err(key_error)?;
     stored.generation += 1;
     let mut all = stored.keys.clone();
     let mut plain: Vec<DataKey> = all
@@ -101,7 +101,7 @@ async fn propose(shard: &Shard, stored: &mut Keys, wanted: &v1::RotateKeysReques
     let wrapped = root
         .wrap(&plain)
         .await
-        .map_err(|error| unusable(error.to_string()))?;
+        .map_err(|error| key_error(error.to_string()))?;
     for (key, wrapped) in all.iter_mut().zip(wrapped) {
         (key.root_key, key.wrapped) = (wrapped.root_key, wrapped.bytes.into());
     }
@@ -111,10 +111,10 @@ async fn propose(shard: &Shard, stored: &mut Keys, wanted: &v1::RotateKeysReques
 
 /// Begins a rotation, and returns its generation.
 pub async fn rotate(writer: &Writer, request: &v1::RotateKeysRequest) -> Result<u64, Failure> {
-    let term = proposal::leading(&writer.shard)?;
-    let mut stored = writer.shard.look(keys::read)?;
+    let term = proposal::leader_term(&writer.shard)?;
+    let mut stored = writer.shard.read_applied(keys::read)?;
     if stored.value.giving_up {
-        return Err(unusable(
+        return Err(key_error(
             "the secrets are being given up; rotate when `holdfast key status` shows the end".into(),
         ));
     }
@@ -143,22 +143,22 @@ pub(super) async fn store(writer: &Writer, stored: &Record<Keys>, term: u64) -> 
 
 /// The leader's background task: creates a cluster's first keys, activates proposed keys, and
 /// transfers leadership if this node cannot unwrap them.
-pub async fn lead(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
+pub async fn advance_rotation(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
     let shard = &privacy.shard;
-    let (term, mut stored) = (proposal::leading(shard)?, shard.look(keys::read)?);
+    let (term, mut stored) = (proposal::leader_term(shard)?, shard.read_applied(keys::read)?);
     if stored.value.giving_up {
-        return super::giving_up::lead(duty).await;
+        return super::giving_up::delete_secrets(task).await;
     }
-    let is_founded = shard.look(|view| realm::read(view, realms::DEFAULT))?.is_some();
-    if stored.stamp.is_none() && is_founded && privacy.has_level() && shard.keys.root().is_ok() {
+    let has_realm = shard.read_applied(|view| realm::read(view, realms::DEFAULT))?.is_some();
+    if stored.stamp.is_none() && has_realm && privacy.has_level() && shard.keys.root().is_ok() {
         propose_first(shard, &mut stored.value).await?;
         return privacy.writer.mutate(stored.mutation(), term).await.map(drop);
     }
-    let is_stuck = shard.keys.is_locked(&stored.value) && shard.keys.opened().problem.is_some();
+    let is_stuck = shard.keys.is_locked(&stored.value) && shard.keys.progress().problem.is_some();
     if stored.value.proposed.is_empty() && !is_stuck {
         return Ok(());
     }
-    let Some(members) = privacy.of_all_members().await else {
+    let Some(members) = privacy.poll_members().await else {
         return Ok(());
     };
     let able = members.iter().filter(|member| {
@@ -207,7 +207,7 @@ fn activate_proposed(shard: &Shard, mut stored: Record<Keys>) -> Result<Mutation
     // The data files still have the keys wrapped by the old root key, so request an erasure
     // compaction. After a new data key, the re-encryption scan requests it when it ends.
     if stored.value.resealed {
-        mutation.extend(shard.look(|view| ledger::append(view, [(None, &Erasure::Replaced)]))?);
+        mutation.extend(shard.read_applied(|view| ledger::append(view, [(None, &Erasure::Replaced)]))?);
     }
     Ok(mutation)
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_backup::{BackupError, Holdings, Keeper, Keys, Ledger, Place, Predecessors};
+use holdfast_backup::{BackupError, Keys, Ledger, LedgerCopier, OldestData, Place, Predecessors};
 use holdfast_markers::{crash_point, reached};
 use holdfast_node_shard::{Shard, realms};
 use holdfast_node_write::proposal;
@@ -19,18 +19,18 @@ use super::{Privacy, Stage, advance};
 use crate::TICK;
 use crate::backups::read_key;
 
-/// The longest pause after a copy that has failed.
-const RETRY: Duration = Duration::from_secs(10);
+/// The longest pause before a failed copy of the ledger is retried.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// The backups are checked once in this many intervals, and whenever more erasures have become
 /// clean or the ledger was repaired.
-const INTERVALS_PER_LOOK: u32 = 20;
+const INTERVALS_PER_CHECK: u32 = 20;
 
 /// Copies the ledger periodically while this node leads, if a backup location is configured for it.
-pub async fn keep(privacy: Arc<Privacy>) {
+pub async fn run(privacy: Arc<Privacy>) {
     let config = &privacy.shard.node.config;
     let Some(name) = config.ledger_place() else { return };
     let interval = config.ledger_interval();
-    let (mut place, mut keeper, mut pause) = (None, Keeper::every(interval), interval);
+    let (mut place, mut copier, mut pause) = (None, LedgerCopier::new(interval), interval);
     let (mut predecessors, mut replaced_by) = (Predecessors::default(), String::new());
     // When the ledger was last copied, and the erasure number that was requested then.
     let mut copied: Option<(Instant, u64)> = None;
@@ -42,12 +42,12 @@ pub async fn keep(privacy: Arc<Privacy>) {
     loop {
         tokio::time::sleep(TICK).await;
         let Ok(stages) = privacy.stages() else { return };
-        let is_founded = matches!(
-            privacy.shard.look(|view| realm::read(view, realms::DEFAULT)),
+        let has_realm = matches!(
+            privacy.shard.read_applied(|view| realm::read(view, realms::DEFAULT)),
             Ok(Some(_))
         );
-        if proposal::leading(&privacy.shard).is_err() || !privacy.has_level() || !is_founded {
-            (copied, examined, keeper) = (None, None, Keeper::every(interval));
+        if proposal::leader_term(&privacy.shard).is_err() || !privacy.has_level() || !has_realm {
+            (copied, examined, copier) = (None, None, LedgerCopier::new(interval));
             continue;
         }
         // A new fence makes a copy due at once, because the restore that set it waits for that
@@ -59,18 +59,18 @@ pub async fn keep(privacy: Arc<Privacy>) {
         copied = Some((Instant::now(), stages.asked));
         let opened = place
             .take()
-            .map_or_else(|| Place::open(name).map(|place| place.briefly()), Ok);
+            .map_or_else(|| Place::open(name).map(|place| place.fail_fast()), Ok);
         let result = match opened {
-            Ok(opened) => copy(&privacy, place.insert(opened), &mut keeper).await,
+            Ok(opened) => copy_ledger(&privacy, place.insert(opened), &mut copier).await,
             Err(error) => Err(error),
         };
         pause = if result.is_ok() {
             interval
         } else {
-            interval.min(RETRY)
+            interval.min(RETRY_PAUSE)
         };
-        report(&privacy, result.as_ref().err());
-        if report_repairs(&mut keeper) {
+        update_alarm(&privacy, result.as_ref().err());
+        if report_repairs(&mut copier) {
             // The location's content may have changed since the last check, for example after a
             // late mount.
             examined = None;
@@ -78,15 +78,15 @@ pub async fn keep(privacy: Arc<Privacy>) {
         let (Some(place), Ok(())) = (&place, result) else {
             continue;
         };
-        if let Err(error) = look_back(&privacy, place, &stages, &mut predecessors).await {
+        if let Err(error) = check_relatives(&privacy, place, &stages, &mut predecessors).await {
             tracing::warn!(%error, "the ledgers of the clusters before this one cannot be checked");
         }
         if config.backup.is_some()
             && stages.clean > 0
-            && is_due(examined, stages.clean, interval * INTERVALS_PER_LOOK)
+            && is_due(examined, stages.clean, interval * INTERVALS_PER_CHECK)
         {
             examined = Some((Instant::now(), stages.clean));
-            let why = settle(&privacy, place, &stages).await.err();
+            let why = mark_final(&privacy, place, &stages).await.err();
             privacy.note(
                 Stage::Final,
                 why.map(|why| format!("no more erasures become final: {why}")),
@@ -96,16 +96,16 @@ pub async fn keep(privacy: Arc<Privacy>) {
 }
 
 /// Raises or ends the alarm about the ledger.
-fn report(privacy: &Privacy, error: Option<&BackupError>) {
+fn update_alarm(privacy: &Privacy, error: Option<&BackupError>) {
     let is_behind = |view: &dyn View| Ok(ledger::last(view)? > ledger::stages(view)?.value.recorded);
     let why = match error {
         None => None,
         Some(
             error @ (BackupError::Erasures(_)
-            | BackupError::OtherFounding { .. }
+            | BackupError::OtherBootstrap { .. }
             | BackupError::OfOriginal { .. }),
         ) => Some(error.to_string()),
-        Some(error) if privacy.shard.look(is_behind).unwrap_or(true) => Some(format!(
+        Some(error) if privacy.shard.read_applied(is_behind).unwrap_or(true) => Some(format!(
             "the ledger of erasures cannot be written, so a restore would undo the newest ones: {error}"
         )),
         // The alarm BACKUP_FAILS reports a lasting outage of the same location.
@@ -117,14 +117,14 @@ fn report(privacy: &Privacy, error: Option<&BackupError>) {
     privacy.note(Stage::Recorded, why);
 }
 
-async fn copy(privacy: &Privacy, place: &Place, keeper: &mut Keeper) -> Result<(), BackupError> {
+async fn copy_ledger(privacy: &Privacy, place: &Place, copier: &mut LedgerCopier) -> Result<(), BackupError> {
     let shard = &privacy.shard;
     let key = shard.node.config.ledger_key_file().map(read_key).transpose()?;
-    let is_reserved = shard.check_place(place).await?;
+    let is_reserved = shard.check_location(place).await?;
     // The view is at least as new as this time.
     let (log_clock, view) = (shard.group.state().stamp.millis(), shard.group.view());
     let ledger = Ledger::new(place, &shard.node.cluster_id().to_string());
-    let copied = keeper.copy(&ledger, &*view, log_clock, key.as_ref()).await;
+    let copied = copier.copy(&ledger, &*view, log_clock, key.as_ref()).await;
     drop(view);
     if copied.is_ok() {
         crash_point!("erasure.ledger-stored").await;
@@ -134,38 +134,38 @@ async fn copy(privacy: &Privacy, place: &Place, keeper: &mut Keeper) -> Result<(
         if let Ok(last) = copied {
             stages.recorded = stages.recorded.max(last);
             stages.is_kept |= has_level;
-        } else if let Some(lost) = keeper.first_lost() {
-            // No receipt may call these entries recorded until they are back.
+        } else if let Some(lost) = copier.first_lost() {
+            // No erasure receipt may call the lost entries recorded until they are copied again.
             stages.recorded = stages.recorded.min(lost - 1);
         }
     });
-    // If this fails, the next copy records it.
+    // If this write fails, the next copy records the progress.
     drop(noted.await);
     copied?;
     // With scheduled backups, the archiver reserves the location after it has compared the log.
     if !is_reserved && shard.node.config.backup.is_none() {
-        shard.reserve_place(place).await?;
+        shard.reserve_location(place).await?;
     }
     Ok(())
 }
 
-/// The last copy of a node that stops, whether it leads or not.
+/// Copies the ledger a last time when a node shuts down, whether it leads or not.
 pub(crate) async fn finish(shard: &Shard, place: &Place) -> Result<(), BackupError> {
     let config = &shard.node.config;
-    shard.check_place(place).await?;
+    shard.check_location(place).await?;
     if !shard.has(Feature::Erasures) {
         return Ok(());
     }
     let key = config.ledger_key_file().map(read_key).transpose()?;
     let (log_clock, view) = (shard.group.state().stamp.millis(), shard.group.view());
     let ledger = Ledger::new(place, &shard.node.cluster_id().to_string());
-    let keeper = Keeper::every(config.ledger_interval());
-    keeper.finish(&ledger, &*view, log_clock, key.as_ref()).await
+    let copier = LedgerCopier::new(config.ledger_interval());
+    copier.finish(&ledger, &*view, log_clock, key.as_ref()).await
 }
 
 /// Logs the entries that the last copy has repaired. Returns whether there were any.
-fn report_repairs(keeper: &mut Keeper) -> bool {
-    let repaired = keeper.take_repaired();
+fn report_repairs(copier: &mut LedgerCopier) -> bool {
+    let repaired = copier.take_repaired();
     for (first, last) in &repaired {
         tracing::warn!(
             first,
@@ -177,28 +177,23 @@ fn report_repairs(keeper: &mut Keeper) -> bool {
 }
 
 /// Raises an alarm if a related cluster has continued to erase after this one was restored.
-async fn look_back(
+async fn check_relatives(
     privacy: &Privacy,
     place: &Place,
     stages: &Stages,
     predecessors: &mut Predecessors,
 ) -> Result<(), BackupError> {
-    let key = privacy
-        .shard
-        .node
-        .config
-        .ledger_key_file()
-        .map(read_key)
-        .transpose()?;
+    let config = &privacy.shard.node.config;
+    let key = config.ledger_key_file().map(read_key).transpose()?;
     let keys = Keys {
         keys: Vec::from_iter(key),
         allow_unencrypted: true,
     };
-    let why = predecessors.with_news(place, stages, &keys).await?.map(|old| {
+    let why = predecessors.find_missed(place, stages, &keys).await?.map(|old| {
         format!(
             "cluster {old} has erased people, or changed deletions, holds or merges, after this cluster was restored. \
              This cluster lacks those changes. Stop both, and run `holdfast recover DATA_DIR --config NEW_FILE --replace \
-             --erasures-of {old}` with the directory of this cluster's leader. A copy for tests needs a place of its own instead"
+             --erasures-of {old}` with the directory of this cluster's leader. A copy for tests needs a backup location of its own instead"
         )
     });
     privacy.note(Stage::Repeated, why);
@@ -207,9 +202,9 @@ async fn look_back(
 
 /// Marks clean erasures as final once the backup location has no data from before their compaction
 /// order. Reverts that if older data has appeared there.
-async fn settle(privacy: &Privacy, place: &Place, stages: &Stages) -> Result<(), String> {
+async fn mark_final(privacy: &Privacy, place: &Place, stages: &Stages) -> Result<(), String> {
     let cluster_id = privacy.shard.node.cluster_id().to_string();
-    let found = Holdings::read(place, &cluster_id)
+    let found = OldestData::read(place, &cluster_id)
         .await
         .map_err(|error| error.to_string())?;
     let clean = stages.orders.iter().filter(|order| order.number <= stages.clean);
@@ -218,7 +213,7 @@ async fn settle(privacy: &Privacy, place: &Place, stages: &Stages) -> Result<(),
     let is_contradicted = open.first().is_some_and(|order| order.number <= stages.settled);
     if is_contradicted {
         tracing::warn!(
-            "the backup place may have data from before erasures that receipts have called final; they no longer do"
+            "the backup location may have data from before erasures that receipts have called final; they no longer do"
         );
     } else if settled > stages.settled && found.doubt.is_none() {
         reached!("erasure.final");

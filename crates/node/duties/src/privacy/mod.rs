@@ -2,14 +2,14 @@
 //!
 //! A purge deletes rows and adds an entry to the ledger. The leader copies the entry to the backup
 //! location (`ledger`). In `rounds`, it deletes what is left in the state, and then orders an
-//! erasure compaction (`pass`), in which each member rewrites its files. `root_key` unwraps the
-//! data keys, `keys` rotates them, and `giving_up` replaces lost ones. `visit` re-encrypts older
-//! rows and deletes expired hashes, and `retaining` applies the retention rules.
+//! erasure compaction (`compaction`), in which each member rewrites its files. `root_key` unwraps
+//! the data keys, `keys` rotates them, and `giving_up` replaces lost ones. `visit` re-encrypts
+//! older rows and deletes expired hashes, and `retaining` applies the retention rules.
 
+pub mod compaction;
 pub mod giving_up;
 pub mod keys;
 pub mod ledger;
-pub mod pass;
 pub mod retaining;
 pub mod root_key;
 pub mod rounds;
@@ -36,7 +36,7 @@ use holdfast_wire::v1;
 use parking_lot::Mutex;
 
 /// The age at which an erasure that is still in some member's files raises an alarm.
-const LATE_MS: u64 = 3 * 86_400_000;
+const LATE_ERASURE_MS: u64 = 3 * 86_400_000;
 
 /// The shared state of the privacy tasks: their progress, and what blocks them.
 pub struct Privacy {
@@ -80,7 +80,7 @@ impl Privacy {
     }
 
     fn stages(&self) -> Result<Stages, Failure> {
-        Ok(self.shard.look(schema::ledger::stages)?.value)
+        Ok(self.shard.read_applied(schema::ledger::stages)?.value)
     }
 
     fn note(&self, stage: Stage, obstacle: Option<String>) {
@@ -103,7 +103,7 @@ impl Privacy {
 
     /// This node's progress with erasures and keys.
     pub fn of_this_node(&self) -> v1::NodePrivacy {
-        let (pass, keys) = (self.pass.lock().clone(), self.shard.keys.opened());
+        let (pass, keys) = (self.pass.lock().clone(), self.shard.keys.progress());
         v1::NodePrivacy {
             clean_number: self.shard.group.cleaned(),
             pass_ratio: pass.ratio,
@@ -112,7 +112,7 @@ impl Privacy {
             oldest_unclean_time: self.oldest_unclean().map(time::timestamp),
             key_generation: keys.generation,
             key_problem: keys.concern().unwrap_or_default(),
-            keys_in_memory: self.shard.look(schema::keys::read).is_ok_and(|stored| {
+            keys_in_memory: self.shard.read_applied(schema::keys::read).is_ok_and(|stored| {
                 !stored.value.keys.is_empty() && !self.shard.keys.is_locked(&stored.value)
             }),
         }
@@ -137,7 +137,7 @@ impl Privacy {
     }
 
     /// Like [`Self::of_members`], but `None` if the membership changed while they were asked.
-    async fn of_all_members(&self) -> Option<Vec<v1::MemberPrivacy>> {
+    async fn poll_members(&self) -> Option<Vec<v1::MemberPrivacy>> {
         let all = self.of_members().await;
         let asked = all.iter().map(|member| member.node_id);
         asked.eq(self.shard.group.members().into_keys()).then_some(all)
@@ -151,10 +151,10 @@ impl Privacy {
             true => schema::ledger::entry(view, next),
             false => Ok(None),
         };
-        Some(self.shard.look(read).ok()??.stamp.millis())
+        Some(self.shard.read_applied(read).ok()??.stamp.millis())
     }
 
-    /// Sets the gauges, and returns what an operator should look at.
+    /// Sets the gauges, and returns the alarms about erasures and keys.
     pub fn conditions(&self) -> Vec<Condition> {
         let mut found = Vec::new();
         let mut raise = |kind, what| {
@@ -169,7 +169,7 @@ impl Privacy {
         metrics::gauge!(ERASURE_UNCLEAN_SECONDS).set(Duration::from_millis(age_ms).as_secs_f64());
         let mut obstacles = self.obstacles();
         obstacles.remove(&Stage::Final);
-        if let Some(oldest) = oldest.filter(|_| age_ms > LATE_MS) {
+        if let Some(oldest) = oldest.filter(|_| age_ms > LATE_ERASURE_MS) {
             let first = format!(
                 "what was erased at {} is still in the files of a member",
                 time_text(oldest)
@@ -190,14 +190,14 @@ impl Privacy {
         }
         let stored = self
             .shard
-            .look(schema::keys::read)
+            .read_applied(schema::keys::read)
             .map(|stored| stored.value)
             .unwrap_or_default();
         metrics::gauge!(SECRETS_SEALED).set(f64::from(u8::from(stored.resealed)));
-        if let Some(why) = self.shard.keys.opened().concern() {
+        if let Some(why) = self.shard.keys.progress().concern() {
             raise(v1::AlarmKind::RootKeyUnavailable, why);
         }
-        if stored.keys.is_empty() && self.shard.look(schema::keys::has_secrets).unwrap_or_default() {
+        if stored.keys.is_empty() && self.shard.read_applied(schema::keys::has_secrets).unwrap_or_default() {
             let advice = match (self.has_level(), self.shard.keys.root().is_ok()) {
                 (_, false) => "make one with `holdfast key create`, and name it in [root_key] on every node",
                 (false, true) => "they are sealed once the upgrade is final",

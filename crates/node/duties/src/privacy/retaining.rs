@@ -18,8 +18,8 @@ use holdfast_storage::schema::retaining::{self, Retaining};
 use holdfast_storage::schema::{self, Record, RowView};
 use holdfast_types::{AccountId, Feature, Millis, Realm, RealmNumber, Retention};
 
-use crate::runner::{Duty, Input, ScanStep};
-use crate::{all_realms, ratio_before, tidying};
+use crate::runner::{ScanStep, StepInput, Task};
+use crate::{all_realms, item_cleanup, ratio_before};
 
 const DAY_MS: u64 = 86_400_000;
 /// The most accounts that a step examines, and the most that it changes.
@@ -64,16 +64,16 @@ pub fn find(
 }
 
 /// Applies the retention rules of all realms.
-pub async fn lead(duty: &Duty) -> Result<(), Failure> {
-    for realm in all_realms(&duty.shard)?
+pub async fn apply_rules(task: &Task) -> Result<(), Failure> {
+    for realm in all_realms(&task.shard)?
         .into_iter()
         .filter(|realm| has_retention_rules(&realm.value))
     {
         let number = realm.value.number;
-        let scanned = duty
-            .scan(None, move |input, unstored| step(input, number, unstored))
+        let scanned = task
+            .scan(None, move |input, unstored| next_step(input, number, unstored))
             .await;
-        duty.note(scanned.map(drop));
+        task.record_error(scanned.map(drop));
     }
     Ok(())
 }
@@ -91,8 +91,8 @@ enum UnstoredProgress {
     Changed(Retaining),
 }
 
-fn step(
-    input: &Input,
+fn next_step(
+    input: &StepInput,
     number: RealmNumber,
     unstored: &mut Option<UnstoredProgress>,
 ) -> Result<Option<ScanStep>, EngineError> {
@@ -115,15 +115,15 @@ fn step(
         }
     };
     let (rules, day) = (&realm.value.config.retention, sure_time.0 / DAY_MS);
-    // Release 0.3.0 does not know of backlogs.
+    // Release 0.3.0 does not know the `is_behind` flag.
     let has_backlog = input.state.has(Feature::IdleTime);
     if (progress.day, progress.revision) == (day, realm.value.revision) {
-        let is_stopped = is_spent(rules, &progress) && (progress.is_behind || !has_backlog);
+        let is_stopped = is_at_limit(rules, &progress) && (progress.is_behind || !has_backlog);
         if is_stopped || progress.last_account.is_empty() {
             return Ok(None);
         }
     } else {
-        begin(&mut progress, day, realm.value.revision);
+        begin_scan(&mut progress, day, realm.value.revision);
     }
     let before = progress.last_account.clone();
     let chosen = choose_changes(
@@ -142,12 +142,12 @@ fn step(
     }
     if !chosen.is_empty() {
         *unstored = Some(UnstoredProgress::Changed(progress.clone()));
-        go_back(&mut progress, before);
+        rewind(&mut progress, before);
     }
     row.value = progress;
     let request = |(account, change)| {
         reached!("retention.applied");
-        tidying::request(number, &account, Operation::Privacy(change), "")
+        item_cleanup::request(number, &account, Operation::Privacy(change), "")
     };
     Ok(Some(ScanStep {
         mutation: guarded_mutation(&row, &realm),
@@ -158,7 +158,7 @@ fn step(
 }
 
 /// Begins a new day, or restarts the scan for a new revision of the realm.
-fn begin(progress: &mut Retaining, day: u64, revision: u64) {
+fn begin_scan(progress: &mut Retaining, day: u64, revision: u64) {
     if progress.day != day {
         (progress.changed, progress.attribute_removals) = (0, 0);
     }
@@ -168,8 +168,8 @@ fn begin(progress: &mut Retaining, day: u64, revision: u64) {
     (progress.day, progress.revision, progress.is_behind) = (day, revision, false);
 }
 
-/// Returns to an earlier position, and keeps the counts.
-fn go_back(progress: &mut Retaining, position: String) {
+/// Moves the scan back to an earlier position, and keeps the daily counts.
+fn rewind(progress: &mut Retaining, position: String) {
     // With the current revision, an empty position would mean that the scan is complete.
     if position.is_empty() {
         progress.revision = 0;
@@ -184,7 +184,7 @@ fn guarded_mutation(row: &Record<Retaining>, realm: &Versioned<Realm>) -> Mutati
 }
 
 /// Whether the limits allow no more changes on this day.
-fn is_spent(rules: &Retention, progress: &Retaining) -> bool {
+fn is_at_limit(rules: &Retention, progress: &Retaining) -> bool {
     let has_room = progress.changed < rules.accounts_per_day_max;
     let may_remove = match rules.attribute_removals_per_day_max {
         0 => has_room,
@@ -195,7 +195,7 @@ fn is_spent(rules: &Retention, progress: &Retaining) -> bool {
 }
 
 /// Counts a change, if its limit allows it.
-fn count(rules: &Retention, progress: &mut Retaining, change: &accounts::Privacy) -> bool {
+fn count_change(rules: &Retention, progress: &mut Retaining, change: &accounts::Privacy) -> bool {
     let (used, limit) = match (change, rules.attribute_removals_per_day_max) {
         (accounts::Privacy::ExpireAttributes, limit @ 1..) => (&mut progress.attribute_removals, limit),
         _ => (&mut progress.changed, rules.accounts_per_day_max),
@@ -218,7 +218,7 @@ fn choose_changes(
     for (examined, account) in (1..).zip(all) {
         let account = account?;
         if let Some(expired) = accounts::expired(rows, rules, &account, sure_time)? {
-            if is_spent(rules, progress) {
+            if is_at_limit(rules, progress) {
                 progress.is_behind = true;
                 return Ok(chosen);
             }
@@ -231,7 +231,7 @@ fn choose_changes(
             let change = due
                 .into_iter()
                 .flatten()
-                .find(|change| count(rules, progress, change));
+                .find(|change| count_change(rules, progress, change));
             chosen.extend(change.map(|change| (account.value.id.clone(), change)));
         }
         account.value.id.as_str().clone_into(&mut progress.last_account);

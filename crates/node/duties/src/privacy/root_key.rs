@@ -16,14 +16,15 @@ use crate::TICK;
 
 /// The pause after the root key could not be used.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
-/// The longest pause between two renewals. The file may get a token with a shorter life.
+/// The longest pause between two renewals. The token file may be replaced by one with a shorter
+/// lifetime.
 const RENEWAL_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Unwraps new data keys as they are applied, as long as the node runs.
-pub async fn keep_open(shard: Arc<Shard>) {
+pub async fn unwrap_keys(shard: Arc<Shard>) {
     let mut checked = Instant::now();
-    while let (applied, Ok(stored)) = (shard.group.applied_index(), shard.look(keys::read)) {
-        shard.keys.open(&stored.value).await;
+    while let (applied, Ok(stored)) = (shard.group.applied_index(), shard.read_applied(keys::read)) {
+        shard.keys.unwrap_stored(&stored.value).await;
         if shard
             .keys
             .root()
@@ -35,7 +36,7 @@ pub async fn keep_open(shard: Arc<Shard>) {
         if stored.stamp.is_none() && shard.keys.root().is_ok() {
             // A new cluster uses its first keys immediately, so wake up on the next applied entry.
             let _timeout = shard.group.wait_applied(applied + 1, Instant::now() + TICK).await;
-        } else if shard.keys.opened().problem.is_some() {
+        } else if shard.keys.progress().problem.is_some() {
             sleep(RETRY_PAUSE).await;
         } else {
             sleep(TICK).await;
@@ -44,7 +45,7 @@ pub async fn keep_open(shard: Arc<Shard>) {
 }
 
 /// Renews the tokens of transit servers. Ends at once if there are none.
-pub async fn keep_tokens(shard: Arc<Shard>) {
+pub async fn renew_tokens(shard: Arc<Shard>) {
     let Ok(root) = shard.keys.root() else { return };
     let mut logged = Vec::new();
     loop {

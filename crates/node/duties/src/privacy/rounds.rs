@@ -15,22 +15,22 @@ use holdfast_wire::v1;
 
 use super::{Privacy, Stage, advance};
 use crate::TICK;
-use crate::runner::{Duty, ScanStep};
+use crate::runner::{ScanStep, Task};
 
 /// The most compaction orders that are stored until they are final.
 const ORDERS_MAX: usize = 400;
 
 /// Runs a round if one is due.
-pub async fn order(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
+pub async fn order_compaction(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
     let (shard, stages) = (&privacy.shard, privacy.stages()?);
-    let number = shard.look(ledger::last)?;
+    let number = shard.read_applied(ledger::last)?;
     let ordered = stages.order().number;
     if number <= ordered {
         return Ok(());
     }
     let log_clock = || shard.group.state().stamp.millis();
     let time_of = |number| {
-        shard.look(|view| {
+        shard.read_applied(|view| {
             let stamp = ledger::entry(view, number)?.map(|entry| entry.stamp);
             Ok(schema::clock::corrections(view)?.time_of(stamp.unwrap_or_default()))
         })
@@ -42,7 +42,7 @@ pub async fn order(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
     }
     advance(&privacy.writer, |stages| stages.begun = stages.begun.max(number)).await?;
     loop {
-        let rows_are_left = duty
+        let rows_are_left = task
             .read(move |input| redaction::rows_are_left(&input.view, number, input.state.stamp.millis()))
             .await?;
         let why = "the items of purged accounts, or the rows of a purged realm, are still being deleted";
@@ -50,10 +50,10 @@ pub async fn order(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
         if !rows_are_left {
             break;
         }
-        duty.rest(TICK).await;
-        proposal::leading(shard)?;
+        task.pause(TICK).await;
+        proposal::leader_term(shard)?;
     }
-    duty.scan(
+    task.scan(
         Progress::through(shard.group.applied_index()),
         |input, progress| Ok(redaction::step(&input.view, progress)?.map(ScanStep::write)),
     )
@@ -83,14 +83,14 @@ pub async fn order(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
 }
 
 /// Marks erasures as clean once all members have finished their compaction.
-pub async fn confirm(privacy: &Privacy) -> Result<(), Failure> {
+pub async fn confirm_clean(privacy: &Privacy) -> Result<(), Failure> {
     let stages = privacy.stages()?;
     let ordered = stages.order().number;
     if ordered <= stages.clean {
         privacy.note(Stage::Clean, None);
         return Ok(());
     }
-    let Some(mut members) = privacy.of_all_members().await else {
+    let Some(mut members) = privacy.poll_members().await else {
         return Ok(());
     };
     members.retain(|member| member.privacy.is_some() || !planted!("absent-member-counts-as-clean"));
@@ -104,7 +104,7 @@ pub async fn confirm(privacy: &Privacy) -> Result<(), Failure> {
                 .as_ref()
                 .map_or(&member.error, |one| &one.pass_obstacle);
             format!(
-                "node {} has not finished its pass{}{why}",
+                "node {} has not finished its erasure compaction{}{why}",
                 member.node_id,
                 if why.is_empty() { "" } else { ": " }
             )

@@ -7,19 +7,19 @@ use holdfast_node_shard::realms;
 use holdfast_storage::schema::{self, realm};
 
 use super::Privacy;
-use crate::runner::{Duty, ScanStep};
+use crate::runner::{ScanStep, Task};
 
 /// Runs the scan until there is nothing left to do.
-pub async fn lead(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
+pub async fn scan_rows(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
     if !privacy.has_level()
-        || duty
+        || task
             .shard
-            .look(|view| realm::read(view, realms::DEFAULT))?
+            .read_applied(|view| realm::read(view, realms::DEFAULT))?
             .is_none()
     {
         return Ok(());
     }
-    let visited = duty.scan(None, |input, after| {
+    let visited = task.scan(None, |input, after| {
         let (view, state) = (&*input.view, &input.state);
         let ratio = schema::visit::read(view)?.value.ratio_of_all();
         let step = schema::visit::step(

@@ -14,12 +14,12 @@ use tokio::time::Instant;
 use super::is_temporary;
 
 /// A task is stuck if its errors span this time, without a successful round between them.
-const FAILING_MAX: Duration = Duration::from_secs(300);
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(300);
 /// A task is also stuck if a round takes no step for this long.
-const SILENCE_MAX: Duration = Duration::from_secs(1_800);
+const STALL_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// Each start and each election causes temporary errors. The status has them only if they span this
 /// time.
-const TRANSIENT_MAX: Duration = Duration::from_secs(10);
+const TRANSIENT_GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Report {
@@ -56,21 +56,21 @@ impl Report {
     }
 
     pub(super) fn begin_round(&mut self) {
-        self.rest(Duration::ZERO);
+        self.pause(Duration::ZERO);
     }
 
-    pub(super) fn rest(&mut self, time: Duration) {
+    pub(super) fn pause(&mut self, time: Duration) {
         self.round.active = Some(Instant::now() + time);
     }
 
     pub(super) fn step(&mut self, ratio: Option<f64>) {
         metrics::counter!(DUTY_STEPS_TOTAL, "duty" => self.name).increment(1);
-        self.rest(Duration::ZERO);
+        self.pause(Duration::ZERO);
         self.round.steps += 1;
         self.round.ratio = ratio.or(self.round.ratio);
         // A step does not end the series at once, because a round may restart and fail at the same
         // row.
-        self.failing.take_if(|(_, last)| last.elapsed() > FAILING_MAX);
+        self.failing.take_if(|(_, last)| last.elapsed() > FAILURE_TIMEOUT);
     }
 
     pub(super) fn fail(&mut self, failure: Failure, time: Millis) {
@@ -80,13 +80,13 @@ impl Report {
         let is_known =
             self.failing.is_some() && self.last_error.as_ref().is_some_and(|(last, _)| *last == why);
         if is_temporary || is_known {
-            tracing::debug!(duty = self.name, why, "a duty has failed, and is tried again");
+            tracing::debug!(duty = self.name, why, "a background task failed; retrying");
         } else {
-            tracing::warn!(duty = self.name, why, "a duty has failed, and is tried again");
+            tracing::warn!(duty = self.name, why, "a background task failed; retrying");
         }
         let first = self.failing.map_or(now, |(first, _)| first);
         self.is_shown &= self.failing.is_some();
-        if !is_temporary || now - first >= TRANSIENT_MAX {
+        if !is_temporary || now - first >= TRANSIENT_GRACE {
             (self.last_error, self.is_shown) = (Some((why, time)), true);
         }
         self.failing = Some((first, now));
@@ -101,7 +101,7 @@ impl Report {
     }
 
     /// Clears the failures, because another node runs the task now.
-    pub(super) fn hand_over(&mut self) {
+    pub(super) fn clear_failures(&mut self) {
         self.failing = None;
     }
 
@@ -110,12 +110,12 @@ impl Report {
         if self
             .round
             .active
-            .is_some_and(|active| Instant::now() > active + SILENCE_MAX)
+            .is_some_and(|active| Instant::now() > active + STALL_TIMEOUT)
         {
             return Some(format!("{name} has taken no step for half an hour"));
         }
         let ((first, last), (why, _)) = (self.failing?, self.last_error.as_ref()?);
-        (last - first >= FAILING_MAX).then(|| format!("{name} keeps failing: {why}"))
+        (last - first >= FAILURE_TIMEOUT).then(|| format!("{name} keeps failing: {why}"))
     }
 
     pub(super) fn set_gauges(&self) {
@@ -168,7 +168,7 @@ mod tests {
             fail(&mut report, Reason::ClockSkew, "clock"),
             (false, "disk".into())
         );
-        sleep(TRANSIENT_MAX).await;
+        sleep(TRANSIENT_GRACE).await;
         assert_eq!(
             fail(&mut report, Reason::ClockSkew, "clock"),
             (true, "clock".into())
@@ -198,7 +198,7 @@ mod tests {
     async fn a_round_is_stuck_if_it_neither_steps_nor_rests() {
         let mut report = Report::new("scan");
         report.begin_round();
-        report.rest(60 * MINUTE);
+        report.pause(60 * MINUTE);
         sleep(89 * MINUTE).await;
         assert_eq!(report.why_stuck(), None);
         sleep(2 * MINUTE).await;

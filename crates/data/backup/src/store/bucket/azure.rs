@@ -2,7 +2,7 @@
 
 use object_store::azure::{AzureConfigKey as Key, MicrosoftAzureBuilder};
 
-use super::{Clients, Settings, Versions, no_retries};
+use super::{Clients, Settings, Versioning, no_retries};
 
 /// The setting that chooses each kind of credentials. Left to itself, object_store would ask the
 /// machine's metadata address whenever a variable is missing.
@@ -15,7 +15,7 @@ const CREDENTIALS: [(Key, &str); 5] = [
 ];
 
 pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, String> {
-    let has = |wanted: &Key| settings.known::<Key>().any(|(key, _)| key == *wanted);
+    let has = |wanted: &Key| settings.config_pairs::<Key>().any(|(key, _)| key == *wanted);
     if !has(&Key::AccountName) {
         return Err("AZURE_STORAGE_ACCOUNT_NAME is not set".into());
     }
@@ -37,13 +37,13 @@ pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, Str
     if let Some(endpoint) = settings.variables.get("IDENTITY_ENDPOINT") {
         builder = builder.with_msi_endpoint(endpoint);
     }
-    for (key, value) in settings.known() {
+    for (key, value) in settings.config_pairs() {
         builder = builder.with_config(key, value);
     }
     Ok(Clients {
         client: settings.client(builder.with_config(Key::CredentialType, kind).build())?,
         basic_client: None,
-        versions: settings.versions_or(Versions::Shown),
+        versions: settings.versions_or(Versioning::Reported),
         credentials_hint: "",
     })
 }

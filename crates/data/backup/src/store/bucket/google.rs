@@ -2,7 +2,7 @@
 
 use object_store::gcp::GoogleCloudStorageBuilder;
 
-use super::{Clients, Settings, Versions, no_retries};
+use super::{Clients, Settings, Versioning, no_retries};
 
 /// With none of these variables, object_store would ask the machine's metadata server.
 const CREDENTIALS: [&str; 5] = [
@@ -28,14 +28,14 @@ pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, Str
         .with_url(url)
         .with_retry(no_retries())
         .with_client_options(settings.client_options(&["BASE_URL"], settings.has("BEARER_TOKEN"))?);
-    for (key, value) in settings.known() {
+    for (key, value) in settings.config_pairs() {
         builder = builder.with_config(key, value);
     }
     Ok(Clients {
         client: settings.client(builder.build())?,
         basic_client: None,
         // Every answer names a generation, also in a bucket without versions.
-        versions: settings.versions_or(Versions::RuledOut),
+        versions: settings.versions_or(Versioning::RuledOut),
         credentials_hint: "",
     })
 }

@@ -2,7 +2,7 @@
 
 use object_store::aws::{AmazonS3Builder, Checksum};
 
-use super::{Clients, Settings, Versions, no_retries};
+use super::{Clients, Settings, Versioning, no_retries};
 
 /// With none of these variables, the credentials are those of the machine's role.
 const CREDENTIALS: [&str; 5] = [
@@ -39,7 +39,7 @@ pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, Str
         .with_url(url)
         .with_retry(no_retries())
         .with_client_options(settings.client_options(&endpoints, settings.has("ACCESS_KEY_ID"))?);
-    for (key, value) in settings.known() {
+    for (key, value) in settings.config_pairs() {
         builder = builder.with_config(key, value);
     }
     let basic = builder.clone().with_disable_bulk_delete(true);
@@ -50,7 +50,7 @@ pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, Str
     Ok(Clients {
         client: settings.client(builder.build())?,
         basic_client: Some(settings.client(basic.build())?),
-        versions: Versions::Shown,
+        versions: Versioning::Reported,
         credentials_hint: match uses_machine_role {
             true => {
                 "; AWS_ACCESS_KEY_ID is not set, so the machine's role is used (~/.aws/credentials is not read)"

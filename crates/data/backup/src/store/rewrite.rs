@@ -1,4 +1,4 @@
-//! The few files whose content changes, such as the end of a ledger.
+//! The few files that are overwritten, such as the end marker of a ledger.
 //!
 //! A bucket with a retention policy refuses to write a file twice. There, each new content gets a
 //! name of its own:
@@ -14,12 +14,13 @@ use object_store::ObjectMeta;
 
 use super::{Client, Store};
 use crate::BackupError;
-use crate::error::Trouble;
+use crate::error::Fault;
 
-/// Outdated contents are deleted after this many new ones, as far as the bucket allows it by then.
-const TIDY_EVERY: u64 = 1_000;
+/// Old versions of a file are deleted after this many new ones, as far as the bucket allows it by
+/// then.
+const PRUNE_EVERY: u64 = 1_000;
 
-fn versions(directory: &str, file: &str) -> String {
+fn versions_dir(directory: &str, file: &str) -> String {
     format!(".rewritten/{directory}/{file}")
 }
 
@@ -32,18 +33,18 @@ fn number(file: &ObjectMeta) -> Option<u64> {
 }
 
 impl Store {
-    /// Gives a file a new content.
+    /// Overwrites a file, or adds a version of it if the bucket forbids overwriting.
     pub(crate) async fn rewrite(
         &self,
         directory: &str,
         file: &str,
         content: Bytes,
     ) -> Result<(), BackupError> {
-        let versions = versions(directory, file);
+        let versions = versions_dir(directory, file);
         let next = match self.newest_version(&versions).await? {
             Some(newest) => newest.saturating_sub(1),
             None => match self.write(directory, file, content.clone().into()).await {
-                Err(error) if error.trouble() == Some(Trouble::Denied) && self.is_bucket() => {
+                Err(error) if error.fault() == Some(Fault::Denied) && self.is_bucket() => {
                     match self.read(directory, file, None).await {
                         Ok(Some(_)) => u64::MAX,
                         _ => return Err(error),
@@ -53,29 +54,29 @@ impl Store {
             },
         };
         self.write(&versions, &name(next), content.into()).await?;
-        if next.is_multiple_of(TIDY_EVERY) {
-            // The newer ones are still locked. They go in a later round.
+        if next.is_multiple_of(PRUNE_EVERY) {
+            // The newer versions are still locked. A later cleanup deletes them.
             drop(self.delete_versions_before(&versions, next).await);
         }
         Ok(())
     }
 
-    /// The newest content of such a file, and when it was written.
+    /// The newest version of a file written with [`Store::rewrite`], and when it was written.
     pub(crate) async fn read_newest(
         &self,
         directory: &str,
         file: &str,
     ) -> Result<Option<(Bytes, Millis)>, BackupError> {
-        let versions = versions(directory, file);
+        let versions = versions_dir(directory, file);
         match self.newest_version(&versions).await? {
             Some(newest) => self.read_dated(&versions, &name(newest), None).await,
             None => self.read_dated(directory, file, None).await,
         }
     }
 
-    /// Deletes the later contents of such a file.
+    /// Deletes the versions that [`Store::rewrite`] has added to a file.
     pub(crate) async fn delete_versions(&self, directory: &str, file: &str) -> Result<(), BackupError> {
-        let versions = versions(directory, file);
+        let versions = versions_dir(directory, file);
         match self.newest_version(&versions).await? {
             Some(_) => self.delete_versions_before(&versions, 0).await,
             None => Ok(()),
@@ -93,15 +94,16 @@ impl Store {
 
     async fn newest_version(&self, versions: &str) -> Result<Option<u64>, BackupError> {
         let prefix = &self.directory(versions);
-        // A bucket lists in order, so its first answer is enough. A folder may be a copy of one.
+        // A bucket lists in order, so its first page is enough. A folder does not, and may be a
+        // copy of a bucket.
         let looked_at = if self.is_bucket() { 100 } else { usize::MAX };
         let newest = |client: Client| async move {
             let files: Vec<ObjectMeta> = client.list(Some(prefix)).take(looked_at).try_collect().await?;
             Ok(files.iter().filter_map(number).min())
         };
-        match self.ask(&format!("list {versions}"), None, newest).await {
+        match self.retry(&format!("list {versions}"), None, newest).await {
             // Credentials that only write could not have made a second version either.
-            Err(error) if error.trouble() == Some(Trouble::Denied) => Ok(None),
+            Err(error) if error.fault() == Some(Fault::Denied) => Ok(None),
             other => other,
         }
     }

@@ -1,41 +1,42 @@
-//! What the generations mean for one state: whose erasures count, and who has replaced it.
+//! The clusters that are related to a restored state: its successors, and those whose erasures are
+//! re-applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_storage::engine::View;
 
 use super::Generations;
-use crate::ledger::Known;
-use crate::{BackupError, Keys, Later, Lineage, Place};
+use crate::ledger::StateScope;
+use crate::{BackupError, Keys, LaterErasures, Lineage, Place};
 
-/// The clusters around a state.
-pub struct Kin {
-    /// All places with their files.
+/// The clusters that are related to a restored state by restores.
+pub struct ClusterFamily {
+    /// All backup locations with files of these clusters.
     pub places: Vec<Place>,
-    /// Whose erasures count.
+    /// Which clusters' erasures are re-applied.
     pub lineage: Lineage,
-    /// The keys of these files.
+    /// The backup keys for the files of these clusters.
     pub keys: Keys,
     /// The clusters that have replaced the state's own, in order.
     pub successors: Vec<String>,
-    /// The last cluster of that line, and of the line of each relative that counts.
+    /// The newest successor of the state's cluster, and of each relative whose erasures count.
     pub heads: BTreeSet<String>,
-    /// The clusters whose lines join one of these.
+    /// The clusters on those chains of successors, and those whose chains lead into one.
     pub joined: BTreeSet<String>,
-    /// What could not be read of these lines.
+    /// Why parts of those chains could not be read.
     pub gaps: Vec<String>,
 }
 
 impl Generations {
-    /// Follows the lines of a state's cluster, and of the `relatives` that count.
+    /// Follows the successors of a state's cluster, and of the `relatives` whose erasures count.
     ///
     /// # Errors
-    /// If a place fails that was read before.
-    pub async fn kin(
+    /// If a backup location that was readable before fails.
+    pub async fn family(
         &mut self,
         cluster_id: &str,
         relatives: &BTreeMap<String, bool>,
-    ) -> Result<Kin, BackupError> {
+    ) -> Result<ClusterFamily, BackupError> {
         let own = self.follow(cluster_id).await?;
         let successors = own.clusters[1..].to_vec();
         let mut lines = vec![own];
@@ -65,7 +66,7 @@ impl Generations {
         }) {
             joined.insert(old.clone());
         }
-        Ok(Kin {
+        Ok(ClusterFamily {
             places: self.places.clone(),
             lineage: Lineage {
                 cluster_id: cluster_id.to_owned(),
@@ -83,19 +84,20 @@ impl Generations {
     }
 }
 
-impl Kin {
-    /// Reads what the ledgers have after the state in this view.
+impl ClusterFamily {
+    /// Reads the ledger entries that follow the state in this view.
     ///
     /// # Errors
-    /// If a place cannot be reached, or the state cannot be read.
-    pub async fn later(&self, view: &dyn View) -> Result<Later, BackupError> {
-        let mut later = self.ledgers(Known::All, view).await?;
+    /// If a backup location cannot be reached, or the state cannot be read.
+    pub async fn later_erasures(&self, view: &dyn View) -> Result<LaterErasures, BackupError> {
+        let mut later = self.ledgers(StateScope::All, view).await?;
         later.gaps.extend(self.gaps.iter().cloned());
         Ok(later)
     }
 
-    /// The same without the gaps of the lines.
-    pub async fn ledgers(&self, known: Known, view: &dyn View) -> Result<Later, BackupError> {
-        Later::read_for(known, &self.places, &self.lineage, view, &self.keys).await
+    /// Like [`ClusterFamily::later_erasures`], but does not report the gaps in the chains of
+    /// successors.
+    pub async fn ledgers(&self, known: StateScope, view: &dyn View) -> Result<LaterErasures, BackupError> {
+        LaterErasures::read_for(known, &self.places, &self.lineage, view, &self.keys).await
     }
 }

@@ -1,6 +1,5 @@
-//! Erasure compaction (a *pass*) on one member: purges its Raft log up to the leader's order, and
-//! rewrites its files ([`holdfast_storage::rewriting`]). After a restart, an unfinished compaction
-//! starts over.
+//! Erasure compaction on one member: purges its Raft log up to the leader's order, and rewrites its
+//! files ([`holdfast_storage::rewriting`]). After a restart, an unfinished compaction starts over.
 
 use std::time::Duration;
 
@@ -12,26 +11,26 @@ use tokio::time::Instant;
 
 use super::{CompactionProgress, Privacy};
 use crate::TICK;
-use crate::runner::Duty;
+use crate::runner::Task;
 
 /// The retry pause while the compaction is blocked.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// A compaction that is not urgent is spread over this time, unless the store is small.
 const COMPACTION_WINDOW: Duration = Duration::from_secs(12 * 3_600);
 const BYTES_PER_SECOND_MIN: f64 = 20e6;
 
 /// Runs an erasure compaction if the leader has ordered a new one.
-pub async fn round(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
+pub async fn run(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
     let order = privacy.stages()?.order();
     if order.number <= privacy.shard.group.cleaned() {
         return Ok(());
     }
-    let made = compact(privacy, duty, order).await;
+    let made = compact(privacy, task, order).await;
     *privacy.pass.lock() = CompactionProgress::default();
     made
 }
 
-async fn compact(privacy: &Privacy, duty: &Duty, order: Order) -> Result<(), Failure> {
+async fn compact(privacy: &Privacy, task: &Task, order: Order) -> Result<(), Failure> {
     let shard = &privacy.shard;
     let failed = |error| shard.stop_on_unreadable_row(&error);
     let note = |ratio: f64, obstacle: Option<String>| {
@@ -44,7 +43,7 @@ async fn compact(privacy: &Privacy, duty: &Duty, order: Order) -> Result<(), Fai
         && !planted!("pass-skips-the-log")
     {
         note(0.0, Some(kept.to_string()));
-        duty.rest(PAUSE).await;
+        task.pause(RETRY_PAUSE).await;
     }
     let (mut pass, began, mut ratio) = (
         Pass::begin(shard.engine.clone()).map_err(failed)?,
@@ -53,7 +52,7 @@ async fn compact(privacy: &Privacy, duty: &Duty, order: Order) -> Result<(), Fai
     );
     note(ratio, None);
     loop {
-        let turn = duty.turn().await;
+        let turn = task.turn().await;
         let Some(progress) = pass.step().await.map_err(failed)? else {
             break;
         };
@@ -61,7 +60,7 @@ async fn compact(privacy: &Privacy, duty: &Duty, order: Order) -> Result<(), Fai
         match progress {
             Progress::Waiting(obstacle) => {
                 note(ratio, Some(obstacle.to_string()));
-                duty.rest(PAUSE).await;
+                task.pause(RETRY_PAUSE).await;
             }
             Progress::Rewriting {
                 done_bytes,
@@ -69,13 +68,13 @@ async fn compact(privacy: &Privacy, duty: &Duty, order: Order) -> Result<(), Fai
             } => {
                 ratio = (done_bytes as f64 / total_bytes.max(1) as f64).min(1.0);
                 note(ratio, None);
-                duty.stepped(Some(ratio));
+                task.count_step(Some(ratio));
                 let due = began
                     + COMPACTION_WINDOW
                         .mul_f64(ratio)
                         .min(Duration::from_secs_f64(done_bytes as f64 / BYTES_PER_SECOND_MIN));
                 while Instant::now() < due && privacy.stages()?.asked <= shard.group.cleaned() {
-                    duty.rest(due.saturating_duration_since(Instant::now()).min(TICK))
+                    task.pause(due.saturating_duration_since(Instant::now()).min(TICK))
                         .await;
                 }
             }

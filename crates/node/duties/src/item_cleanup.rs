@@ -6,7 +6,7 @@ use std::sync::Arc;
 use holdfast_accounts::{self as accounts, Operation, Request};
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_calls::call::THE_CLUSTER;
+use holdfast_node_calls::call::CLUSTER_CALLER;
 use holdfast_node_shard::realms;
 use holdfast_node_write::{self as write, Writer};
 use holdfast_storage::engine::{EngineError, View};
@@ -22,7 +22,7 @@ pub(super) fn request(
 ) -> Request {
     Request {
         realm,
-        caller: Caller::new(THE_CLUSTER),
+        caller: Caller::new(CLUSTER_CALLER),
         actor: Actor {
             reason: reason.into(),
             ..Actor::default()

@@ -1,6 +1,6 @@
-//! Whether a cluster still runs, as far as its place shows. Its leader writes the end of the ledger
-//! regularly, and its voters note their stops. All times are those of the place, because the
-//! operator's clock may be wrong.
+//! Whether a cluster still runs, as far as its backup location shows. Its leader rewrites the
+//! ledger's end marker regularly, as a heartbeat, and its voters record their clean shutdowns. All
+//! times are those of the backup location, because the operator's clock may be wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,32 +8,33 @@ use std::time::Duration;
 use holdfast_types::Millis;
 use tokio::time::{Instant, sleep};
 
-use crate::ledger::{self, End};
+use crate::ledger::{self, EndMarker};
 use crate::manifest::random_digits;
-use crate::{BackupError, Keys, Ledger, LogArchive, Obstacle, Place, Stop, Stops};
+use crate::{BackupError, Keys, Ledger, LogArchive, Place, RefusalKind, StopRecord, StopRecords};
 
-/// The interval of a release that did not note its own, seconds.
-const USUAL_INTERVAL_S: u64 = 60;
-/// The shortest silence after which a cluster counts as stopped. A command waits for that long.
-const SILENCE_MIN: Duration = Duration::from_secs(7);
-/// The pause between two looks while a command waits.
-pub(super) const LOOK: Duration = Duration::from_millis(300);
+/// The heartbeat interval assumed for a release that did not record its own, in seconds.
+const DEFAULT_INTERVAL_S: u64 = 60;
+/// The shortest time without a heartbeat after which a cluster counts as stopped. A command waits
+/// for that long.
+const TIMEOUT_MIN: Duration = Duration::from_secs(7);
+/// The pause between two polls of the backup location while a command waits.
+pub(super) const POLL_PAUSE: Duration = Duration::from_millis(300);
 
-/// The last sign of a cluster in a place.
+/// The last heartbeat and shutdown record of a cluster in a backup location.
 #[derive(Clone)]
-pub struct Life {
+pub struct Liveness {
     pub(crate) place: Place,
     pub(crate) cluster_id: String,
     pub(crate) written: Millis,
-    /// `None`: it has no ledger that can be read, but an archived log.
-    pub(crate) end: Option<End>,
-    stop: Option<Stop>,
+    /// `None`: the cluster has an archived log, but no readable ledger.
+    pub(crate) end: Option<EndMarker>,
+    stop: Option<StopRecord>,
 }
 
-/// What writing a file has shown about a place.
+/// The clock and capabilities of a backup location, found by writing a test file.
 pub(crate) struct Probe {
     pub(crate) now: Millis,
-    /// Whether it can write a file only if that is absent.
+    /// Whether the location supports conditional writes (create if absent).
     pub(crate) has_conditions: bool,
 }
 
@@ -43,16 +44,17 @@ impl Place {
         self.probe().await.map(drop)
     }
 
-    /// Writes a file, and deletes it.
+    /// Writes and deletes a test file, to learn the location's time and whether it supports
+    /// conditional writes.
     pub(crate) async fn probe(&self) -> Result<Probe, BackupError> {
         const FILE: &str = "probe";
-        let (store, directory) = (self.store.briefly(), &format!(".probe-{}", random_digits()));
+        let (store, directory) = (self.store.fail_fast(), &format!(".probe-{}", random_digits()));
         store.write(directory, FILE, "1".into()).await?;
         let second = store.create_if_absent(directory, FILE, "2".into()).await;
-        // Some services answer a refused condition like any other refusal.
+        // Some services report a failed precondition like any other error, so test a new file too.
         let first = store.create_if_absent(directory, "other", "1".into()).await;
         let found = store.read_dated(directory, FILE, None).await;
-        // A locked bucket keeps them, which does no harm.
+        // A bucket with a retention lock keeps the test files, which does no harm.
         drop(store.delete(directory, &[FILE.into(), "other".into()]).await);
         let lost = || BackupError::Invalid(format!("{} has lost a file that was just written", self.shown()));
         let (content, now) = found?.ok_or_else(lost)?;
@@ -66,8 +68,8 @@ impl Place {
     }
 }
 
-impl Life {
-    async fn of(place: &Place, cluster_id: &str) -> Result<Option<Self>, BackupError> {
+impl Liveness {
+    async fn read(place: &Place, cluster_id: &str) -> Result<Option<Self>, BackupError> {
         let end = match Ledger::new(place, cluster_id).end().await {
             Err(error) if error.is_outage() => return Err(error),
             // The restore reports a damaged ledger when it reads the erasures.
@@ -80,14 +82,14 @@ impl Life {
                 .await?
                 .map(|file| file.time),
         };
-        let stop = match Stops::new(place, cluster_id).last().await {
+        let stop = match StopRecords::new(place, cluster_id).last().await {
             Err(error) if error.is_outage() => return Err(error),
-            // Without its notes, the cluster counts as one that may still run.
+            // Without its shutdown records, the cluster counts as possibly running.
             read => read.ok().flatten(),
         };
-        // Nodes of earlier releases withdraw no note.
+        // Nodes of earlier releases do not withdraw their shutdown record when they restart.
         let stop = stop.filter(|stop| end.as_ref().is_none_or(|end| end.time_ms <= stop.log_time.0));
-        Ok(written.map(|written| Life {
+        Ok(written.map(|written| Liveness {
             place: place.clone(),
             cluster_id: cluster_id.to_owned(),
             written,
@@ -96,46 +98,46 @@ impl Life {
         }))
     }
 
-    /// The newest sign in any of these places.
+    /// The newest heartbeat of a cluster in any of these backup locations.
     pub async fn find(places: &[Place], cluster_id: &str) -> Result<Option<Self>, BackupError> {
         let mut all = Vec::new();
         for place in places {
-            all.extend(Life::of(place, cluster_id).await?);
+            all.extend(Liveness::read(place, cluster_id).await?);
         }
-        // A copy of a place has later files, but no later log clock.
+        // A copy of a backup location has newer file times, but no later log clock.
         Ok(all
             .into_iter()
             .max_by_key(|one| (one.log_clock(), std::cmp::Reverse(one.written))))
     }
 
-    /// The same for each cluster with a ledger.
+    /// Like [`Liveness::find`], for each cluster that has a ledger.
     pub async fn all(places: &[Place]) -> Result<BTreeMap<String, Self>, BackupError> {
         let (mut ids, mut all) = (BTreeSet::new(), BTreeMap::new());
         for place in places {
-            ids.extend(place.named(ledger::DIRECTORY).await?);
+            ids.extend(place.subdirectories(ledger::DIRECTORY).await?);
         }
         for id in ids {
-            all.extend(Life::find(places, &id).await?.map(|life| (id, life)));
+            all.extend(Liveness::find(places, &id).await?.map(|life| (id, life)));
         }
         Ok(all)
     }
 
-    /// The place with that sign.
+    /// The backup location with the last heartbeat.
     pub fn place(&self) -> &Place {
         &self.place
     }
 
-    /// Where it has stopped, if it can have acknowledged nothing later.
-    pub fn stop(&self) -> Option<&Stop> {
+    /// The cluster's shutdown record, if it cannot have acknowledged any later write.
+    pub fn stop(&self) -> Option<&StopRecord> {
         self.stop.as_ref()
     }
 
-    /// Fails if the cluster would not believe a file with these keys.
+    /// Fails if the cluster's nodes would not trust a file that is authenticated with these keys.
     pub fn require_key(&self, keys: &Keys) -> Result<(), BackupError> {
         match self.end.as_ref().and_then(|end| end.key_fingerprint.as_ref()) {
-            Some(needed) if keys.with_fingerprint(needed).is_none() => Err(Obstacle::Input.because(
+            Some(needed) if keys.with_fingerprint(needed).is_none() => Err(RefusalKind::Input.because(
                 format!(
-                    "cluster {} believes only files that were written with its key {needed}",
+                    "cluster {} trusts only files that were written with its key {needed}",
                     self.cluster_id
                 ),
                 "add that key with --key-file FILE",
@@ -144,39 +146,39 @@ impl Life {
         }
     }
 
-    /// The clusters that it was restored from, oldest first, if its ledger can be read.
+    /// The clusters that this one was restored from, oldest first, if its ledger can be read.
     pub fn ancestors(&self) -> &[String] {
         self.end.as_ref().map_or(&[], |end| &end.ancestors)
     }
 
-    /// The cluster's own time at that sign.
+    /// The cluster's log clock at its last heartbeat.
     pub fn log_clock(&self) -> Millis {
         self.end.as_ref().map_or(self.written, |end| Millis(end.time_ms))
     }
 
-    /// How often its leader gives a sign.
+    /// The interval of the leader's heartbeats.
     pub fn interval(&self) -> Duration {
         let noted = self.end.as_ref().and_then(|end| end.interval_s);
-        Duration::from_secs(noted.unwrap_or(USUAL_INTERVAL_S))
+        Duration::from_secs(noted.unwrap_or(DEFAULT_INTERVAL_S))
     }
 
-    /// After this long without a sign, the cluster counts as stopped.
-    pub fn silence(&self) -> Duration {
-        SILENCE_MIN.max(self.interval() * 3)
+    /// After this long without a heartbeat, the cluster counts as stopped.
+    pub fn timeout(&self) -> Duration {
+        TIMEOUT_MIN.max(self.interval() * 3)
     }
 
-    /// How long it may still count as running, if it gives no further sign.
-    pub(super) fn rest(&self, now: Millis) -> Duration {
+    /// How much longer the cluster counts as running, if no further heartbeat arrives.
+    pub(super) fn time_left(&self, now: Millis) -> Duration {
         if self.stop.is_some() {
             return Duration::ZERO;
         }
         let age = Duration::from_millis(now.0.saturating_sub(self.written.0));
-        self.silence().saturating_sub(age)
+        self.timeout().saturating_sub(age)
     }
 
-    /// Looks again. Returns whether there is a new sign.
+    /// Reads the backup location again. Returns whether there is a new heartbeat.
     pub(super) async fn refresh(&mut self) -> Result<bool, BackupError> {
-        let Some(newer) = Life::of(&self.place, &self.cluster_id).await? else {
+        let Some(newer) = Liveness::read(&self.place, &self.cluster_id).await? else {
             return Ok(false);
         };
         let is_new = (newer.written, newer.log_clock()) != (self.written, self.log_clock());
@@ -184,15 +186,15 @@ impl Life {
         Ok(is_new && self.stop.is_none())
     }
 
-    /// Whether it may still run. This waits if some seconds decide that.
+    /// Whether the cluster may still run. Waits for a heartbeat if a few seconds decide that.
     pub(super) async fn may_run(&mut self) -> Result<bool, BackupError> {
         self.refresh().await?;
-        let (rest, began) = (self.rest(self.place.probe().await?.now), Instant::now());
-        if rest > SILENCE_MIN {
+        let (rest, began) = (self.time_left(self.place.probe().await?.now), Instant::now());
+        if rest > TIMEOUT_MIN {
             return Ok(true);
         }
         while began.elapsed() < rest {
-            sleep(LOOK).await;
+            sleep(POLL_PAUSE).await;
             if self.refresh().await? {
                 return Ok(true);
             }

@@ -15,13 +15,13 @@ use super::{PROPOSAL_TIMEOUT, privacy};
 
 /// Creates the default realm if it does not exist. The leader calls this periodically.
 pub async fn create_default_realm(writer: &Writer) -> Result<(), Failure> {
-    if realms::is_founded(&writer.shard, &*writer.shard.group.view())? {
+    if realms::is_bootstrapped(&writer.shard, &*writer.shard.group.view())? {
         return Ok(());
     }
     let mut has_level = false;
-    let founding = if unlucky!("founding.at-level-1") {
+    let realm = if unlucky!("founding.at-level-1") {
         // The simulation imitates clusters whose upgrade is unfinished.
-        schema::founding::default_realm(1, 1)
+        schema::bootstrap::default_realm(1, 1)
     } else if unlucky!("founding.at-last-release") {
         feature_level::raise(
             &writer.shard,
@@ -30,7 +30,7 @@ pub async fn create_default_realm(writer: &Writer) -> Result<(), Failure> {
         )
         .await?;
         has_level = true;
-        schema::founding::default_realm(NORMALIZER_VERSION, FEATURE_LEVEL - 1)
+        schema::bootstrap::default_realm(NORMALIZER_VERSION, FEATURE_LEVEL - 1)
     } else {
         // A new cluster has no earlier release to go back to. With the level of this release, no
         // member stores identifiers by the rules of 0.1.0.
@@ -43,23 +43,23 @@ pub async fn create_default_realm(writer: &Writer) -> Result<(), Failure> {
             Err(failure) => return Err(failure),
         };
         has_level = oldest_normalizer == NORMALIZER_VERSION;
-        schema::founding::default_realm(oldest_normalizer, FEATURE_LEVEL)
+        schema::bootstrap::default_realm(oldest_normalizer, FEATURE_LEVEL)
     };
-    match founding {
+    match realm {
         Ok(mut mutation) => {
             if has_level {
                 // The first keys are stored with the realm, so that no secret is ever stored
                 // unencrypted. If the root key cannot be used, the alarm says why, and this task
                 // retries.
-                mutation.extend(privacy::keys::first(&writer.shard).await?);
+                mutation.extend(privacy::keys::initial_keys(&writer.shard).await?);
             }
-            let founded = writer.change("the realm", Basis::Applied, |view| {
-                Ok(match realms::is_founded(&writer.shard, &**view)? {
+            let created = writer.change("the realm", Basis::Applied, |view| {
+                Ok(match realms::is_bootstrapped(&writer.shard, &**view)? {
                     true => Decision::keep(()),
                     false => Decision::write(mutation.clone(), ()),
                 })
             });
-            if founded.await?.is_written {
+            if created.await?.is_written {
                 tracing::info!("the default realm was created");
             }
         }

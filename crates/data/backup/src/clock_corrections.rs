@@ -1,10 +1,10 @@
-//! Finds a moment in a log whose clock was set back.
+//! Finds a point in time in a log whose clock was set back.
 //!
 //! The times in such a log do not rise, so a replay cannot stop at the first entry that is too
 //! late. The archiver gives each entry that sets the clock a file of its own. So the names of the
 //! files show where the corrections are.
 
-use holdfast_consensus::{Moment, archived_command};
+use holdfast_consensus::{PointInTime, archived_command};
 use holdfast_machine::Command;
 use holdfast_storage::schema::clock::corrections_after;
 use holdfast_types::{Corrections, Era, Millis};
@@ -12,20 +12,22 @@ use holdfast_types::{Corrections, Era, Millis};
 use crate::time::time_text;
 use crate::{BackupError, Keys, LogArchive, LogFile};
 
-/// A correction sets the clock back by more than this. The clocks of two leaders differ by less.
-const DROP_MS_MIN: u64 = 30_000;
+/// A clock correction sets the log clock back by more than this. Clock skew between two leaders is
+/// smaller.
+const SET_BACK_MS_MIN: u64 = 30_000;
 
-/// The corrections of the log clock that an archive has.
+/// The corrections of the log clock that a log archive contains.
 #[derive(Debug, Default)]
 pub struct ArchivedCorrections {
-    /// All corrections until the last of these, including those before the archive.
+    /// All clock corrections up to the last archived one, including those made before the archive
+    /// begins.
     pub corrections: Corrections,
     /// The first log index of each era that begins in the archive.
     eras: Vec<(Era, u64)>,
 }
 
 impl LogArchive {
-    /// Reads the corrections in these files.
+    /// Reads the clock corrections from these log files.
     ///
     /// # Errors
     /// If a file cannot be read.
@@ -36,10 +38,10 @@ impl LogArchive {
     ) -> Result<ArchivedCorrections, BackupError> {
         let mut found = ArchivedCorrections::default();
         for (before, file) in files.iter().zip(files.iter().skip(1)) {
-            if file.first != file.last || file.time.plus(DROP_MS_MIN) > before.time {
+            if file.first != file.last || file.time.plus(SET_BACK_MS_MIN) > before.time {
                 continue;
             }
-            for (index, command) in self.commands(file, keys).await? {
+            for (index, command) in self.read_commands(file, keys).await? {
                 let all = corrections_after(&command.body)
                     .map_err(|error| BackupError::Invalid(error.to_string()))?;
                 // The second of two corrections in one era has no effect.
@@ -54,16 +56,16 @@ impl LogArchive {
         Ok(found)
     }
 
-    /// The moment that was this true time.
+    /// Translates a real time into a position in this log, allowing for clock corrections.
     ///
     /// # Errors
     /// If a file cannot be read, or the log ends before that time after a correction.
-    pub async fn moment_at(&self, time: Millis, keys: &Keys) -> Result<Moment, BackupError> {
+    pub async fn moment_at(&self, time: Millis, keys: &Keys) -> Result<PointInTime, BackupError> {
         let files = self.files().await?;
         let ArchivedCorrections { corrections, eras } = self.corrections(&files, keys).await?;
         let (Some(&(second_era, _)), Some(first), Some(last)) = (eras.first(), files.first(), files.last())
         else {
-            return Ok(Moment::Time(time));
+            return Ok(PointInTime::Time(time));
         };
         let is_later = |era: Era, shown| corrections.time_of(era.at(shown)) > time;
         let era_at = |index| {
@@ -72,16 +74,17 @@ impl LogArchive {
         };
         let mut too_late = None;
         for file in files.iter().filter(|file| is_later(era_at(file.last), file.time)) {
-            let mut commands = self.commands(file, keys).await?.into_iter();
+            let mut commands = self.read_commands(file, keys).await?.into_iter();
             if let Some((index, _)) = commands.find(|(_, command)| is_later(command.era, command.wall)) {
                 too_late = Some(index);
                 break;
             }
         }
         match too_late {
-            Some(index) if index > first.first => Ok(Moment::Index(index - 1)),
-            // The moment is before the archive, so only a backup can have it.
-            Some(_) => Ok(Moment::Time(time)),
+            Some(index) if index > first.first => Ok(PointInTime::Index(index - 1)),
+            // The time is before the first archived entry, so only a full backup can have that
+            // state.
+            Some(_) => Ok(PointInTime::Time(time)),
             None => Err(BackupError::LogEnds {
                 location: self.location().to_owned(),
                 index: last.last,
@@ -91,7 +94,7 @@ impl LogArchive {
     }
 
     /// The commands in a file, with their log indexes.
-    async fn commands(&self, file: &LogFile, keys: &Keys) -> Result<Vec<(u64, Command)>, BackupError> {
+    async fn read_commands(&self, file: &LogFile, keys: &Keys) -> Result<Vec<(u64, Command)>, BackupError> {
         let mut commands = Vec::new();
         for stored in self.read(file.clone(), keys).await?.entries {
             let (position, command) = archived_command(&stored)?;

@@ -1,7 +1,7 @@
-//! The options that choose a moment.
+//! The options that choose a point in time.
 
 use clap::Args;
-use holdfast_consensus::Moment;
+use holdfast_consensus::PointInTime;
 use holdfast_formats::json;
 use holdfast_types::Millis;
 use jiff::ZonedDateTime;
@@ -10,31 +10,31 @@ use crate::terminal::args::time_of_day;
 
 /// The point in time to restore.
 #[derive(Debug, Args)]
-pub(super) struct Until {
+pub(super) struct TargetArgs {
     /// Point-in-time recovery: replay the archived log up to this time, such as
     /// 2026-01-31T14:32:10Z. A time of day such as 14:32:10 means its last occurrence in this
     /// machine's time zone.
-    #[arg(long, value_name = "TIME", value_parser = past, conflicts_with = "to_index")]
+    #[arg(long, value_name = "TIME", value_parser = parse_past_time, conflicts_with = "to_index")]
     to_time: Option<Millis>,
     /// Replay the archived log up to this log entry.
     #[arg(long, value_name = "INDEX")]
     to_index: Option<u64>,
 }
 
-impl Until {
-    /// The moment. `None`: none was given.
-    pub(super) fn moment(&self) -> Option<Moment> {
-        let time = self.to_time.map(Moment::Time);
-        time.or(self.to_index.map(Moment::Index))
+impl TargetArgs {
+    /// The chosen point in time. `None`: neither option was given.
+    pub(super) fn moment(&self) -> Option<PointInTime> {
+        let time = self.to_time.map(PointInTime::Time);
+        time.or(self.to_index.map(PointInTime::Index))
     }
 }
 
-fn past(text: &str) -> Result<Millis, String> {
-    past_before(text, &ZonedDateTime::now())
+fn parse_past_time(text: &str) -> Result<Millis, String> {
+    parse_time_before(text, &ZonedDateTime::now())
 }
 
 /// Reads a time, or a time of day before `now`.
-fn past_before(text: &str, now: &ZonedDateTime) -> Result<Millis, String> {
+fn parse_time_before(text: &str, now: &ZonedDateTime) -> Result<Millis, String> {
     let text = text.trim();
     let time = match time_of_day(text, now) {
         Some(time) => time?,
@@ -71,7 +71,7 @@ mod tests {
             ("2026-03-01T14:32:10+01:00", "2026-03-01T13:32:10Z"),
         ] {
             let expected: Timestamp = utc.parse().unwrap();
-            let found = past_before(text, &now).unwrap();
+            let found = parse_time_before(text, &now).unwrap();
             assert_eq!(
                 i128::from(found.0),
                 i128::from(expected.as_millisecond()),
@@ -87,7 +87,7 @@ mod tests {
             ("12:30Z", "is not a time such as"),
             ("90s", "is not a time such as"),
         ] {
-            let error = past_before(wrong, &now).unwrap_err();
+            let error = parse_time_before(wrong, &now).unwrap_err();
             assert!(error.contains(why), "{wrong}: {error}");
         }
     }

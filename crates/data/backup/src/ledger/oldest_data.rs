@@ -1,27 +1,27 @@
-//! What a place has that may still contain erased people.
+//! Finds the oldest data in a backup location, which may still contain erased people.
 
 use crate::log_archive::{LOG, LogArchive};
-use crate::start::{self, Start};
+use crate::start::{self, StartRecord};
 use crate::time::scheduled_time;
 use crate::{BackupError, Place};
 
-/// The backups and logs in a place, as seen by one cluster.
+/// How old the backups and archived logs in a backup location are, as seen by one cluster.
 #[derive(Debug)]
-pub struct Holdings {
+pub struct OldestData {
     /// No backup and no log entry is from before this log index. 0: some are of another cluster, or
     /// of unknown age.
     pub oldest: u64,
-    /// Why the place may have older data nevertheless.
+    /// Why the backup location may have older data nevertheless.
     pub doubt: Option<String>,
 }
 
-impl Holdings {
-    /// Examines a place.
+impl OldestData {
+    /// Lists the backups and archived logs in a backup location.
     ///
     /// # Errors
-    /// If that fails.
+    /// If the location cannot be read.
     pub async fn read(place: &Place, cluster_id: &str) -> Result<Self, BackupError> {
-        let mut found = Holdings {
+        let mut found = OldestData {
             oldest: u64::MAX,
             doubt: None,
         };
@@ -40,38 +40,39 @@ impl Holdings {
                     if first_scheduled.is_none() || scheduled_time(&backup.name) < first_scheduled {
                         found.oldest = 0;
                     }
-                    found.doubt(format!("{what} is not complete or cannot be read"));
+                    found.add_caveat(format!("{what} is not complete or cannot be read"));
                 }
-                Some(manifest) if manifest.cluster_id != cluster_id => found.other(&what),
+                Some(manifest) if manifest.cluster_id != cluster_id => found.add_foreign(&what),
                 Some(manifest) => found.oldest = found.oldest.min(manifest.shard()?.log_index),
             }
         }
-        for cluster in place.named(LOG).await? {
+        for cluster in place.subdirectories(LOG).await? {
             match LogArchive::new(place, &cluster).files().await?.first() {
-                Some(_) if cluster != cluster_id => found.other(&format!("{LOG}{cluster}")),
+                Some(_) if cluster != cluster_id => found.add_foreign(&format!("{LOG}{cluster}")),
                 Some(first) => found.oldest = found.oldest.min(first.first.saturating_sub(1)),
                 None => {}
             }
         }
-        // The cluster deletes its own before its log.
-        for cluster in place.named(start::DIRECTORY).await? {
-            if cluster != cluster_id && Start::new(place, &cluster).exists().await? {
-                found.other(&format!("{}{cluster}", start::DIRECTORY));
+        // The cluster deletes its own start record before its log, so only those of other clusters
+        // matter.
+        for cluster in place.subdirectories(start::DIRECTORY).await? {
+            if cluster != cluster_id && StartRecord::new(place, &cluster).exists().await? {
+                found.add_foreign(&format!("{}{cluster}", start::DIRECTORY));
             }
         }
         if place.keeps_versions() {
-            found.doubt("the bucket keeps deleted files as old versions".into());
+            found.add_caveat("the bucket keeps deleted files as old versions".into());
         }
         Ok(found)
     }
 
-    fn doubt(&mut self, why: String) {
+    fn add_caveat(&mut self, why: String) {
         self.doubt.get_or_insert(why);
     }
 
-    fn other(&mut self, what: &str) {
+    fn add_foreign(&mut self, what: &str) {
         self.oldest = 0;
-        self.doubt(format!(
+        self.add_caveat(format!(
             "{what} is of another cluster, and may have the same people"
         ));
     }

@@ -1,4 +1,4 @@
-//! Limits the rate of a copy.
+//! Limits the rate at which a backup is copied.
 
 use std::time::Duration;
 
@@ -8,34 +8,34 @@ use tokio::time::Instant;
 /// file then counts towards the pauses, but an outage is not followed by a long burst.
 const CREDIT_BYTES: f64 = (32 << 20) as f64;
 
-/// The limit to the rate of one copy.
+/// The rate limit of one copy.
 #[derive(Debug)]
-pub struct Pace {
+pub struct RateLimiter {
     bytes_per_second: f64,
     started: Instant,
-    /// The time since the start at which the bytes so far are within the limit.
+    /// How long after the start the bytes copied so far are within the rate limit.
     due: Duration,
 }
 
-impl Pace {
+impl RateLimiter {
     /// Begins a copy of at most this many MB per second.
     pub fn new(rate_mb_max: f64) -> Self {
-        Pace {
+        RateLimiter {
             bytes_per_second: rate_mb_max * 1e6,
             started: Instant::now(),
             due: Duration::ZERO,
         }
     }
 
-    /// Counts bytes that were copied, and waits for what is left of their time.
+    /// Counts copied bytes, and sleeps as long as the rate limit requires.
     pub async fn copied(&mut self, bytes: usize) {
-        let pause = self.pause(bytes, self.started.elapsed());
+        let pause = self.next_pause(bytes, self.started.elapsed());
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
     }
 
-    fn pause(&mut self, bytes: usize, elapsed: Duration) -> Duration {
+    fn next_pause(&mut self, bytes: usize, elapsed: Duration) -> Duration {
         let time_for = |bytes: f64| Duration::from_secs_f64(bytes / self.bytes_per_second);
         self.due = self.due.max(elapsed.saturating_sub(time_for(CREDIT_BYTES))) + time_for(bytes as f64);
         self.due.saturating_sub(elapsed)
@@ -49,17 +49,17 @@ mod tests {
 
     #[test]
     fn reading_and_uploading_count_towards_the_pause() {
-        let mut pace = Pace::new(2.0);
+        let mut pace = RateLimiter::new(2.0);
         let seconds = Duration::from_secs;
-        assert_eq!(pace.pause(10_000_000, seconds(1)), seconds(4));
-        assert_eq!(pace.pause(2_000_000, seconds(9)), Duration::ZERO);
-        assert_eq!(pace.pause(10_000_000, seconds(9)), seconds(2));
+        assert_eq!(pace.next_pause(10_000_000, seconds(1)), seconds(4));
+        assert_eq!(pace.next_pause(2_000_000, seconds(9)), Duration::ZERO);
+        assert_eq!(pace.next_pause(10_000_000, seconds(9)), seconds(2));
     }
 
     #[test]
     fn an_outage_is_not_followed_by_a_burst() {
-        let mut pace = Pace::new(2.0);
-        let pause = pace.pause(100_000_000, Duration::from_secs(600));
+        let mut pace = RateLimiter::new(2.0);
+        let pause = pace.next_pause(100_000_000, Duration::from_secs(600));
         assert!(pause > Duration::from_secs(30), "{pause:?}");
     }
 }

@@ -1,8 +1,7 @@
-//! The name of a backup that is being written.
+//! Reserves the name of a backup that is being written.
 //!
-//! The file `begun` reserves it. The file has a random text, by which a writer recognizes its own
-//! reservation. A writer may change the end of the text regularly, so that others see that it is
-//! alive.
+//! The file `begun` is the reservation. It has a random token, by which a writer recognizes its own
+//! reservation. A writer may change the text after the token regularly, as a heartbeat.
 //!
 //! A writer that continues a backup takes the reservation over. The writer before it may still be
 //! running. So the new one gives its files other names, and the old one stops when it notices.
@@ -19,10 +18,10 @@ use crate::place::{BEGUN, MANIFEST, PROGRESS, Place, ROWS, check_name};
 /// The name of a backup that is being written, reserved so that no other backup uses the same
 /// directory.
 #[derive(Debug)]
-pub struct Reserved<'p> {
+pub struct Reservation<'p> {
     pub(crate) place: &'p Place,
     pub(crate) name: String,
-    /// The beginning of the text in `begun`.
+    /// The random token at the beginning of `begun`.
     text: String,
     is_taken_over: bool,
 }
@@ -33,7 +32,7 @@ impl Place {
     /// # Errors
     /// If a backup has this name already, whether it is complete or not. The default name is the
     /// time, so two machines with the same timetable choose the same name.
-    pub async fn reserve(&self, name: &str) -> Result<Reserved<'_>, BackupError> {
+    pub async fn reserve(&self, name: &str) -> Result<Reservation<'_>, BackupError> {
         check_name(name)?;
         let taken = || BackupError::Exists {
             place: self.shown().to_owned(),
@@ -45,11 +44,11 @@ impl Place {
         let text = random_digits();
         let mine = Bytes::from(text.clone());
         if !self.store.create(name, BEGUN, mine.clone().into()).await?
-            && self.sign_of_life(name).await? != Some(mine)
+            && self.heartbeat(name).await? != Some(mine)
         {
             return Err(taken());
         }
-        Ok(Reserved {
+        Ok(Reservation {
             place: self,
             name: name.to_owned(),
             text,
@@ -58,15 +57,15 @@ impl Place {
     }
 
     /// Like [`Place::reserve`], but the name may be that of an incomplete backup.
-    pub async fn take_over(&self, name: &str) -> Result<Reserved<'_>, BackupError> {
+    pub async fn take_over(&self, name: &str) -> Result<Reservation<'_>, BackupError> {
         match self.manifest(name).await {
             Err(BackupError::Unfinished { .. }) => {}
-            Err(error) if error.trouble().is_some() => return Err(error),
+            Err(error) if error.fault().is_some() => return Err(error),
             _ => return self.reserve(name).await,
         }
         let text = random_digits();
         self.store.rewrite(name, BEGUN, text.clone().into()).await?;
-        Ok(Reserved {
+        Ok(Reservation {
             place: self,
             name: name.to_owned(),
             text,
@@ -74,20 +73,21 @@ impl Place {
         })
     }
 
-    /// A value that keeps changing while the writer of a backup runs [`Reserved::keep_alive`].
-    pub async fn sign_of_life(&self, name: &str) -> Result<Option<Bytes>, BackupError> {
+    /// The heartbeat of a backup's writer: a value that keeps changing while it runs
+    /// [`Reservation::keep_alive`].
+    pub async fn heartbeat(&self, name: &str) -> Result<Option<Bytes>, BackupError> {
         Ok(self.store.read_newest(name, BEGUN).await?.map(|(text, _)| text))
     }
 }
 
-impl Reserved<'_> {
-    /// Changes the [sign of life](Place::sign_of_life) at this interval, until it is dropped.
+impl Reservation<'_> {
+    /// Updates the [heartbeat](Place::heartbeat) at this interval, until the future is dropped.
     pub async fn keep_alive(&self, interval: Duration) -> Infallible {
-        let store = self.place.store.briefly();
+        let store = self.place.store.fail_fast();
         loop {
             tokio::time::sleep(interval).await;
             let text = format!("{} {}", self.text, random_digits());
-            // At worst, another node then makes a backup, too.
+            // If the heartbeat is not written, at worst another node makes a backup, too.
             let _ = store.rewrite(&self.name, BEGUN, text.into()).await;
         }
     }
@@ -100,10 +100,10 @@ impl Reserved<'_> {
         }
     }
 
-    /// Returns an error if another writer is known to have taken the backup over. The credentials
-    /// may not allow reading, so a failure to find out is none.
+    /// Fails if another writer is known to have taken the backup over. The credentials may not
+    /// allow reading, so a failed read is not an error.
     pub(crate) async fn check(&self) -> Result<(), BackupError> {
-        match self.place.briefly().sign_of_life(&self.name).await {
+        match self.place.fail_fast().heartbeat(&self.name).await {
             Ok(Some(text)) if !text.starts_with(self.text.as_bytes()) => {
                 Err(BackupError::TakenOver(self.name.clone()))
             }
@@ -114,7 +114,7 @@ impl Reserved<'_> {
     /// Deletes the files of an interrupted attempt, as far as the credentials allow. Files that are
     /// left do no harm: the next attempt replaces them, and its manifest names only its own files.
     pub async fn clear(&self) {
-        let (place, name) = (self.place.briefly(), &self.name);
+        let (place, name) = (self.place.fail_fast(), &self.name);
         // The manifest may exist although writing it returned an error. Delete it first, so that
         // the backup no longer counts as complete.
         if self.check().await.is_ok()
@@ -127,10 +127,10 @@ impl Reserved<'_> {
         }
     }
 
-    /// Gives up the backup and its name, as far as the credentials allow.
+    /// Deletes the backup and releases its name, as far as the credentials allow.
     pub async fn discard(&self) {
         if self.check().await.is_ok() {
-            let _ = self.place.briefly().delete(&self.name).await;
+            let _ = self.place.fail_fast().delete(&self.name).await;
         }
     }
 }

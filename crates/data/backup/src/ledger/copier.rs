@@ -1,14 +1,15 @@
 //! Writes a cluster's ledger, and repairs it from the state, which has all entries.
 //!
-//! Each copy first makes sure that the ledger has this state's history. It may instead be that of
-//! an earlier founding with the same id, or the nodes may have been put back from older copies. The
-//! ledger is then the only record of some erasures, so nothing is written.
+//! Each copy first makes sure that the stored ledger has this state's history. It may instead
+//! belong to an earlier cluster with the same id, or the nodes may have been rolled back to older
+//! copies of their data. The ledger is then the only record of some erasures, so nothing is
+//! written.
 //!
 //! A restored or recovered state may have entries that its old cluster had not copied yet. The new
 //! ledger begins after them, so the first copy adds them to the old one.
 //!
-//! A ledger gains up to a file a minute for good. So a copy reads only a few files, in turn, and a
-//! ledger with thousands of files is not listed every time.
+//! A ledger gains up to one file a minute, and none is deleted. So each copy verifies only a few
+//! files, in rotation, and a ledger with thousands of files is not listed every time.
 
 use std::time::Duration;
 
@@ -17,32 +18,33 @@ use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger::{self, Stages};
 use holdfast_types::{Millis, Stamp};
 
-use super::{END, End, Ledger, has, missing, origin, stamp_of, unreadable};
+use super::{END_FILE, EndMarker, Ledger, has_entry, missing_ranges, origin, stamp_of, unreadable};
 use crate::log_archive::{LogContent, LogFile};
-use crate::{BackupError, Format, Key, Keys, Trouble};
+use crate::{BackupError, Fault, Format, Key, Keys};
 
-/// The most files that a copy checks.
+/// The most ledger files that one copy verifies.
 const READS_PER_COPY: usize = 16;
-/// The names that a copy lists on average, at most. A bucket returns as many in one answer.
+/// The most file names that one copy lists, on average. This is one page of a bucket's listing.
 const NAMES_PER_COPY: usize = 1_000;
 
-/// How far a leader has come with checking its ledger.
+/// Copies the ledger to the backup location, and tracks which of its files were verified.
 #[derive(Debug, Default)]
-pub struct Keeper {
+pub struct LedgerCopier {
     interval_s: Option<u64>,
     copies_until_listing: usize,
-    /// The files that are still to be checked, the next one last.
+    /// The files that are still to be verified, the next one last.
     unchecked: Vec<LogFile>,
     first_lost: Option<u64>,
     repaired: Vec<(u64, u64)>,
 }
 
-impl Keeper {
-    /// One that is called at this interval. A restore can then tell whether the cluster still runs.
-    pub fn every(interval: Duration) -> Self {
-        Keeper {
+impl LedgerCopier {
+    /// A writer that is called at this interval. The interval is stored, so that a restore can tell
+    /// whether the cluster still runs.
+    pub fn new(interval: Duration) -> Self {
+        LedgerCopier {
             interval_s: Some(interval.as_secs()),
-            ..Keeper::default()
+            ..LedgerCopier::default()
         }
     }
 
@@ -50,7 +52,8 @@ impl Keeper {
     /// is the view's time. Returns the number of the last entry.
     ///
     /// # Errors
-    /// [`BackupError::Erasures`] if the ledger has another history. Others if the place fails.
+    /// [`BackupError::Erasures`] if the ledger has another history. Others if the backup location
+    /// fails.
     pub async fn copy(
         &mut self,
         ledger: &Ledger,
@@ -60,7 +63,7 @@ impl Keeper {
     ) -> Result<u64, BackupError> {
         let stages = ledger::stages(view).map_err(unreadable)?.value;
         let (inherited, recorded) = (stages.inherited, stages.recorded);
-        let copying = Copying {
+        let copying = CopyRun {
             ledger,
             view,
             stages,
@@ -71,10 +74,10 @@ impl Keeper {
         if let Some(before) = &before {
             if before.has_other_origin(end.origin.as_ref()) || before.ancestors != end.ancestors {
                 self.first_lost = Some(1);
-                return Err(copying.other_founding());
+                return Err(copying.duplicate_id());
             }
             if stamp_of(view, before.last)? != before.last_stamp {
-                return Err(copying.other_history(before.last));
+                return Err(copying.history_error(before.last));
             }
         }
         // A failure here must not keep the newer entries out of their own ledger.
@@ -84,7 +87,7 @@ impl Keeper {
         let runs = match &before {
             Some(before) if until_listing > 0 => {
                 until_listing -= 1;
-                missing(&[], before.last, end.last)
+                missing_ranges(&[], before.last, end.last)
             }
             _ => {
                 let files = ledger.archive().files().await?;
@@ -96,7 +99,7 @@ impl Keeper {
                 {
                     copying.require_own(newest).await?;
                 }
-                let runs = missing(&files, inherited, end.last);
+                let runs = missing_ranges(&files, inherited, end.last);
                 until_listing = files.len() / NAMES_PER_COPY;
                 if self.unchecked.is_empty() {
                     self.unchecked = files;
@@ -106,20 +109,21 @@ impl Keeper {
         };
         for (first, last) in runs {
             self.note_lost(first);
-            copying.write_run(first, last).await?;
+            copying.write_range(first, last).await?;
             self.repaired
                 .extend((first <= recorded).then_some((first, last.min(recorded))));
         }
         copying.write_end(&end).await?;
-        self.check_some(&copying).await?;
+        self.verify_some(&copying).await?;
         (self.first_lost, self.copies_until_listing) = (None, until_listing);
         completed.map(|()| end.last)
     }
 
-    /// The last copy of a node that stops. It lists no files, so an old ledger takes no longer.
+    /// Copies the ledger a last time, when a node shuts down. It lists no files, so a large ledger
+    /// takes no longer.
     ///
     /// # Errors
-    /// As for [`Keeper::copy`].
+    /// As for [`LedgerCopier::copy`].
     pub async fn finish(
         mut self,
         ledger: &Ledger,
@@ -144,8 +148,7 @@ impl Keeper {
         self.first_lost
     }
 
-    /// The first and last numbers of the runs of entries that were written again since the last
-    /// call.
+    /// The ranges of entries that were repaired since the last call, as first and last number.
     pub fn take_repaired(&mut self) -> Vec<(u64, u64)> {
         std::mem::take(&mut self.repaired)
     }
@@ -154,7 +157,7 @@ impl Keeper {
         self.first_lost = Some(self.first_lost.map_or(number, |lost| lost.min(number)).max(1));
     }
 
-    async fn check_some(&mut self, copying: &Copying<'_>) -> Result<(), BackupError> {
+    async fn verify_some(&mut self, copying: &CopyRun<'_>) -> Result<(), BackupError> {
         let mut entries = 0;
         for _ in 0..READS_PER_COPY {
             let Some(file) = self
@@ -166,11 +169,11 @@ impl Keeper {
                 break;
             };
             match copying.check(&file).await? {
-                Condition::Whole | Condition::Closed => {}
-                Condition::Unencrypted => copying.write_again(&file).await?,
-                Condition::Damaged => {
+                Integrity::Intact | Integrity::Unreadable => {}
+                Integrity::Unencrypted => copying.rewrite(&file).await?,
+                Integrity::Damaged => {
                     self.note_lost(file.first);
-                    copying.write_again(&file).await?;
+                    copying.rewrite(&file).await?;
                     self.repaired.push((file.first, file.last));
                 }
             }
@@ -182,7 +185,8 @@ impl Keeper {
 }
 
 impl Ledger {
-    /// Whether its end is at least as far as this state, and has the state's history.
+    /// Whether the stored ledger reaches at least as far as this state, and has the state's
+    /// history.
     pub async fn has_all_of(&self, view: &dyn View) -> Result<bool, BackupError> {
         let end = match self.end().await {
             Ok(Some(end)) => end,
@@ -194,15 +198,15 @@ impl Ledger {
         Ok(has_last && !end.has_other_origin(origin(view)?.as_ref()))
     }
 
-    /// Adds the entries that a state of this ledger's cluster has, but the cluster had not copied
-    /// yet. Its successor cannot do that if it has another place.
+    /// Adds the entries that a state of this ledger's cluster has_entry, but the cluster had not
+    /// copied yet. Its successor cannot do that if it uses another backup location.
     pub async fn complete(&self, view: &dyn View, log_clock: Millis, keys: &Keys) -> Result<(), BackupError> {
         let last = ledger::last(view).map_err(unreadable)?;
         let Some(end) = self.end().await?.filter(|end| end.last < last) else {
             return Ok(());
         };
         let own_key = end.key_fingerprint.and_then(|one| keys.with_fingerprint(&one));
-        let copying = Copying {
+        let copying = CopyRun {
             ledger: self,
             view,
             stages: ledger::stages(view).map_err(unreadable)?.value,
@@ -210,22 +214,22 @@ impl Ledger {
             key: own_key.or(keys.keys.first()),
         };
         copying.complete(last).await?;
-        self.place.store.share(&self.directory).await
+        self.place.store.grant_access(&self.directory).await
     }
 }
 
-/// What reading a file has shown.
-enum Condition {
-    Whole,
-    /// It is whole, but from before there was a key.
+/// The result of verifying a ledger file.
+enum Integrity {
+    Intact,
+    /// The file is intact, but was written before a key was configured.
     Unencrypted,
-    /// It has an earlier key, or is in cold storage.
-    Closed,
+    /// The file has an earlier key, or is in cold storage.
+    Unreadable,
     Damaged,
 }
 
-/// One copy.
-struct Copying<'c> {
+/// One run of copying the state's ledger entries to the backup location.
+struct CopyRun<'c> {
     ledger: &'c Ledger,
     view: &'c dyn View,
     stages: Stages,
@@ -233,22 +237,22 @@ struct Copying<'c> {
     key: Option<&'c Key>,
 }
 
-impl Copying<'_> {
-    /// `None`: it is missing or damaged.
-    async fn stored_end(&self) -> Result<Option<End>, BackupError> {
+impl CopyRun<'_> {
+    /// The stored end marker. `None`: it is missing or damaged.
+    async fn stored_end(&self) -> Result<Option<EndMarker>, BackupError> {
         match self.ledger.end().await {
             Err(BackupError::LedgerGap(_)) => Ok(None),
             other => other,
         }
     }
 
-    fn new_end(&self, interval_s: Option<u64>) -> Result<End, BackupError> {
+    fn new_end(&self, interval_s: Option<u64>) -> Result<EndMarker, BackupError> {
         let last = ledger::last(self.view).map_err(unreadable)?;
         let mut fork_stamps = self.stages.forks.clone();
         for fork in fork_stamps.values_mut() {
             *fork = stamp_of(self.view, *fork)?;
         }
-        Ok(End {
+        Ok(EndMarker {
             ancestors: self.stages.ancestors.clone(),
             inherited: self.stages.inherited,
             last,
@@ -269,7 +273,7 @@ impl Copying<'_> {
     async fn complete_ancestors(&self) -> Result<(), BackupError> {
         for (ancestor, fork) in &self.stages.forks {
             if *fork > self.stages.recorded {
-                let earlier = Copying {
+                let earlier = CopyRun {
                     ledger: &Ledger::new(&self.ledger.place, ancestor),
                     stages: self.stages.clone(),
                     ..*self
@@ -284,8 +288,8 @@ impl Copying<'_> {
     async fn complete(&self, last: u64) -> Result<(), BackupError> {
         let before = match self.stored_end().await {
             Ok(Some(before)) if before.last < last => before,
-            Err(error) if !error.is_of_one_backup() => return Err(error),
-            // It is complete, or a restore that needs it reports the gap.
+            Err(error) if !error.affects_one_backup() => return Err(error),
+            // The ledger is complete, or a restore that needs it reports the gap.
             _ => return Ok(()),
         };
         if before.has_other_origin(origin(self.view)?.as_ref())
@@ -301,11 +305,11 @@ impl Copying<'_> {
                 other => other?,
             }
         }
-        for (first, last) in missing(&files, before.last, last) {
-            self.write_run(first, last).await?;
+        for (first, last) in missing_ranges(&files, before.last, last) {
+            self.write_range(first, last).await?;
         }
         let last_stamp = stamp_of(self.view, last)?;
-        self.write_end(&End {
+        self.write_end(&EndMarker {
             last,
             last_stamp,
             ..before
@@ -313,58 +317,60 @@ impl Copying<'_> {
         .await
     }
 
-    async fn write_end(&self, end: &End) -> Result<(), BackupError> {
+    async fn write_end(&self, end: &EndMarker) -> Result<(), BackupError> {
         let text = serde_json::to_vec(end).expect("it is valid JSON");
         let Ledger { place, directory } = self.ledger;
-        place.store.rewrite(directory, END, text.into()).await
+        place.store.rewrite(directory, END_FILE, text.into()).await
     }
 
     /// Fails unless the file has entries of this state.
     async fn require_own(&self, file: &LogFile) -> Result<(), BackupError> {
-        if matches!(self.check(file).await?, Condition::Whole | Condition::Unencrypted) {
+        let integrity = self.check(file).await?;
+        if matches!(integrity, Integrity::Intact | Integrity::Unencrypted) {
             return Ok(());
         }
-        // Only its name is known. A later history has made its entry after that file was written.
+        // Only the file's name is readable. A diverged history would have made its entry after the
+        // file was written.
         let stamp = stamp_of(self.view, file.last)?;
         match stamp > 0 && (file.last <= self.stages.recorded || Stamp(stamp).millis() <= file.time) {
             true => Ok(()),
-            false => Err(self.other_history(file.last)),
+            false => Err(self.history_error(file.last)),
         }
     }
 
-    /// Reads a file. Fails if it has other entries than the state.
-    async fn check(&self, file: &LogFile) -> Result<Condition, BackupError> {
+    /// Verifies a file. Fails if its entries differ from the state's.
+    async fn check(&self, file: &LogFile) -> Result<Integrity, BackupError> {
         let keys = self.key.cloned().map(Keys::from).unwrap_or_default();
         let (read, condition) = match self.ledger.read(file, &keys).await {
             Err(BackupError::Unencrypted(_)) => (
                 self.ledger.read(file, &Keys::default()).await,
-                Condition::Unencrypted,
+                Integrity::Unencrypted,
             ),
-            read => (read, Condition::Whole),
+            read => (read, Integrity::Intact),
         };
         match read {
-            // Two histories never meet again, so the last entry stands for all.
+            // Diverged histories never converge again, so comparing the last entry is enough.
             Ok(entries) => match entries.last() {
-                Some(last) if has(self.view, last)? => Ok(condition),
-                _ => Err(self.other_history(file.last)),
+                Some(last) if has_entry(self.view, last)? => Ok(condition),
+                _ => Err(self.history_error(file.last)),
             },
-            Err(BackupError::DamagedLog { .. }) => Ok(Condition::Damaged),
+            Err(BackupError::DamagedLog { .. }) => Ok(Integrity::Damaged),
             Err(BackupError::Key(_)) => {
                 let encryption = self.ledger.archive().encryption(file).await?;
                 let needed = encryption.and_then(|encryption| encryption.key_fingerprint);
                 let has_key = needed.is_some() && needed == self.key.map(Key::fingerprint);
                 Ok(if has_key {
-                    Condition::Damaged
+                    Integrity::Damaged
                 } else {
-                    Condition::Closed
+                    Integrity::Unreadable
                 })
             }
-            Err(error) if error.is_of_one_backup() => Ok(Condition::Closed),
+            Err(error) if error.affects_one_backup() => Ok(Integrity::Unreadable),
             Err(error) => Err(error),
         }
     }
 
-    async fn write_run(&self, first: u64, last: u64) -> Result<(), BackupError> {
+    async fn write_range(&self, first: u64, last: u64) -> Result<(), BackupError> {
         let time = self.log_clock.max(Stamp(stamp_of(self.view, last)?).millis());
         for first in (first..=last).step_by(LEDGER_FILE_ENTRIES as usize) {
             let last = last.min(first + LEDGER_FILE_ENTRIES - 1);
@@ -379,10 +385,11 @@ impl Copying<'_> {
         Ok(())
     }
 
-    /// A locked bucket keeps the file as it is. Then the entries get a second one.
-    async fn write_again(&self, file: &LogFile) -> Result<(), BackupError> {
+    /// Rewrites a file. A bucket with a retention lock refuses that, so there the entries go to a
+    /// second file.
+    async fn rewrite(&self, file: &LogFile) -> Result<(), BackupError> {
         let refusal = match self.write(file).await {
-            Err(error) if error.trouble() == Some(Trouble::Denied) => error,
+            Err(error) if error.fault() == Some(Fault::Denied) => error,
             other => return other,
         };
         let second = LogFile {
@@ -390,8 +397,8 @@ impl Copying<'_> {
             ..file.clone()
         };
         match self.check(&second).await? {
-            Condition::Whole | Condition::Closed => Ok(()),
-            Condition::Unencrypted | Condition::Damaged => self.write(&second).await.map_err(|_| refusal),
+            Integrity::Intact | Integrity::Unreadable => Ok(()),
+            Integrity::Unencrypted | Integrity::Damaged => self.write(&second).await.map_err(|_| refusal),
         }
     }
 
@@ -403,13 +410,11 @@ impl Copying<'_> {
             state_digest: None,
             entries: entries.collect::<Result<_, _>>().map_err(unreadable)?,
         };
-        self.ledger
-            .archive()
-            .write(file, &content, Format::Compressed, self.key)
-            .await
+        let archive = self.ledger.archive();
+        archive.write(file, &content, Format::Compressed, self.key).await
     }
 
-    fn other_history(&self, number: u64) -> BackupError {
+    fn history_error(&self, number: u64) -> BackupError {
         BackupError::Erasures(format!(
             "{}/{} has an entry {number} that this cluster lacks, so no erasure is recorded; if the cluster was put \
              back from copies of its directories, erased people are back: keep that ledger, and make a new cluster \
@@ -419,10 +424,10 @@ impl Copying<'_> {
         ))
     }
 
-    fn other_founding(&self) -> BackupError {
+    fn duplicate_id(&self) -> BackupError {
         BackupError::Erasures(format!(
             "{}/{} is the ledger of another cluster with the same id, so no erasure is recorded; keep it, and restore \
-             that cluster or give this one another place",
+             that cluster or give this one another backup location",
             self.ledger.place.shown(),
             self.ledger.directory,
         ))
