@@ -1,5 +1,5 @@
-//! Whether an identifier can be taken, and if not, which account has it. A refusal does not reveal
-//! that.
+//! Finds out whether an identifier is free, and if not, which account has it. A refused write does
+//! not reveal the account.
 
 use holdfast_types::{AccountId, CanonicalIdentifier, IdentifierKind, Millis, Realm};
 
@@ -9,16 +9,16 @@ use crate::{ClaimState, IdentifierRef, View};
 /// Whether an account can take an identifier.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Availability {
-    /// Any account can take it.
+    /// Any account can take the identifier.
     Free,
-    /// An account has it.
+    /// An account has the identifier.
     Taken {
         /// The account.
         owner: AccountId,
         /// Whether that account has verified it.
         verified: bool,
     },
-    /// An account had it, and only that account can take it back.
+    /// An account had the identifier, and only that account can take it back.
     Quarantined {
         /// The account.
         owner: AccountId,
@@ -39,7 +39,7 @@ pub fn availability<V: View>(
     realm: &Realm,
     log_clock: Millis,
 ) -> Result<Availability, V::Error> {
-    for form in forms(typed, named, realm) {
+    for form in canonical_forms(typed, named, realm) {
         let Some(claim) = view.claim(&form)?.map(|row| row.value) else {
             continue;
         };
@@ -58,7 +58,7 @@ pub fn availability<V: View>(
                     });
                 }
             }
-            ClaimState::Quarantined { until } if log_clock < until && rests(&form, named) => {
+            ClaimState::Quarantined { until } if log_clock < until && quarantine_applies(&form, named) => {
                 return Ok(Availability::Quarantined {
                     owner: claim.owner,
                     until,
@@ -71,23 +71,28 @@ pub fn availability<V: View>(
 }
 
 /// The canonical forms of an identifier that must be checked for a quarantine.
-pub(crate) fn resting_forms(
+pub(crate) fn quarantine_forms(
     typed: &IdentifierRef,
     named: &CanonicalIdentifier,
     realm: &Realm,
 ) -> impl Iterator<Item = CanonicalIdentifier> {
-    let forms = forms(typed, named, realm).into_iter();
-    forms.filter(move |form| rests(form, named))
+    let forms = canonical_forms(typed, named, realm).into_iter();
+    forms.filter(move |form| quarantine_applies(form, named))
 }
 
-/// Whether the quarantine of a form applies to an identifier. Old rules misread some phone numbers
-/// as numbers of other people, so a quarantined number in an older form is ignored.
-fn rests(form: &CanonicalIdentifier, named: &CanonicalIdentifier) -> bool {
+/// Whether a quarantine on this canonical form applies to the identifier `named`. Older rules
+/// misread some phone numbers as numbers of other people, so a quarantined number in an older form
+/// is ignored.
+fn quarantine_applies(form: &CanonicalIdentifier, named: &CanonicalIdentifier) -> bool {
     named.kind != IdentifierKind::Phone || form.text == named.text
 }
 
 /// The canonical forms of an identifier under today's and under older rules, without duplicates.
-fn forms(typed: &IdentifierRef, named: &CanonicalIdentifier, realm: &Realm) -> Vec<CanonicalIdentifier> {
+fn canonical_forms(
+    typed: &IdentifierRef,
+    named: &CanonicalIdentifier,
+    realm: &Realm,
+) -> Vec<CanonicalIdentifier> {
     let mut forms = vec![named.clone()];
     let older = other_forms(named, realm)
         .into_iter()

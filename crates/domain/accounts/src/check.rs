@@ -34,12 +34,12 @@ use crate::{
 
 /// An identifier in a request.
 #[derive(Clone)]
-pub(crate) struct Named<'a> {
+pub(crate) struct IdentifierArg<'a> {
     pub(crate) canonical: CanonicalIdentifier,
     /// The value as the caller typed it.
     pub(crate) value: &'a str,
-    /// If set, only the canonical form decides whether a stored phone number is this one. Otherwise
-    /// the same spelling is enough, because the realm's default region may have changed since the
+    /// If set, only the canonical form decides whether a stored phone number matches. Otherwise the
+    /// same spelling is enough, because the realm's default region may have changed since the
     /// number was stored.
     pub(crate) decides_number: bool,
     /// The rules that produced the canonical form.
@@ -48,8 +48,8 @@ pub(crate) struct Named<'a> {
 
 /// An identifier that the request adds.
 #[derive(Clone)]
-pub(crate) struct Wanted<'a> {
-    pub(crate) named: Named<'a>,
+pub(crate) struct IdentifierToAdd<'a> {
+    pub(crate) named: IdentifierArg<'a>,
     pub(crate) new: &'a NewIdentifier,
     /// The position of the identifier, or of the change that adds it, in the request's list. A
     /// refusal names this position.
@@ -57,24 +57,24 @@ pub(crate) struct Wanted<'a> {
 }
 
 /// A change of identifiers, with their canonical forms.
-pub(crate) enum WantedChange<'a> {
-    Add(Wanted<'a>),
+pub(crate) enum CheckedChange<'a> {
+    Add(IdentifierToAdd<'a>),
     Remove {
-        old: Named<'a>,
+        old: IdentifierArg<'a>,
         index: u32,
     },
     Replace {
-        old: Named<'a>,
-        new: Box<Wanted<'a>>,
+        old: IdentifierArg<'a>,
+        new: Box<IdentifierToAdd<'a>>,
     },
     Move {
         from: &'a AccountId,
-        moved: Named<'a>,
+        moved: IdentifierArg<'a>,
         index: u32,
     },
 }
 
-/// Collects violations.
+/// Validates a request and collects its violations.
 pub(crate) struct Check<'a> {
     ctx: &'a Context<'a>,
     violations: Vec<FieldViolation>,
@@ -91,8 +91,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Fails with the violations found so far, if any. What the checks returned may be used only
-    /// after this succeeds.
+    /// Fails with the violations found so far, if any. The values that the checks have returned may
+    /// be used only after this succeeds.
     pub(crate) fn finish(&mut self) -> Result<(), Rejection> {
         if self.violations.is_empty() {
             Ok(())
@@ -110,7 +110,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    pub(crate) fn actor(&mut self, actor: &Actor) {
+    pub(crate) fn validate_actor(&mut self, actor: &Actor) {
         self.at_most("context.actor", actor.actor.len(), ACTOR_BYTES_MAX, "bytes");
         self.at_most("context.reason", actor.reason.len(), REASON_BYTES_MAX, "bytes");
         let trace = &actor.trace_id;
@@ -125,31 +125,31 @@ impl<'a> Check<'a> {
     /// Checks an account that is restored from an export. Its identifiers keep the canonical forms
     /// of the export. Otherwise two identifiers that only today's rules consider equal could not
     /// both be restored.
-    pub(crate) fn restored_account(&mut self, new: &'a NewAccount) -> Vec<Wanted<'a>> {
+    pub(crate) fn validate_restored(&mut self, new: &'a NewAccount) -> Vec<IdentifierToAdd<'a>> {
         self.restores = true;
-        self.account(new)
+        self.validate_account(new)
     }
 
-    pub(crate) fn account(&mut self, new: &'a NewAccount) -> Vec<Wanted<'a>> {
-        self.display_name(&new.display_name);
-        self.locale(&new.locale);
-        self.time_zone(&new.time_zone);
-        self.labels(&new.labels);
-        self.restrictions(&new.restrictions);
-        self.restriction_terms(&new.restriction_terms);
-        self.attributes("account.attributes", &new.attributes);
-        self.imported_credentials(&new.credentials);
-        self.secrets(new);
-        let mut seen = Seen::default();
+    pub(crate) fn validate_account(&mut self, new: &'a NewAccount) -> Vec<IdentifierToAdd<'a>> {
+        self.check_display_name(&new.display_name);
+        self.check_locale(&new.locale);
+        self.check_time_zone(&new.time_zone);
+        self.check_labels(&new.labels);
+        self.check_restrictions(&new.restrictions);
+        self.check_terms(&new.restriction_terms);
+        self.check_attributes("account.attributes", &new.attributes);
+        self.check_credentials(&new.credentials);
+        self.check_secrets(new);
+        let mut seen = Duplicates::default();
         let identifiers = new.identifiers.iter().enumerate();
         identifiers
             .filter_map(|(at, new)| {
-                self.identifier(&format_args!("account.identifiers[{at}]"), new, at, &mut seen)
+                self.check_identifier(&format_args!("account.identifiers[{at}]"), new, at, &mut seen)
             })
             .collect()
     }
 
-    pub(crate) fn update(&mut self, update: &Update) {
+    pub(crate) fn validate_update(&mut self, update: &Update) {
         let Update {
             etag: _,
             display_name,
@@ -174,22 +174,22 @@ impl<'a> Check<'a> {
             "is empty, and no attribute is set or removed, so there is nothing to change",
         );
         if let Some(name) = display_name {
-            self.display_name(name);
+            self.check_display_name(name);
         }
         if let Some(locale) = locale {
-            self.locale(locale);
+            self.check_locale(locale);
         }
         if let Some(time_zone) = time_zone {
-            self.time_zone(time_zone);
+            self.check_time_zone(time_zone);
         }
         if let Some(labels) = labels {
-            self.labels(labels);
+            self.check_labels(labels);
         }
         if let Some(restrictions) = restrictions {
-            self.restrictions(restrictions);
+            self.check_restrictions(restrictions);
         }
-        self.restriction_terms(restriction_terms);
-        self.attributes("set_attributes", set_attributes);
+        self.check_terms(restriction_terms);
+        self.check_attributes("set_attributes", set_attributes);
         for name in remove_attributes {
             let also_set = set_attributes.contains_key(name);
             self.require(
@@ -200,33 +200,33 @@ impl<'a> Check<'a> {
         }
     }
 
-    pub(crate) fn changes(&mut self, change: &'a ChangeIdentifiers) -> Vec<WantedChange<'a>> {
+    pub(crate) fn validate_changes(&mut self, change: &'a ChangeIdentifiers) -> Vec<CheckedChange<'a>> {
         let count = change.changes.len();
         self.require(count > 0, "changes", "must not be empty");
         self.at_most("changes", count, CHANGES_MAX, "changes");
-        let mut seen = Seen::default();
+        let mut seen = Duplicates::default();
         let changes = change.changes.iter().enumerate();
         changes
-            .filter_map(|(at, change)| self.change(at, change, &mut seen))
+            .filter_map(|(at, change)| self.check_change(at, change, &mut seen))
             .collect()
     }
 
-    fn change(
+    fn check_change(
         &mut self,
         at: usize,
         change: &'a IdentifierChange,
-        seen: &mut Seen,
-    ) -> Option<WantedChange<'a>> {
+        seen: &mut Duplicates,
+    ) -> Option<CheckedChange<'a>> {
         match change {
             IdentifierChange::Add(new) => {
-                let new = self.identifier(&format!("changes[{at}].add"), new, at, seen)?;
-                Some(WantedChange::Add(new))
+                let new = self.check_identifier(&format!("changes[{at}].add"), new, at, seen)?;
+                Some(CheckedChange::Add(new))
             }
             IdentifierChange::Remove(old) => {
                 let path = format!("changes[{at}].remove");
-                let old = self.reference(&path, old)?;
-                self.once(&path, &old.canonical, seen);
-                Some(WantedChange::Remove {
+                let old = self.check_reference(&path, old)?;
+                self.require_unique(&path, &old.canonical, seen);
+                Some(CheckedChange::Remove {
                     old,
                     index: at as u32,
                 })
@@ -240,25 +240,25 @@ impl<'a> Check<'a> {
                     "must be the kind of the old identifier",
                 );
                 let old_path = format!("{path}.old_identifier");
-                let old = self.reference(&old_path, old);
+                let old = self.check_reference(&old_path, old);
                 if let Some(old) = &old {
-                    self.once(&old_path, &old.canonical, seen);
+                    self.require_unique(&old_path, &old.canonical, seen);
                     seen.replaced = Some(old.canonical.claim_bytes());
                 }
-                let wanted = self.identifier(&format!("{path}.new_identifier"), new, at, seen);
+                let wanted = self.check_identifier(&format!("{path}.new_identifier"), new, at, seen);
                 seen.replaced = None;
                 let mut wanted = wanted?;
-                wanted.named.decides_number |= is_only_typed(new);
-                Some(WantedChange::Replace {
+                wanted.named.decides_number |= is_bare_phone_number(new);
+                Some(CheckedChange::Replace {
                     old: old?,
                     new: Box::new(wanted),
                 })
             }
             IdentifierChange::Move { from, identifier } => {
                 let path = format!("changes[{at}].move.identifier");
-                let moved = self.reference(&path, identifier)?;
-                self.once(&path, &moved.canonical, seen);
-                Some(WantedChange::Move {
+                let moved = self.check_reference(&path, identifier)?;
+                self.require_unique(&path, &moved.canonical, seen);
+                Some(CheckedChange::Move {
                     from,
                     moved,
                     index: at as u32,
@@ -267,56 +267,60 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn identifier(
+    fn check_identifier(
         &mut self,
         path: &dyn fmt::Display,
         new: &'a NewIdentifier,
         at: usize,
-        seen: &mut Seen,
-    ) -> Option<Wanted<'a>> {
+        seen: &mut Duplicates,
+    ) -> Option<IdentifierToAdd<'a>> {
         if let Some(NewVerification::Verified { method, time }) = &new.verification {
             if !is_name(method, "_") {
-                self.identifier_is_wrong(path, "verification.method", new.kind, NAME_RULE);
+                self.reject_identifier(path, "verification.method", new.kind, NAME_RULE);
             }
             if time.is_some_and(|time| time > self.ctx.now.plus(CLOCK_SKEW_MS_MAX)) {
-                self.identifier_is_wrong(path, "verification.verify_time", new.kind, "is in the future");
+                self.reject_identifier(path, "verification.verify_time", new.kind, "is in the future");
             }
         }
         if new.primary == Some(true) && !seen.primaries.insert(new.kind) {
             let why = "another identifier of this kind is also marked primary";
-            self.identifier_is_wrong(path, "primary", new.kind, why);
+            self.reject_identifier(path, "primary", new.kind, why);
         }
-        self.issuer(path, new.kind, &new.issuer)?;
+        self.check_issuer(path, new.kind, &new.issuer)?;
         let canonicalize = match self.restores {
             true => canonicalize_restored,
             false => canonicalize_new,
         };
         let canonical = canonicalize(new, &self.ctx.realm.config)
-            .map_err(|wrong| self.identifier_is_wrong(path, wrong.field, new.kind, &wrong.why))
+            .map_err(|wrong| self.reject_identifier(path, wrong.field, new.kind, &wrong.why))
             .ok()?;
-        self.once(path, &canonical, seen);
+        self.require_unique(path, &canonical, seen);
         let given = new.canonical.as_ref().map(|given| &given.text);
         let decides_number = new.kind == IdentifierKind::Phone && given == Some(&canonical.text);
-        Some(Wanted {
-            named: Named {
+        Some(IdentifierToAdd {
+            named: IdentifierArg {
                 decides_number,
-                ..self.named(canonical, &new.value)
+                ..self.identifier_arg(canonical, &new.value)
             },
             new,
             index: at as u32,
         })
     }
 
-    fn reference(&mut self, path: &dyn fmt::Display, old: &'a IdentifierRef) -> Option<Named<'a>> {
-        self.issuer(path, old.kind, &old.issuer)?;
+    fn check_reference(
+        &mut self,
+        path: &dyn fmt::Display,
+        old: &'a IdentifierRef,
+    ) -> Option<IdentifierArg<'a>> {
+        self.check_issuer(path, old.kind, &old.issuer)?;
         let canonical = recognize(old, &self.ctx.realm.config)
-            .map_err(|why| self.identifier_is_wrong(path, "value", old.kind, &why))
+            .map_err(|why| self.reject_identifier(path, "value", old.kind, &why))
             .ok()?;
-        Some(self.named(canonical, &old.value))
+        Some(self.identifier_arg(canonical, &old.value))
     }
 
-    fn named(&self, canonical: CanonicalIdentifier, value: &'a str) -> Named<'a> {
-        Named {
+    fn identifier_arg(&self, canonical: CanonicalIdentifier, value: &'a str) -> IdentifierArg<'a> {
+        IdentifierArg {
             canonical,
             value,
             decides_number: false,
@@ -324,26 +328,33 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn issuer(&mut self, path: &dyn fmt::Display, kind: IdentifierKind, issuer: &str) -> Option<()> {
+    fn check_issuer(&mut self, path: &dyn fmt::Display, kind: IdentifierKind, issuer: &str) -> Option<()> {
         check_issuer(kind, issuer)
-            .map_err(|why| self.identifier_is_wrong(path, "issuer", kind, &why))
+            .map_err(|why| self.reject_identifier(path, "issuer", kind, &why))
             .ok()
     }
 
-    fn identifier_is_wrong(&mut self, path: &dyn fmt::Display, field: &str, kind: IdentifierKind, why: &str) {
-        self.violations
-            .push(FieldViolation::new(format!("{path}.{field}"), of_kind(kind, why)));
+    fn reject_identifier(&mut self, path: &dyn fmt::Display, field: &str, kind: IdentifierKind, why: &str) {
+        self.violations.push(FieldViolation::new(
+            format!("{path}.{field}"),
+            with_kind_name(kind, why),
+        ));
     }
 
-    fn once(&mut self, path: &dyn fmt::Display, canonical: &CanonicalIdentifier, seen: &mut Seen) {
+    fn require_unique(
+        &mut self,
+        path: &dyn fmt::Display,
+        canonical: &CanonicalIdentifier,
+        seen: &mut Duplicates,
+    ) {
         let bytes = canonical.claim_bytes();
         if seen.replaced.as_ref() != Some(&bytes) && !seen.identifiers.insert(bytes) {
             let why = "this identifier occurs twice in the request";
-            self.identifier_is_wrong(path, "value", canonical.kind, why);
+            self.reject_identifier(path, "value", canonical.kind, why);
         }
     }
 
-    fn display_name(&mut self, name: &str) {
+    fn check_display_name(&mut self, name: &str) {
         let field = "account.display_name";
         self.at_most(field, name.len(), DISPLAY_NAME_BYTES_MAX, "bytes");
         // Counts grapheme clusters: a letter with its marks is one character, and so is an emoji.
@@ -362,7 +373,7 @@ impl<'a> Check<'a> {
         // Characters that change the direction of text would rearrange what is displayed beside the
         // name. PRECIS profiles forbid them, too (RFC 8264, 9.13). Right-to-left scripts do not
         // need them.
-        let in_order = !name.chars().any(reorders);
+        let in_order = !name.chars().any(is_bidi_control);
         self.require(
             in_order,
             "account.display_name",
@@ -370,7 +381,7 @@ impl<'a> Check<'a> {
         );
     }
 
-    fn locale(&mut self, locale: &str) {
+    fn check_locale(&mut self, locale: &str) {
         let mut tags = locale.split('-');
         let language = tags.next().unwrap_or_default();
         let ok = locale.len() <= LOCALE_BYTES_MAX
@@ -386,7 +397,7 @@ impl<'a> Check<'a> {
 
     /// Checks that the IANA time zone database has this name. A restored name stays valid, even if
     /// the database has dropped it since.
-    fn time_zone(&mut self, zone: &str) {
+    fn check_time_zone(&mut self, zone: &str) {
         let has_form = zone.len() <= TIME_ZONE_BYTES_MAX
             && zone.starts_with(|c: char| c.is_ascii_alphabetic())
             && zone
@@ -399,7 +410,7 @@ impl<'a> Check<'a> {
         self.require(ok, "account.time_zone", otherwise);
     }
 
-    fn labels(&mut self, labels: &BTreeMap<String, String>) {
+    fn check_labels(&mut self, labels: &BTreeMap<String, String>) {
         self.at_most("account.labels", labels.len(), LABELS_MAX, "labels");
         for (name, value) in labels {
             self.require(
@@ -416,7 +427,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn restrictions(&mut self, codes: &BTreeSet<String>) {
+    fn check_restrictions(&mut self, codes: &BTreeSet<String>) {
         self.at_most(
             "account.restrictions",
             codes.len(),
@@ -432,7 +443,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn attributes(&mut self, path: &str, attributes: &BTreeMap<String, NewAttribute>) {
+    fn check_attributes(&mut self, path: &str, attributes: &BTreeMap<String, NewAttribute>) {
         for (name, attribute) in attributes {
             if !is_name(name, "_.") {
                 let rule = "a name must be a lower-case letter followed by at most 62 lower-case letters, digits, _ or dots";
@@ -451,11 +462,11 @@ impl<'a> Check<'a> {
                 SOURCE_BYTES_MAX,
                 "bytes",
             );
-            self.attribute_value(format_args!("{path}[\"{name}\"]"), &attribute.value);
+            self.check_attribute(format_args!("{path}[\"{name}\"]"), &attribute.value);
         }
     }
 
-    fn attribute_value(&mut self, path: fmt::Arguments<'_>, value: &AttributeValue) {
+    fn check_attribute(&mut self, path: fmt::Arguments<'_>, value: &AttributeValue) {
         match value {
             AttributeValue::Double(number) => {
                 self.require(
@@ -498,13 +509,13 @@ impl<'a> Check<'a> {
 
 /// Adds the kind of identifier to the text of a violation. The violation's path contains only a
 /// position in the request, which a person who typed the identifier into a form does not know.
-fn of_kind(kind: IdentifierKind, what: &str) -> String {
+fn with_kind_name(kind: IdentifierKind, what: &str) -> String {
     format!("{what} ({})", kind.name())
 }
 
 /// Whether the new identifier is a bare phone number, without flags. Replacing a number by the same
 /// spelling then means that it should be parsed again under the realm's current rules.
-fn is_only_typed(new: &NewIdentifier) -> bool {
+fn is_bare_phone_number(new: &NewIdentifier) -> bool {
     new.kind == IdentifierKind::Phone
         && new.primary.is_none()
         && new.login_enabled.is_none()
@@ -512,19 +523,19 @@ fn is_only_typed(new: &NewIdentifier) -> bool {
         && new.canonical.is_none()
 }
 
-/// The identifiers found in the request so far.
+/// Detects duplicates: the identifiers found in the request so far.
 #[derive(Default)]
-struct Seen {
+struct Duplicates {
     identifiers: BTreeSet<Vec<u8>>,
     primaries: BTreeSet<IdentifierKind>,
-    /// The identifier that the current replacement removes. The new identifier may be the same one,
-    /// spelled differently, and does not count as a duplicate.
+    /// The identifier that the current `Replace` change removes. The new identifier may be the same
+    /// one, spelled differently, and does not count as a duplicate.
     replaced: Option<Vec<u8>>,
 }
 
 /// Whether the character starts or ends an embedding, override or isolate of text direction (UAX
 /// #9, 2.1 to 2.5).
-fn reorders(c: char) -> bool {
+fn is_bidi_control(c: char) -> bool {
     matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 

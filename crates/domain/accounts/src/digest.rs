@@ -27,121 +27,121 @@ use crate::{
 
 /// The digest of a request's content.
 pub fn digest(realm: &Realm, request: &Request) -> [u8; 32] {
-    let mut hash = Hash(Vec::with_capacity(1_024));
-    hash.text("holdfast request digest 1");
-    hash.number(u64::from(request.realm.0));
-    hash.text(request.account.as_str());
+    let mut hash = DigestInput(Vec::with_capacity(1_024));
+    hash.put_text("holdfast request digest 1");
+    hash.put_number(u64::from(request.realm.0));
+    hash.put_text(request.account.as_str());
     // A retry may go through a node of 0.6.0, which drops `kept_session` and `end_sessions` from
     // AddCredential.
     let adds = matches!(request.operation, Operation::AddCredential { .. });
     let kept = request.operation.kept_session();
     if let Some(KeptSession { place, is_required }) = kept.filter(|kept| kept.is_required || !adds) {
-        hash.tag(if *is_required { 182 } else { 82 });
-        hash.text(&place.collection);
-        hash.text(&place.key);
+        hash.put_tag(if *is_required { 182 } else { 82 });
+        hash.put_text(&place.collection);
+        hash.put_text(&place.key);
     }
-    hash.operation(&request.operation);
+    hash.put_operation(&request.operation);
     *blake3::keyed_hash(&realm.slot_key, &hash.0).as_bytes()
 }
 
 /// The bytes to hash. They are buffered, because most parts are only a few bytes long, and the
 /// overhead of a hasher call for each would dominate.
-struct Hash(Vec<u8>);
+struct DigestInput(Vec<u8>);
 
-impl Hash {
-    fn operation(&mut self, operation: &Operation) {
+impl DigestInput {
+    fn put_operation(&mut self, operation: &Operation) {
         match operation {
             Operation::Create(account) => {
-                self.tag(1);
-                self.account(account);
+                self.put_tag(1);
+                self.put_account(account);
             }
             Operation::Import { mode, account, edit } => {
-                self.import_edit(edit);
-                self.tag(2);
-                self.import_mode(*mode);
-                self.account(account);
+                self.put_import_edit(edit);
+                self.put_tag(2);
+                self.put_import_mode(*mode);
+                self.put_account(account);
             }
             Operation::Update(update) => {
-                self.tag(3);
-                self.update(update);
+                self.put_tag(3);
+                self.put_update(update);
             }
             Operation::ChangeIdentifiers(change) => {
-                self.with_etag(4, change.etag.as_deref());
-                self.list(&change.changes, Self::change);
+                self.put_tagged_etag(4, change.etag.as_deref());
+                self.put_list(&change.changes, Self::put_change);
             }
-            Operation::Delete { etag } => self.with_etag(5, etag.as_deref()),
-            Operation::Undelete { etag } => self.with_etag(6, etag.as_deref()),
+            Operation::Delete { etag } => self.put_tagged_etag(5, etag.as_deref()),
+            Operation::Undelete { etag } => self.put_tagged_etag(6, etag.as_deref()),
             Operation::Purge { deadline } => {
-                self.tag(7);
-                self.number(deadline.0);
+                self.put_tag(7);
+                self.put_number(deadline.0);
             }
             Operation::Restore {
                 skip_existing,
                 account,
                 past,
             } => {
-                self.tag(8);
-                self.flag(*skip_existing);
-                self.account(account);
-                self.past(past);
+                self.put_tag(8);
+                self.put_flag(*skip_existing);
+                self.put_account(account);
+                self.put_past(past);
             }
             // The credential's id is derived from the request id, which the digest leaves out.
             Operation::AddCredential { new, etag, .. } => {
-                self.condition(etag.as_deref());
-                self.tag(9);
-                self.new_credential(new);
+                self.put_optional_etag(etag.as_deref());
+                self.put_tag(9);
+                self.put_new_credential(new);
             }
             Operation::ReplaceCredential(replacement) => {
-                self.tag(10);
-                self.replacement(replacement);
+                self.put_tag(10);
+                self.put_replacement(replacement);
             }
             Operation::RevokeCredential { id, etag, .. } => {
-                self.condition(etag.as_deref());
-                self.tag(11);
-                self.bytes(id.as_bytes());
+                self.put_optional_etag(etag.as_deref());
+                self.put_tag(11);
+                self.put_bytes(id.as_bytes());
             }
             Operation::RecordLogin(login) => {
-                self.tag(12);
-                self.login(login);
+                self.put_tag(12);
+                self.put_login(login);
             }
             Operation::Identifier(operation) => {
-                self.tag(20);
-                self.identifier_operation(operation);
+                self.put_tag(20);
+                self.put_identifier_operation(operation);
             }
             Operation::Lifecycle(change) => {
-                self.tag(30);
-                self.lifecycle(change);
+                self.put_tag(30);
+                self.put_lifecycle(change);
             }
-            Operation::Transact(transaction) => self.transaction(transaction),
-            Operation::Mirror(mirroring) => self.mirroring(&mirroring.row),
-            Operation::Privacy(change) => self.privacy(change),
+            Operation::Transact(transaction) => self.put_transaction(transaction),
+            Operation::Mirror(mirroring) => self.put_source_row(&mirroring.row),
+            Operation::Privacy(change) => self.put_privacy(change),
             // These have no request id, so their digest is never stored.
-            Operation::Tidy(_) | Operation::Expire(_) | Operation::ExpireSession { .. } => self.tag(41),
+            Operation::Tidy(_) | Operation::Expire(_) | Operation::ExpireSession { .. } => self.put_tag(41),
         }
     }
 
-    fn with_etag(&mut self, tag: u8, etag: Option<&str>) {
-        self.tag(tag);
-        self.option(etag, Self::text);
+    fn put_tagged_etag(&mut self, tag: u8, etag: Option<&str>) {
+        self.put_tag(tag);
+        self.put_option(etag, Self::put_text);
     }
 
     /// Hashes an etag that earlier releases did not support. It precedes the operation's tag, and
     /// is hashed only if set, so earlier requests keep their digests.
-    fn condition(&mut self, etag: Option<&str>) {
+    fn put_optional_etag(&mut self, etag: Option<&str>) {
         if etag.is_some() {
-            self.with_etag(80, etag);
+            self.put_tagged_etag(80, etag);
         }
     }
 
-    fn import_edit(&mut self, edit: &ImportEdit) {
+    fn put_import_edit(&mut self, edit: &ImportEdit) {
         if *edit != ImportEdit::default() {
-            self.with_etag(81, edit.etag.as_deref());
-            self.list(&edit.remove_attributes, |hash, name| hash.text(name));
+            self.put_tagged_etag(81, edit.etag.as_deref());
+            self.put_list(&edit.remove_attributes, |hash, name| hash.put_text(name));
         }
     }
 
-    fn import_mode(&mut self, mode: ImportMode) {
-        self.tag(match mode {
+    fn put_import_mode(&mut self, mode: ImportMode) {
+        self.put_tag(match mode {
             ImportMode::Create => 1,
             ImportMode::Upsert => 2,
             ImportMode::Skip => 3,
@@ -151,20 +151,20 @@ impl Hash {
         });
     }
 
-    fn account(&mut self, account: &NewAccount) {
-        self.text(&account.display_name);
-        self.text(&account.locale);
-        self.text(&account.time_zone);
-        self.list(&account.identifiers, Self::identifier);
-        self.attributes(&account.attributes);
-        self.labels(&account.labels);
-        self.list(&account.restrictions, |hash, code| hash.text(code));
-        self.restriction_terms(&account.restriction_terms);
-        self.imported_credentials(&account.credentials);
-        self.secrets(account);
+    fn put_account(&mut self, account: &NewAccount) {
+        self.put_text(&account.display_name);
+        self.put_text(&account.locale);
+        self.put_text(&account.time_zone);
+        self.put_list(&account.identifiers, Self::put_identifier);
+        self.put_attributes(&account.attributes);
+        self.put_labels(&account.labels);
+        self.put_list(&account.restrictions, |hash, code| hash.put_text(code));
+        self.put_restriction_terms(&account.restriction_terms);
+        self.put_imported_credentials(&account.credentials);
+        self.put_secrets(account);
     }
 
-    fn past(&mut self, past: &Past) {
+    fn put_past(&mut self, past: &Past) {
         let Past {
             create_time,
             deletion,
@@ -175,196 +175,196 @@ impl Hash {
             legal_holds: _,
             merged_into: _,
         } = past;
-        self.option(*create_time, |hash, Millis(time)| hash.number(time));
-        self.option(*deletion, |hash, deletion| {
-            hash.number(deletion.request_time.0);
-            hash.number(deletion.purge_time.0);
-            hash.flag(deletion.purged);
+        self.put_option(*create_time, |hash, Millis(time)| hash.put_number(time));
+        self.put_option(*deletion, |hash, deletion| {
+            hash.put_number(deletion.request_time.0);
+            hash.put_number(deletion.purge_time.0);
+            hash.put_flag(deletion.purged);
         });
-        self.list(identifier_times, |hash, time| {
-            hash.option(*time, |hash, Millis(time)| hash.number(time));
+        self.put_list(identifier_times, |hash, time| {
+            hash.put_option(*time, |hash, Millis(time)| hash.put_number(time));
         });
         for times in [attribute_times, restriction_times] {
-            self.list(times, |hash, (name, time)| {
-                hash.text(name);
-                hash.number(time.0);
+            self.put_list(times, |hash, (name, time)| {
+                hash.put_text(name);
+                hash.put_number(time.0);
             });
         }
-        self.past_of_lifecycle(past);
+        self.put_lifecycle_past(past);
     }
 
-    fn update(&mut self, update: &Update) {
-        self.option(update.etag.as_deref(), Self::text);
-        self.option(update.display_name.as_deref(), Self::text);
-        self.option(update.locale.as_deref(), Self::text);
-        self.option(update.time_zone.as_deref(), Self::text);
-        self.option(update.labels.as_ref(), Self::labels);
-        self.option(update.restrictions.as_ref(), |hash, codes| {
-            hash.list(codes, |hash, code| hash.text(code));
+    fn put_update(&mut self, update: &Update) {
+        self.put_option(update.etag.as_deref(), Self::put_text);
+        self.put_option(update.display_name.as_deref(), Self::put_text);
+        self.put_option(update.locale.as_deref(), Self::put_text);
+        self.put_option(update.time_zone.as_deref(), Self::put_text);
+        self.put_option(update.labels.as_ref(), Self::put_labels);
+        self.put_option(update.restrictions.as_ref(), |hash, codes| {
+            hash.put_list(codes, |hash, code| hash.put_text(code));
         });
-        self.attributes(&update.set_attributes);
-        self.list(&update.remove_attributes, |hash, name| hash.text(name));
-        self.restriction_terms(&update.restriction_terms);
+        self.put_attributes(&update.set_attributes);
+        self.put_list(&update.remove_attributes, |hash, name| hash.put_text(name));
+        self.put_restriction_terms(&update.restriction_terms);
     }
 
-    fn change(&mut self, change: &IdentifierChange) {
+    fn put_change(&mut self, change: &IdentifierChange) {
         match change {
             IdentifierChange::Add(new) => {
-                self.tag(1);
-                self.identifier(new);
+                self.put_tag(1);
+                self.put_identifier(new);
             }
             IdentifierChange::Remove(old) => {
-                self.tag(2);
-                self.reference(old);
+                self.put_tag(2);
+                self.put_reference(old);
             }
             IdentifierChange::Replace { old, new } => {
-                self.tag(3);
-                self.reference(old);
-                self.identifier(new);
+                self.put_tag(3);
+                self.put_reference(old);
+                self.put_identifier(new);
             }
             IdentifierChange::Move { from, identifier } => {
-                self.tag(4);
-                self.text(from.as_str());
-                self.reference(identifier);
+                self.put_tag(4);
+                self.put_text(from.as_str());
+                self.put_reference(identifier);
             }
         }
     }
 
-    fn identifier(&mut self, new: &NewIdentifier) {
-        self.named(new.kind, &new.issuer, &new.value);
-        self.option(new.primary, Self::flag);
-        self.option(new.login_enabled, Self::flag);
-        self.option(
+    fn put_identifier(&mut self, new: &NewIdentifier) {
+        self.put_typed_value(new.kind, &new.issuer, &new.value);
+        self.put_option(new.primary, Self::put_flag);
+        self.put_option(new.login_enabled, Self::put_flag);
+        self.put_option(
             new.verification.as_ref(),
             |hash, verification| match verification {
-                NewVerification::Unverified => hash.tag(1),
+                NewVerification::Unverified => hash.put_tag(1),
                 NewVerification::Verified { method, time } => {
-                    hash.tag(2);
-                    hash.text(method);
-                    hash.option(*time, |hash, Millis(time)| hash.number(time));
+                    hash.put_tag(2);
+                    hash.put_text(method);
+                    hash.put_option(*time, |hash, Millis(time)| hash.put_number(time));
                 }
             },
         );
-        // An exported form is hashed only if there is one, so that older requests keep their
-        // digests. No other data after an identifier can begin with this tag, so digests stay
+        // An exported canonical form is hashed only if there is one, so that older requests keep
+        // their digests. No other data after an identifier can begin with this tag, so digests stay
         // unambiguous.
-        const EXPORTED_FORM: u8 = 0xff;
+        const EXPORTED_FORM_TAG: u8 = 0xff;
         if let Some(ExportedForm { text, normalizer }) = &new.canonical {
-            self.tag(EXPORTED_FORM);
-            self.text(text);
-            self.number(u64::from(*normalizer));
+            self.put_tag(EXPORTED_FORM_TAG);
+            self.put_text(text);
+            self.put_number(u64::from(*normalizer));
         }
     }
 
-    fn reference(&mut self, old: &IdentifierRef) {
-        self.named(old.kind, &old.issuer, &old.value);
+    fn put_reference(&mut self, old: &IdentifierRef) {
+        self.put_typed_value(old.kind, &old.issuer, &old.value);
     }
 
-    fn named(&mut self, kind: IdentifierKind, issuer: &str, value: &str) {
-        self.tag(kind as u8);
-        self.text(issuer);
-        self.text(value);
+    fn put_typed_value(&mut self, kind: IdentifierKind, issuer: &str, value: &str) {
+        self.put_tag(kind as u8);
+        self.put_text(issuer);
+        self.put_text(value);
     }
 
-    fn labels(&mut self, labels: &BTreeMap<String, String>) {
-        self.list(labels, |hash, (name, value)| {
-            hash.text(name);
-            hash.text(value);
+    fn put_labels(&mut self, labels: &BTreeMap<String, String>) {
+        self.put_list(labels, |hash, (name, value)| {
+            hash.put_text(name);
+            hash.put_text(value);
         });
     }
 
-    fn attributes(&mut self, attributes: &BTreeMap<String, NewAttribute>) {
-        self.list(attributes, |hash, (name, attribute)| {
-            hash.text(name);
-            hash.text(&attribute.source);
-            hash.value(&attribute.value);
+    fn put_attributes(&mut self, attributes: &BTreeMap<String, NewAttribute>) {
+        self.put_list(attributes, |hash, (name, attribute)| {
+            hash.put_text(name);
+            hash.put_text(&attribute.source);
+            hash.put_attribute_value(&attribute.value);
         });
     }
 
-    fn value(&mut self, value: &AttributeValue) {
+    fn put_attribute_value(&mut self, value: &AttributeValue) {
         match value {
             AttributeValue::String(text) => {
-                self.tag(1);
-                self.text(text);
+                self.put_tag(1);
+                self.put_text(text);
             }
             AttributeValue::Int64(number) => {
-                self.tag(2);
-                self.number(*number as u64);
+                self.put_tag(2);
+                self.put_number(*number as u64);
             }
             AttributeValue::Double(number) => {
-                self.tag(3);
-                self.number(number.to_bits());
+                self.put_tag(3);
+                self.put_number(number.to_bits());
             }
             AttributeValue::Bool(flag) => {
-                self.tag(4);
-                self.flag(*flag);
+                self.put_tag(4);
+                self.put_flag(*flag);
             }
             AttributeValue::Bytes(bytes) => {
-                self.tag(5);
-                self.bytes(bytes);
+                self.put_tag(5);
+                self.put_bytes(bytes);
             }
             AttributeValue::Timestamp(seconds, nanos) => {
-                self.tag(6);
-                self.number(*seconds as u64);
-                self.number(*nanos as u64);
+                self.put_tag(6);
+                self.put_number(*seconds as u64);
+                self.put_number(*nanos as u64);
             }
             AttributeValue::Strings(texts) => {
-                self.tag(7);
-                self.list(texts, |hash, text| hash.text(text));
+                self.put_tag(7);
+                self.put_list(texts, |hash, text| hash.put_text(text));
             }
         }
     }
 
-    fn list<T>(
+    fn put_list<T>(
         &mut self,
         items: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>,
         mut each: impl FnMut(&mut Self, T),
     ) {
         let items = items.into_iter();
-        self.number(items.len() as u64);
+        self.put_number(items.len() as u64);
         for item in items {
             each(self, item);
         }
     }
 
-    fn option<T>(&mut self, value: Option<T>, some: impl FnOnce(&mut Self, T)) {
+    fn put_option<T>(&mut self, value: Option<T>, some: impl FnOnce(&mut Self, T)) {
         match value {
-            None => self.tag(0),
+            None => self.put_tag(0),
             Some(value) => {
-                self.tag(1);
+                self.put_tag(1);
                 some(self, value);
             }
         }
     }
 
     /// Hashes the parts that release 0.3.0 added to a request, if it has any. So earlier requests
-    /// keep their digests. No other data at these places begins with this tag.
-    fn added(&mut self, is_present: bool, parts: impl FnOnce(&mut Self)) {
-        const ADDED: u8 = 0xf9;
+    /// keep their digests. No other data at these positions begins with this tag.
+    fn put_extension(&mut self, is_present: bool, parts: impl FnOnce(&mut Self)) {
+        const EXTENSION_TAG: u8 = 0xf9;
         if is_present {
-            self.tag(ADDED);
+            self.put_tag(EXTENSION_TAG);
             parts(self);
         }
     }
 
-    fn tag(&mut self, tag: u8) {
+    fn put_tag(&mut self, tag: u8) {
         self.0.push(tag);
     }
 
-    fn flag(&mut self, flag: bool) {
-        self.tag(u8::from(flag));
+    fn put_flag(&mut self, flag: bool) {
+        self.put_tag(u8::from(flag));
     }
 
-    fn number(&mut self, number: u64) {
+    fn put_number(&mut self, number: u64) {
         self.0.extend_from_slice(&number.to_be_bytes());
     }
 
-    fn text(&mut self, text: &str) {
-        self.bytes(text.as_bytes());
+    fn put_text(&mut self, text: &str) {
+        self.put_bytes(text.as_bytes());
     }
 
-    fn bytes(&mut self, bytes: &[u8]) {
-        self.number(bytes.len() as u64);
+    fn put_bytes(&mut self, bytes: &[u8]) {
+        self.put_number(bytes.len() as u64);
         self.0.extend_from_slice(bytes);
     }
 }
@@ -406,7 +406,7 @@ pub(crate) mod tests {
     }
 
     /// An account with a value in every field.
-    fn full() -> NewAccount {
+    fn full_account() -> NewAccount {
         let value = |value| NewAttribute {
             value,
             source: "crm".into(),
@@ -450,7 +450,7 @@ pub(crate) mod tests {
     /// The digest outlives a release: after an upgrade a retry must still be recognised.
     #[test]
     fn golden_digest() {
-        let digest = digest(&realm([7; 32]), &request(Operation::Create(full())));
+        let digest = digest(&realm([7; 32]), &request(Operation::Create(full_account())));
         assert_eq!(
             hex::encode(digest),
             "5110bcfa39fa8b33a100fa1d31c59f6cd80b2cfad819c857f6573de7c8776b65"
@@ -468,7 +468,7 @@ pub(crate) mod tests {
         };
         let import = |mode| Operation::Import {
             mode,
-            account: full(),
+            account: full_account(),
             edit: Default::default(),
         };
         let update = |change: fn(&mut Update)| {
@@ -477,14 +477,14 @@ pub(crate) mod tests {
             Operation::Update(update)
         };
         let all = [
-            Operation::Create(full()),
+            Operation::Create(full_account()),
             Operation::Create(NewAccount {
                 display_name: "An".into(),
                 locale: "nde".into(),
-                ..full()
+                ..full_account()
             }),
             Operation::Create({
-                let mut exported = full();
+                let mut exported = full_account();
                 exported.identifiers[0].canonical = Some(ExportedForm {
                     text: "7".into(),
                     normalizer: 1,
@@ -493,7 +493,7 @@ pub(crate) mod tests {
             }),
             Operation::Create(NewAccount {
                 restrictions: BTreeSet::new(),
-                ..full()
+                ..full_account()
             }),
             update(|_| {}),
             update(|update| update.etag = Some("1".into())),

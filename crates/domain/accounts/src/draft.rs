@@ -18,10 +18,10 @@ use crate::{
     Right, Row, RowKey, Versioned, View, kind,
 };
 
-pub(crate) use losses::Loser;
+pub(crate) use losses::OtherAccount;
 
-/// Most plans read no more rows than this.
-const USUAL_ROWS: usize = 8;
+/// The initial capacity for guards. Most plans read no more rows than this.
+const GUARDS_CAPACITY: usize = 8;
 
 /// Why an operation ends without an effect.
 pub(crate) enum Stop<E> {
@@ -30,6 +30,9 @@ pub(crate) enum Stop<E> {
     View(E),
     Inconsistent(String),
 }
+
+/// The result of an operation, or of one of its steps, on the view `V`.
+pub(crate) type OpResult<T, V> = Result<T, Stop<<V as View>::Error>>;
 
 impl<E> From<Refusal> for Stop<E> {
     fn from(refusal: Refusal) -> Self {
@@ -121,7 +124,7 @@ pub(crate) struct Draft<'a, V: View> {
     pub(crate) check: Check<'a>,
     guards: Vec<(RowKey, Expect)>,
     writes: Vec<(RowKey, Option<Row>)>,
-    losses: Vec<losses::Loss>,
+    losses: Vec<losses::IdentifierLoss>,
     /// The credentials of accounts as they were read.
     credentials_read: BTreeMap<AccountId, Vec<Credential>>,
     rights: BTreeSet<Right>,
@@ -146,7 +149,7 @@ impl<'a, V: View> Draft<'a, V> {
             ctx,
             request,
             check: Check::new(ctx),
-            guards: Vec::with_capacity(USUAL_ROWS),
+            guards: Vec::with_capacity(GUARDS_CAPACITY),
             writes: Vec::new(),
             losses: Vec::new(),
             credentials_read: BTreeMap::new(),
@@ -163,23 +166,17 @@ impl<'a, V: View> Draft<'a, V> {
     }
 
     /// Reads a stored row, or `None`, and adds a guard for it to the plan.
-    pub(crate) fn find<K: Kind>(&mut self, key: &K::Key) -> Result<Option<K::Value>, Stop<V::Error>> {
+    pub(crate) fn find<K: Kind>(&mut self, key: &K::Key) -> OpResult<Option<K::Value>, V> {
         self.read::<K>(key).map_err(Stop::View)
     }
 
     /// Like [`Self::find`], but an absent row yields the default (empty) value.
-    pub(crate) fn as_stored<K: Kind<Value: Default>>(
-        &mut self,
-        key: &K::Key,
-    ) -> Result<K::Value, Stop<V::Error>> {
+    pub(crate) fn as_stored<K: Kind<Value: Default>>(&mut self, key: &K::Key) -> OpResult<K::Value, V> {
         Ok(self.find::<K>(key)?.unwrap_or_default())
     }
 
     /// Like `as_stored`, but includes the plan's pending writes.
-    pub(crate) fn as_planned<K: Kind<Value: Default>>(
-        &mut self,
-        key: &K::Key,
-    ) -> Result<K::Value, Stop<V::Error>> {
+    pub(crate) fn as_planned<K: Kind<Value: Default>>(&mut self, key: &K::Key) -> OpResult<K::Value, V> {
         match self.written(&K::key(key.clone())) {
             Some(row) => Ok(row.cloned().map(K::value).unwrap_or_default()),
             None => self.as_stored::<K>(key),
@@ -190,29 +187,27 @@ impl<'a, V: View> Draft<'a, V> {
     pub(crate) fn read<K: Kind>(&mut self, key: &K::Key) -> Result<Option<K::Value>, V::Error> {
         let key = K::key(key.clone());
         let row = self.view.row(&key)?;
-        Ok(self.guard(key, row).map(K::value))
+        Ok(self.add_guard(key, row).map(K::value))
     }
 
     /// The request's account, or its tombstone if it was purged.
-    pub(crate) fn account(&mut self) -> Result<Option<Account>, Stop<V::Error>> {
-        self.account_named(&self.request.account)
+    pub(crate) fn account(&mut self) -> OpResult<Option<Account>, V> {
+        self.account_by_id(&self.request.account)
     }
 
     /// The account with this id, or its tombstone if it was purged.
-    pub(crate) fn account_named(&mut self, id: &AccountId) -> Result<Option<Account>, Stop<V::Error>> {
+    pub(crate) fn account_by_id(&mut self, id: &AccountId) -> OpResult<Option<Account>, V> {
         self.find::<kind::Account>(id)
     }
 
-    /// Like [`Self::account_named`], but the account may lack its personal data.
-    pub(crate) fn standing(&mut self, id: &AccountId) -> Result<Option<Account>, Stop<V::Error>> {
-        let row = self.view.standing(id).map_err(Stop::View)?;
-        Ok(self.guard(RowKey::Account(id.clone()), row))
+    /// Reads an account's state and revision, and adds a guard. The result may lack the personal
+    /// data.
+    pub(crate) fn account_header(&mut self, id: &AccountId) -> OpResult<Option<Account>, V> {
+        let row = self.view.account_header(id).map_err(Stop::View)?;
+        Ok(self.add_guard(RowKey::Account(id.clone()), row))
     }
 
-    pub(crate) fn claim(
-        &mut self,
-        identifier: &CanonicalIdentifier,
-    ) -> Result<Option<Claim>, Stop<V::Error>> {
+    pub(crate) fn claim(&mut self, identifier: &CanonicalIdentifier) -> OpResult<Option<Claim>, V> {
         self.find::<kind::Claim>(identifier)
     }
 
@@ -227,26 +222,26 @@ impl<'a, V: View> Draft<'a, V> {
     /// an account that takes an identifier in an older form also writes the claim on today's form.
     /// So if two plans take the same identifier, each has a guard on a claim that the other one
     /// writes.
-    pub(crate) fn look_at_claim(&self, form: &CanonicalIdentifier) -> Result<Option<Claim>, Stop<V::Error>> {
+    pub(crate) fn peek_claim(&self, form: &CanonicalIdentifier) -> OpResult<Option<Claim>, V> {
         let row = self.view.claim(form).map_err(Stop::View)?;
         Ok(row.map(|row| row.value))
     }
 
     /// Reads another account without a guard, only to see which of its identifiers a claim belongs
     /// to.
-    pub(crate) fn look_at_account(&self, id: &AccountId) -> Result<Option<Account>, Stop<V::Error>> {
+    pub(crate) fn peek_account(&self, id: &AccountId) -> OpResult<Option<Account>, V> {
         let row = self.view.account(id).map_err(Stop::View)?;
         Ok(row.map(|row| row.value))
     }
 
     /// The credentials of the request's account.
-    pub(crate) fn credentials(&mut self) -> Result<Vec<Credential>, Stop<V::Error>> {
+    pub(crate) fn credentials(&mut self) -> OpResult<Vec<Credential>, V> {
         let request = self.request;
         self.credentials_of(&request.account)
     }
 
     /// The credentials of this account before the plan, with their last uses.
-    pub(crate) fn credentials_of(&mut self, id: &AccountId) -> Result<Vec<Credential>, Stop<V::Error>> {
+    pub(crate) fn credentials_of(&mut self, id: &AccountId) -> OpResult<Vec<Credential>, V> {
         let mut found = self.as_stored::<kind::Credentials>(id)?;
         if self.has(Feature::WholeLogins) {
             self.as_stored::<kind::Activity>(id)?.complete(&mut found);
@@ -255,8 +250,8 @@ impl<'a, V: View> Draft<'a, V> {
         Ok(found)
     }
 
-    /// The accounts whose credentials the plan has read or written. Only those of a new account are
-    /// written without being read.
+    /// The accounts whose credentials the plan has read or written. Only the credentials of a new
+    /// account are written without being read.
     pub(crate) fn credential_changes(&self) -> Vec<CredentialChange> {
         let written = self.writes.iter().filter_map(|(key, _)| match key {
             RowKey::Credentials(id) => Some(id),
@@ -301,7 +296,7 @@ impl<'a, V: View> Draft<'a, V> {
 
     /// The account's auxiliary rows that the plan writes or deletes, by their field names in
     /// events.
-    pub(crate) fn written_beside(&self, account: &AccountId) -> Vec<&'static str> {
+    pub(crate) fn auxiliary_writes(&self, account: &AccountId) -> Vec<&'static str> {
         let name = |(key, _): &(RowKey, _)| match key {
             RowKey::Credentials(of) if of == account => Some("credentials"),
             RowKey::Consents(of) if of == account => Some("consents"),
@@ -317,17 +312,17 @@ impl<'a, V: View> Draft<'a, V> {
 
     /// Whether the cluster has ever discarded secrets after losing a root key. Earlier backups may
     /// then contain secrets that the current state has no record of.
-    pub(crate) fn has_given_up_secrets(&self) -> Result<bool, Stop<V::Error>> {
+    pub(crate) fn has_given_up_secrets(&self) -> OpResult<bool, V> {
         self.view.has_given_up_secrets().map_err(Stop::View)
     }
 
     /// Records that the caller needs this right for the plan.
-    pub(crate) fn need(&mut self, right: Right) {
+    pub(crate) fn need_right(&mut self, right: Right) {
         self.rights.insert(right);
     }
 
     /// Records a change in storage usage, if the feature level tracks usage.
-    pub(crate) fn grow(&mut self, payer: Payer, by: Usage) {
+    pub(crate) fn add_usage(&mut self, payer: Payer, by: Usage) {
         if self.has(Feature::Usage) {
             let sum = self.growth.entry(payer).or_default();
             *sum = *sum + by;
@@ -335,7 +330,7 @@ impl<'a, V: View> Draft<'a, V> {
     }
 
     /// Adds an entry to the erasure ledger.
-    pub(crate) fn note(&mut self, erasure: Erasure) {
+    pub(crate) fn log_erasure(&mut self, erasure: Erasure) {
         self.erasures.push(erasure);
     }
 
@@ -375,7 +370,7 @@ impl<'a, V: View> Draft<'a, V> {
         self.writes.push((key, row));
     }
 
-    /// Removes all writes, but keeps the guards.
+    /// Discards all pending writes and their side effects, but keeps the guards.
     pub(crate) fn discard_writes(&mut self) {
         self.writes.clear();
         self.losses.clear();
@@ -388,7 +383,7 @@ impl<'a, V: View> Draft<'a, V> {
         self.taken.clear();
     }
 
-    /// The plan without events and the resulting account, which the caller adds.
+    /// Builds the plan. The caller adds the events and the resulting account.
     pub(crate) fn into_plan(mut self, outcome: Outcome) -> Plan {
         self.growth.retain(|_, by| *by != Usage::default());
         Plan {
@@ -408,7 +403,7 @@ impl<'a, V: View> Draft<'a, V> {
         }
     }
 
-    fn guard<T>(&mut self, key: RowKey, row: Option<Versioned<T>>) -> Option<T> {
+    fn add_guard<T>(&mut self, key: RowKey, row: Option<Versioned<T>>) -> Option<T> {
         let (expect, value) = match row {
             None => (Expect::Absent, None),
             Some(Versioned { value, stamp }) => (Expect::Stamp(stamp), Some(value)),

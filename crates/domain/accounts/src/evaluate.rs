@@ -4,14 +4,14 @@ use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, Feature, IdentifierKind, Refusal, Rejection, RequestId};
 
 use crate::digest::digest;
-use crate::draft::{Draft, Effect, Loser, Stop};
+use crate::draft::{Draft, Effect, OpResult, OtherAccount, Stop};
 use crate::limits::{ATTRIBUTES_MAX, CLOCK_SKEW_MS_MAX};
 use crate::lookup::stored_id;
 use crate::size::record_bytes;
 use crate::{
     ChangeEvent, ChangeKind, Context, EvaluateError, Evaluation, ImportAction, Lifecycle, Mirroring,
     Operation, Outcome, Plan, Privacy, Request, RequestKey, RequestRecord, Row, RowKey, SourceRow, View,
-    event, kind, mirrored, operation, retention, settle,
+    event, kind, mirrored, operation, retention, side_effects,
 };
 
 /// Evaluates a request against a view of the stored rows.
@@ -70,11 +70,11 @@ fn evaluate_as_stored<V: View>(
                 reached!("request.id-reused");
                 return Err(Rejection::RequestIdReused.into());
             }
-            None => check_birth(key.request, ctx)?,
+            None => check_request_age(key.request, ctx)?,
         }
     }
     let (outcome, events, account_after) =
-        match run_operation(&mut draft).and_then(|effect| complete(&mut draft, effect)) {
+        match run_operation(&mut draft).and_then(|effect| write_effect(&mut draft, effect)) {
             Ok(completed) => completed,
             Err(Stop::Refused(refusal)) => {
                 draft.discard_writes();
@@ -103,12 +103,12 @@ fn evaluate_as_stored<V: View>(
     Ok(Evaluation::Propose(Box::new(plan)))
 }
 
-fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Error>> {
+fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Effect, V> {
     let request = draft.request;
-    draft.check.actor(&request.actor);
+    draft.check.validate_actor(&request.actor);
     let kept = request.operation.kept_session();
-    draft.check.kept_session(kept.map(|kept| &kept.place));
-    mirrored::admit(&draft.ctx.realm.config, request)?;
+    draft.check.validate_kept_session(kept.map(|kept| &kept.place));
+    mirrored::check_allowed(&draft.ctx.realm.config, request)?;
     let effect = match &request.operation {
         Operation::Create(account) => operation::create(draft, account),
         Operation::Import { mode, account, edit } => operation::import(draft, *mode, account, edit),
@@ -134,7 +134,7 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Er
         Operation::Identifier(operation) => operation::on_identifier(draft, operation),
         Operation::Lifecycle(change) => operation::lifecycle(draft, change),
         Operation::Transact(transaction) => operation::transact(draft, transaction),
-        Operation::Tidy(step) => operation::tidy(draft, step),
+        Operation::Tidy(step) => operation::clean_up_items(draft, step),
         Operation::Expire(step) => operation::expire(draft, step),
         Operation::ExpireSession { place, deadline } => operation::expire_session(draft, place, *deadline),
         Operation::Privacy(change) => operation::privacy(draft, change),
@@ -159,11 +159,11 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Er
 }
 
 /// The outcome, an event for each change, and the request's account after the operation.
-type Completed = (Outcome, Vec<ChangeEvent>, Option<Account>);
+type OperationResult = (Outcome, Vec<ChangeEvent>, Option<Account>);
 
 /// Writes the accounts that the operation changed, and the side effects of those changes.
-fn complete<V: View>(draft: &mut Draft<'_, V>, effect: Effect) -> Result<Completed, Stop<V::Error>> {
-    settle::credentials(draft, &effect)?;
+fn write_effect<V: View>(draft: &mut Draft<'_, V>, effect: Effect) -> OpResult<OperationResult, V> {
+    side_effects::after_credentials(draft, &effect)?;
     let request = draft.request;
     let account = request.account.clone();
     let Effect {
@@ -185,7 +185,7 @@ fn complete<V: View>(draft: &mut Draft<'_, V>, effect: Effect) -> Result<Complet
         events = write_accounts(draft, kind, before.as_ref(), &mut after, about)?;
         crate::items::keep_session(draft, &after)?;
     } else if items.is_some() {
-        events = write_others(draft)?;
+        events = write_other_accounts(draft)?;
     }
     if let Some((reason, event)) = reason.zip(events.last_mut()) {
         reason.clone_into(&mut event.actor.reason);
@@ -215,12 +215,12 @@ fn write_accounts<V: View>(
     before: Option<&Account>,
     after: &mut Account,
     about: Option<IdentifierKind>,
-) -> Result<Vec<ChangeEvent>, Stop<V::Error>> {
+) -> OpResult<Vec<ChangeEvent>, V> {
     // Accounts that lose an identifier come first. So a copy that follows the change log never has
     // two accounts with the same identifier.
-    let mut events = write_others(draft)?;
+    let mut events = write_other_accounts(draft)?;
     let mut event = write_account(draft, kind, before, after, about)?;
-    if kind.is_of_two() {
+    if kind.has_two_accounts() {
         event.other_account = events.first().map(|other| other.account.clone());
     }
     events.push(event);
@@ -228,17 +228,17 @@ fn write_accounts<V: View>(
 }
 
 /// Writes the other accounts that the request changes, and returns their events.
-fn write_others<V: View>(draft: &mut Draft<'_, V>) -> Result<Vec<ChangeEvent>, Stop<V::Error>> {
+fn write_other_accounts<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Vec<ChangeEvent>, V> {
     let account = &draft.request.account;
     let mut events = Vec::new();
-    for loser in draft.losers() {
-        let Loser {
+    for other in draft.take_other_accounts() {
+        let OtherAccount {
             kind,
             before,
             mut after,
-        } = loser;
+        } = other;
         let mut event = write_account(draft, kind, Some(&before), &mut after, None)?;
-        event.other_account = kind.is_of_two().then(|| account.clone());
+        event.other_account = kind.has_two_accounts().then(|| account.clone());
         events.push(event);
     }
     Ok(events)
@@ -252,13 +252,14 @@ fn write_account<V: View>(
     before: Option<&Account>,
     after: &mut Account,
     about: Option<IdentifierKind>,
-) -> Result<ChangeEvent, Stop<V::Error>> {
+) -> OpResult<ChangeEvent, V> {
     after.revision = before.map_or(0, |before| before.revision) + 1;
     after.update_time = draft.ctx.now;
     let mut identifier_kinds = event::changed_kinds(before, after);
     identifier_kinds.extend(about);
-    // A purge deletes these rows even if the account has none.
-    let mut beside = draft.written_beside(&after.id);
+    // A purge deletes the auxiliary rows even if the account has none, so its event does not list
+    // them.
+    let mut beside = draft.auxiliary_writes(&after.id);
     beside.retain(|_| kind != ChangeKind::Purged);
     if let Operation::Lifecycle(Lifecycle::EndSessions { .. }) = draft.request.operation {
         beside.push(event::SESSIONS_FIELD);
@@ -279,9 +280,9 @@ fn write_account<V: View>(
         other_account: None,
         items: Vec::new(),
     };
-    settle::account(draft, kind, before, after)?;
+    side_effects::after_change(draft, kind, before, after)?;
     if let Some(before) = before {
-        retention::note_change(draft, kind, before, after)?;
+        retention::track_idle_time(draft, kind, before, after)?;
     }
     draft.put(key, Row::Account(after.clone()));
     Ok(event)
@@ -294,21 +295,15 @@ pub(crate) fn check_limits(
     after: &Account,
     record_bytes_max: u64,
 ) -> Result<(), Refusal> {
-    let exceeded = |what: &str, limit, actual| {
-        Err(Refusal::LimitExceeded {
-            what: what.into(),
-            limit,
-            actual,
-        })
-    };
-    let attributes = after.attributes.len();
-    if attributes > ATTRIBUTES_MAX {
-        return exceeded("attributes", ATTRIBUTES_MAX as u64, attributes as u64);
-    }
+    operation::at_most(ATTRIBUTES_MAX, "attributes", after.attributes.len())?;
     let bytes = record_bytes(after);
     let grows = || before.is_none_or(|before| bytes > record_bytes(before));
     if bytes > record_bytes_max && grows() {
-        return exceeded("record_bytes", record_bytes_max, bytes);
+        return Err(Refusal::LimitExceeded {
+            what: "record_bytes".into(),
+            limit: record_bytes_max,
+            actual: bytes,
+        });
     }
     Ok(())
 }
@@ -318,7 +313,7 @@ pub(crate) fn check_limits(
 /// an id from the future would be kept for too long. The window is measured in log time, which all
 /// replicas share. While the log clock is unconfirmed, the window covers both the earliest and the
 /// latest possible time.
-fn check_birth(id: RequestId, ctx: &Context<'_>) -> Result<(), Rejection> {
+fn check_request_age(id: RequestId, ctx: &Context<'_>) -> Result<(), Rejection> {
     let oldest = ctx.sure_time().minus(ctx.realm.config.request_window_ms);
     let latest = ctx.now.plus(ctx.doubt.ignored_ms + CLOCK_SKEW_MS_MAX);
     match id.birth() {

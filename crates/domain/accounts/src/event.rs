@@ -67,7 +67,7 @@ pub enum ChangeKind {
     IdentifierReleased,
     /// A code was created with which an identifier of the account can be verified.
     VerificationRequested,
-    /// Its deletion was requested.
+    /// The account's deletion was requested.
     DeletionRequested,
     /// The account's deletion was undone.
     Undeleted,
@@ -75,7 +75,7 @@ pub enum ChangeKind {
     Purged,
     /// The account has taken over another one, or was merged into another one.
     Merged,
-    /// The merge of two accounts was undone. Both have this change.
+    /// The merge of two accounts was undone. Both accounts get this event.
     MergeUndone,
     /// Items changed. The account keeps its revision.
     ItemsChanged,
@@ -84,13 +84,13 @@ pub enum ChangeKind {
 impl ChangeKind {
     /// Whether this kind of change involves two accounts, so that each event names the other
     /// account.
-    pub(crate) fn is_of_two(self) -> bool {
+    pub(crate) fn has_two_accounts(self) -> bool {
         matches!(self, ChangeKind::Merged | ChangeKind::MergeUndone)
     }
 }
 
 /// The fields in which two states of an account differ, by the names that [`ChangeEvent::fields`]
-/// uses. `beside` names those that are not part of the account's record.
+/// uses. `beside` names the changed fields that are stored outside the account's record.
 pub(crate) fn changed_fields(beside: &[&str], before: Option<&Account>, after: &Account) -> Vec<String> {
     // A new account is compared with an empty one.
     let nothing = after.emptied();

@@ -11,10 +11,11 @@ use holdfast_types::{
     CanonicalIdentifier, CodePurpose, Identifier, IdentifierKind, Millis, Realm, Refusal, Verification,
 };
 
-use crate::check::{Named, Wanted};
-use crate::draft::{Draft, Stop};
+use crate::check::{IdentifierArg, IdentifierToAdd};
+use crate::draft::{Draft, OpResult, Stop};
 use crate::limits::IDENTIFIERS_MAX;
-use crate::normalize::{form_as_typed, is_old, is_same, is_same_mailbox, other_forms, today};
+use crate::normalize::{current_form, form_as_typed, is_legacy, is_same, is_same_mailbox, other_forms};
+use crate::operation::at_most;
 use crate::{Claim, ClaimState, IdentifierOperation, NewVerification, Operation, Row, RowKey, View};
 
 /// The new list of an account's identifiers, while an operation builds it. [`List::finish`] chooses
@@ -49,10 +50,10 @@ impl List {
     /// new identifier becomes primary if `before` was. If both are the same identifier, spelled
     /// differently or not, the creation time stays. So do `login_enabled` and the verification,
     /// unless the request sets them.
-    pub(crate) fn push(&mut self, wanted: Wanted<'_>, before: Option<Identifier>, now: Millis) {
-        let Wanted { named, new, index } = wanted;
+    pub(crate) fn push(&mut self, wanted: IdentifierToAdd<'_>, before: Option<Identifier>, now: Millis) {
+        let IdentifierToAdd { named, new, index } = wanted;
         let primary = before.as_ref().is_some_and(|before| before.primary);
-        let same = before.filter(|before| named.is(before));
+        let same = before.filter(|before| named.refers_to(before));
         let verification = match &new.verification {
             None => same
                 .as_ref()
@@ -107,7 +108,7 @@ impl List {
     }
 
     /// Removes an identifier. `None` if it is not in the list.
-    pub(crate) fn remove(&mut self, named: &Named<'_>) -> Option<Identifier> {
+    pub(crate) fn remove(&mut self, named: &IdentifierArg<'_>) -> Option<Identifier> {
         let at = self.position(named)?;
         Some(self.entries.remove(at).identifier)
     }
@@ -121,17 +122,17 @@ impl List {
     }
 
     /// Whether the list contains the identifier.
-    pub(crate) fn contains(&self, named: &Named<'_>) -> bool {
+    pub(crate) fn contains(&self, named: &IdentifierArg<'_>) -> bool {
         self.position(named).is_some()
     }
 
     /// The position of the identifier that a request names. An exact spelling takes precedence over
     /// an equivalent one.
-    fn position(&self, named: &Named<'_>) -> Option<usize> {
+    fn position(&self, named: &IdentifierArg<'_>) -> Option<usize> {
         let identifiers = || self.entries.iter().map(|entry| &entry.identifier);
         identifiers()
             .position(|identifier| named.is_spelt_like(identifier))
-            .or_else(|| identifiers().position(|identifier| named.is(identifier)))
+            .or_else(|| identifiers().position(|identifier| named.refers_to(identifier)))
     }
 
     /// Chooses the primary identifiers, sorts the list, and updates the claims. `before` is the
@@ -140,16 +141,10 @@ impl List {
         mut self,
         draft: &mut Draft<'_, V>,
         before: &[Identifier],
-    ) -> Result<Vec<Identifier>, Stop<V::Error>> {
-        if self.entries.len() > IDENTIFIERS_MAX {
-            return Err(Stop::Refused(Refusal::LimitExceeded {
-                what: "identifiers".into(),
-                limit: IDENTIFIERS_MAX as u64,
-                actual: self.entries.len() as u64,
-            }));
-        }
+    ) -> OpResult<Vec<Identifier>, V> {
+        at_most(IDENTIFIERS_MAX, "identifiers", self.entries.len())?;
         self.choose_primaries();
-        self.reconcile(draft, before)?;
+        self.update_claims(draft, before)?;
         let mut identifiers: Vec<Identifier> =
             self.entries.into_iter().map(|entry| entry.identifier).collect();
         identifiers.sort_by(|a, b| a.canonical.cmp(&b.canonical));
@@ -158,7 +153,7 @@ impl List {
 
     /// The identifiers that remain after another account has taken some, together with their
     /// claims.
-    pub(crate) fn into_kept(mut self) -> Vec<Identifier> {
+    pub(crate) fn into_remaining(mut self) -> Vec<Identifier> {
         self.choose_primaries();
         self.entries.into_iter().map(|entry| entry.identifier).collect()
     }
@@ -167,7 +162,8 @@ impl List {
     /// the current one, otherwise the oldest. An identifier that the request marks as not primary
     /// is chosen only if there is no other.
     fn choose_primaries(&mut self) {
-        let candidate = |(at, entry): (usize, &Entry)| (entry.identifier.canonical.kind, entry.rank(), at);
+        let candidate =
+            |(at, entry): (usize, &Entry)| (entry.identifier.canonical.kind, entry.primary_rank(), at);
         let candidates: Vec<_> = self.entries.iter().enumerate().map(candidate).collect();
         for (entry, own) in self.entries.iter_mut().zip(&candidates) {
             // The first of equal candidates wins, so the request's order decides between new
@@ -178,13 +174,9 @@ impl List {
     }
 
     /// Releases the claims of identifiers that are only in `before`, and takes claims on those that
-    /// are only in this list. Also updates the claims of identifiers that are now verified, or no
-    /// longer.
-    fn reconcile<V: View>(
-        &self,
-        draft: &mut Draft<'_, V>,
-        before: &[Identifier],
-    ) -> Result<(), Stop<V::Error>> {
+    /// are only in this list. Also updates the claims of identifiers whose verification was added
+    /// or removed.
+    fn update_claims<V: View>(&self, draft: &mut Draft<'_, V>, before: &[Identifier]) -> OpResult<(), V> {
         let mut had: BTreeMap<Vec<u8>, &Identifier> = before
             .iter()
             .map(|identifier| (identifier.canonical.claim_bytes(), identifier))
@@ -197,34 +189,34 @@ impl List {
             let identifier = &entry.identifier;
             match had.remove(&identifier.canonical.claim_bytes()) {
                 None => {
-                    take(draft, identifier, entry.index.unwrap_or_default())?;
+                    acquire_claim(draft, identifier, entry.index.unwrap_or_default())?;
                     taken.push(identifier);
                 }
                 Some(had) if had.verification.is_some() != identifier.verification.is_some() => {
-                    own_claim(draft, &identifier.canonical)?;
-                    hold(draft, identifier);
+                    require_own_claim(draft, &identifier.canonical)?;
+                    write_held_claim(draft, identifier);
                 }
                 Some(_) => {}
             }
         }
         for identifier in had.values() {
-            give_up(draft, &identifier.canonical)?;
+            release_claim(draft, &identifier.canonical)?;
         }
-        taken.retain(|taken| is_old(&taken.canonical));
+        taken.retain(|taken| is_legacy(&taken.canonical));
         record_old_forms(draft, &taken);
-        // This comes last, because the account may also have taken today's form. The claim on it
-        // has then been written already, and a plan may write each row only once.
+        // This step comes last, because the account may also have taken the current canonical form.
+        // That claim has then been written already, and a plan may write each row only once.
         for identifier in taken {
-            rewrite_claim_of_today(draft, identifier)?;
+            touch_current_claim(draft, identifier)?;
         }
         Ok(())
     }
 }
 
-impl Named<'_> {
+impl IdentifierArg<'_> {
     /// Whether the request refers to the stored identifier. The stored spelling always matches,
     /// even if the current rules normalise it differently.
-    fn is(&self, stored: &Identifier) -> bool {
+    fn refers_to(&self, stored: &Identifier) -> bool {
         self.is_spelt_like(stored) || is_same(stored, &self.canonical, self.config)
     }
 
@@ -252,7 +244,7 @@ impl Named<'_> {
 
 impl Entry {
     /// A lower rank is a better candidate for primary.
-    fn rank(&self) -> (u8, Millis) {
+    fn primary_rank(&self) -> (u8, Millis) {
         let by_wish = match (self.wish, self.identifier.primary) {
             (Some(true), _) => 0,
             (None, true) => 1,
@@ -263,18 +255,14 @@ impl Entry {
     }
 }
 
-fn take<V: View>(
-    draft: &mut Draft<'_, V>,
-    identifier: &Identifier,
-    index: u32,
-) -> Result<(), Stop<V::Error>> {
+fn acquire_claim<V: View>(draft: &mut Draft<'_, V>, identifier: &Identifier, index: u32) -> OpResult<(), V> {
     let request = draft.request;
     match draft.claim(&identifier.canonical)? {
-        Some(claim) if !is_free(draft, &claim)? => {
+        Some(claim) if !is_claimable(draft, &claim)? => {
             if matches!(claim.state, ClaimState::Quarantined { .. }) {
                 reached!("claim.in-quarantine");
             }
-            if !gives_way(draft, &claim, identifier)? {
+            if !take_from_owner(draft, &claim, identifier)? {
                 return Err(Stop::Refused(Refusal::IdentifierUnavailable {
                     kind: identifier.canonical.kind,
                     index,
@@ -292,14 +280,14 @@ fn take<V: View>(
             index,
         }));
     }
-    hold(draft, identifier);
+    write_held_claim(draft, identifier);
     Ok(())
 }
 
 /// Whether the request's account may take the identifier of this claim. A returning user has just
 /// proved control of it, so no quarantine applies, unless that would bypass a restriction or a hold
 /// of the former owner. In a mirrored realm, the source database decides.
-fn is_free<V: View>(draft: &Draft<'_, V>, claim: &Claim) -> Result<bool, Stop<V::Error>> {
+fn is_claimable<V: View>(draft: &Draft<'_, V>, claim: &Claim) -> OpResult<bool, V> {
     if claim.free_for(&draft.request.account, draft.ctx.sure_time()) {
         return Ok(true);
     }
@@ -309,7 +297,7 @@ fn is_free<V: View>(draft: &Draft<'_, V>, claim: &Claim) -> Result<bool, Stop<V:
             Operation::Identifier(IdentifierOperation::RedeemCode(redemption)),
             ClaimState::Quarantined { .. },
         ) if redemption.purpose == CodePurpose::Return => {
-            let former = draft.look_at_account(&claim.owner)?;
+            let former = draft.peek_account(&claim.owner)?;
             Ok(former.is_none_or(|former| former.restrictions.is_empty() && former.legal_holds.is_empty()))
         }
         _ => Ok(false),
@@ -317,13 +305,13 @@ fn is_free<V: View>(draft: &Draft<'_, V>, claim: &Claim) -> Result<bool, Stop<V:
 }
 
 /// Whether the account that holds an identifier loses it to the request's account. That is the case
-/// if the request moves it. It is also the case if the realm allows it and only the request's
+/// if the request moves the identifier, or if the realm allows displacement and only the request's
 /// account has verified the identifier. Restored and mirrored accounts never take anything.
-fn gives_way<V: View>(
+fn take_from_owner<V: View>(
     draft: &mut Draft<'_, V>,
     claim: &Claim,
     identifier: &Identifier,
-) -> Result<bool, Stop<V::Error>> {
+) -> OpResult<bool, V> {
     let request = draft.request;
     if draft.takes_from(&claim.owner, &identifier.canonical) {
         return Ok(true);
@@ -345,14 +333,11 @@ fn gives_way<V: View>(
 /// Whether another account has the same identifier, but in the canonical form of older or newer
 /// rules, and therefore under another claim. Restores are an exception: two accounts may have it if
 /// older rules considered their identifiers different.
-fn has_other_owner<V: View>(
-    draft: &mut Draft<'_, V>,
-    identifier: &Identifier,
-) -> Result<bool, Stop<V::Error>> {
+fn has_other_owner<V: View>(draft: &mut Draft<'_, V>, identifier: &Identifier) -> OpResult<bool, V> {
     let realm = draft.ctx.realm;
     let config = &realm.config;
-    let named = today(identifier, config);
-    let is_restored = is_old(&identifier.canonical);
+    let named = current_form(identifier, config);
+    let is_restored = is_legacy(&identifier.canonical);
     let mut forms = match is_restored {
         true => vec![named.clone()],
         false => other_forms(&named, realm),
@@ -360,28 +345,28 @@ fn has_other_owner<V: View>(
     forms.extend(form_as_typed(&identifier.value, &named, realm).filter(|_| !is_restored));
     forms.retain(|form| form.text != identifier.canonical.text);
     for form in forms {
-        let Some(claim) = draft.look_at_claim(&form)? else {
+        let Some(claim) = draft.peek_claim(&form)? else {
             continue;
         };
         let account = &draft.request.account;
         // The other account may have both forms, and lose both.
         let is_lost = draft.takes_from(&claim.owner, &form);
-        if claim.owner == *account || is_lost || is_free(draft, &claim)? {
+        if claim.owner == *account || is_lost || is_claimable(draft, &claim)? {
             continue;
         }
         let is_it = match claim.state {
             ClaimState::Held { .. } => {
-                let owner = draft.look_at_account(&claim.owner)?;
+                let owner = draft.peek_account(&claim.owner)?;
                 let mut listed = owner.iter().flat_map(|owner| &owner.identifiers);
                 listed.any(|listed| {
                     listed.canonical.text == form.text
                         && is_same(listed, &named, config)
-                        && !(is_restored && is_old(&listed.canonical))
+                        && !(is_restored && is_legacy(&listed.canonical))
                 })
             }
             // Old rules misread some phone numbers as numbers of other people. Only the spelling
-            // could show whether they misread this one, and the account no longer has it. So the
-            // claim is ignored.
+            // could show whether they misread this number, and the account no longer stores the
+            // spelling. So the claim is ignored.
             ClaimState::Quarantined { .. } => named.kind != IdentifierKind::Phone,
         };
         if is_it {
@@ -415,11 +400,8 @@ fn record_old_forms<V: View>(draft: &mut Draft<'_, V>, taken: &[&Identifier]) {
 /// At the same time, another account may be taking the identifier in today's form. The two plans
 /// claim different forms, so without this write neither would change a row that the other guards,
 /// and both would be applied.
-fn rewrite_claim_of_today<V: View>(
-    draft: &mut Draft<'_, V>,
-    identifier: &Identifier,
-) -> Result<(), Stop<V::Error>> {
-    let form = today(identifier, &draft.ctx.realm.config);
+fn touch_current_claim<V: View>(draft: &mut Draft<'_, V>, identifier: &Identifier) -> OpResult<(), V> {
+    let form = current_form(identifier, &draft.ctx.realm.config);
     if draft.writes_claim(&form) {
         return Ok(());
     }
@@ -433,7 +415,7 @@ fn rewrite_claim_of_today<V: View>(
     Ok(())
 }
 
-fn hold<V: View>(draft: &mut Draft<'_, V>, identifier: &Identifier) {
+fn write_held_claim<V: View>(draft: &mut Draft<'_, V>, identifier: &Identifier) {
     let state = ClaimState::Held {
         verified: identifier.verification.is_some(),
     };
@@ -445,8 +427,8 @@ fn hold<V: View>(draft: &mut Draft<'_, V>, identifier: &Identifier) {
 }
 
 /// Puts the claim into quarantine, or deletes it if the realm has no quarantine.
-fn give_up<V: View>(draft: &mut Draft<'_, V>, canonical: &CanonicalIdentifier) -> Result<(), Stop<V::Error>> {
-    own_claim(draft, canonical)?;
+fn release_claim<V: View>(draft: &mut Draft<'_, V>, canonical: &CanonicalIdentifier) -> OpResult<(), V> {
+    require_own_claim(draft, canonical)?;
     if planted!("claim-not-released") {
         return Ok(());
     }
@@ -469,10 +451,7 @@ fn give_up<V: View>(draft: &mut Draft<'_, V>, canonical: &CanonicalIdentifier) -
 }
 
 /// Reads the claim of an identifier that the account lists, and checks that the account holds it.
-fn own_claim<V: View>(
-    draft: &mut Draft<'_, V>,
-    canonical: &CanonicalIdentifier,
-) -> Result<(), Stop<V::Error>> {
+fn require_own_claim<V: View>(draft: &mut Draft<'_, V>, canonical: &CanonicalIdentifier) -> OpResult<(), V> {
     let account = &draft.request.account;
     match draft.claim(canonical)? {
         Some(Claim {
@@ -520,7 +499,7 @@ mod tests {
             let list = List {
                 entries: entries.map(entry).into(),
             };
-            let primary: Vec<bool> = list.into_kept().iter().map(|kept| kept.primary).collect();
+            let primary: Vec<bool> = list.into_remaining().iter().map(|kept| kept.primary).collect();
             assert_eq!(primary, [expected == 0, expected == 1], "{why}");
         }
     }

@@ -14,8 +14,8 @@ use crate::{IdentifierChange, IdentifierOperation, Lifecycle, NewAccount, Operat
 ///
 /// Latches only reduce the number of failed guards, so rows may be missing here. The request
 /// record, deadlines, credentials, logins and verification codes are left out, because the
-/// account's latch covers them. So are claims on identifiers that only the account's record
-/// contains. An invalid identifier has no claim.
+/// account's latch covers them. Also left out are claims on identifiers that only the account's
+/// record contains. An invalid identifier has no claim.
 pub fn latch_keys(request: &Request, config: &RealmConfig) -> Vec<RowKey> {
     let mut accounts = BTreeSet::from([request.account.clone()]);
     let mut claims = BTreeMap::new();

@@ -38,7 +38,7 @@
 //! - Items are separate rows, too. The account's inventory determines which of them exist, so a
 //!   deletion takes effect at once, and the rows are removed later (`items`).
 //! - What a change means for secrets, codes, holds and the caller's rights is derived from what the
-//!   operation wrote (`settle`), so no operation can forget it.
+//!   operation wrote (`side_effects`), so no operation can forget it.
 //! - A request id has at most one effect. A second request with the same id gets the recorded
 //!   outcome.
 //!
@@ -69,7 +69,7 @@ mod retention;
 mod rows;
 mod search;
 mod secrets;
-mod settle;
+mod side_effects;
 mod size;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -82,14 +82,14 @@ pub use digest::digest;
 pub use evaluate::evaluate;
 pub use event::{ChangeEvent, ChangeKind, ItemChange, SESSIONS_FIELD};
 pub use items::{
-    Found, Keyed, find_inventory, find_item, held_copy, is_listed, item_bytes, key_claim, key_home,
-    look_up_item, needs_tidying, settled, taken_by,
+    Found, Keyed, end_stale_sessions, find_inventory, find_item, held_copy, is_listed, item_bytes, key_claim,
+    key_home, look_up_item, needs_cleanup, taken_by,
 };
 pub use latch::latch_keys;
 pub use lifecycle::{Lifecycle, NewRestriction, RestrictionEnd, RestrictionTerms};
 pub use lookup::{
-    LoginName, LookedUp, find_account, find_person, look_up, look_up_login, look_up_passkey, note_survivor,
-    read_account, read_credentials,
+    LoginName, LookedUp, find_account, find_person, look_up, look_up_login, look_up_passkey, read_account,
+    read_credentials, refresh_undo_time,
 };
 pub use merge::{Moved, Remains};
 pub use normalize::canonicalize;

@@ -10,7 +10,7 @@ pub enum Lifecycle {
     AddRestriction(NewRestriction),
     /// Removes one restriction.
     RemoveRestriction {
-        /// Its code.
+        /// The restriction's code.
         code: String,
         /// If set, the etag that the account must have.
         etag: Option<String>,
@@ -62,11 +62,11 @@ pub enum Lifecycle {
 /// A restriction to add.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NewRestriction {
-    /// Its code, `[a-z][a-z0-9_]{0,62}`.
+    /// The restriction's code, `[a-z][a-z0-9_]{0,62}`.
     pub code: String,
-    /// When it expires. `None`: it lasts until it is removed.
+    /// When the restriction expires. `None`: it lasts until it is removed.
     pub end: Option<RestrictionEnd>,
-    /// The case that it belongs to, or empty.
+    /// The restriction's case reference, or empty.
     pub case_reference: String,
     /// If set, the etag that the account must have.
     pub etag: Option<String>,
@@ -81,11 +81,11 @@ pub enum RestrictionEnd {
     After(u64),
 }
 
-/// The terms of a restriction that is set with other fields of an account.
+/// The expiry and case reference of a restriction that is set with other fields of an account.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RestrictionTerms {
-    /// When it expires. `None`: it lasts until it is removed.
+    /// When the restriction expires. `None`: it lasts until it is removed.
     pub expire_time: Option<Millis>,
-    /// The case that it belongs to, or empty.
+    /// The restriction's case reference, or empty.
     pub case_reference: String,
 }

@@ -63,8 +63,8 @@ pub const PUBLIC_KEY_BYTES_MAX: usize = 4_096;
 pub const USER_HANDLE_BYTES_MAX: usize = 64;
 /// Maximum length of a relying party id, which is a domain name.
 pub const RP_ID_BYTES_MAX: usize = 253;
-/// Maximum length of a passkey's attestation object. Those of TPMs are the largest, with about
-/// 6,000 bytes.
+/// Maximum length of a passkey's attestation object. TPMs make the largest ones, with about 6,000
+/// bytes.
 pub const ATTESTATION_BYTES_MAX: usize = 16_384;
 /// Maximum length of the client data of a passkey's registration.
 pub const CLIENT_DATA_BYTES_MAX: usize = 4_096;
@@ -72,12 +72,12 @@ pub const CLIENT_DATA_BYTES_MAX: usize = 4_096;
 pub const RETIRED_SECRETS_MAX: usize = 256;
 /// Maximum number of transports of a passkey.
 pub const TRANSPORTS_MAX: usize = 8;
-/// The allowed length of a TOTP secret. Shorter ones can be guessed from a few codes.
+/// The allowed length of a TOTP secret. Shorter secrets can be guessed from a few codes.
 pub const TOTP_SECRET_BYTES: std::ops::RangeInclusive<usize> = 10..=128;
 /// Successful logins with the same method are written at most once in this many milliseconds, so
 /// that frequent logins to one account do not rewrite its row each time.
 pub const LOGIN_RESOLUTION_MS: u64 = 60_000;
-/// The longest restriction after failed logins: 365 days, in milliseconds.
+/// The longest lockout after failed logins: 365 days, in milliseconds.
 pub const LOGIN_LOCKOUT_MS_MAX: u64 = 365 * 86_400_000;
 /// Maximum number of recovery codes of an account.
 pub const RECOVERY_CODES_MAX: usize = 32;

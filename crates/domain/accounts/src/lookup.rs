@@ -20,7 +20,7 @@ pub enum LookedUp {
     /// No account has the identifier.
     Nothing,
     /// A claim exists, but its owner does not list the identifier. The two rows were read at
-    /// different moments, so the caller should look again.
+    /// different times, so the caller should retry.
     Disagreement,
 }
 
@@ -61,12 +61,13 @@ pub fn look_up<V: View>(
         let account = accounts.account(&owner)?.map(|row| row.value);
         let recheck = !planted!("lookup-without-recheck");
         let matched = account.as_ref().and_then(|account| match recheck {
-            true => listed(account, &form),
+            true => find_identifier(account, &form),
             false => account.identifiers.first(),
         });
         match (matched.cloned(), account) {
             (Some(matched), Some(account))
-                if !recheck || is_same(&matched, named, config) && answers(&matched, login_only, config) =>
+                if !recheck
+                    || is_same(&matched, named, config) && is_findable(&matched, login_only, config) =>
             {
                 return Ok(LookedUp::Found(Box::new(account), matched));
             }
@@ -80,11 +81,11 @@ pub fn look_up<V: View>(
 /// What a person typed to log in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoginName {
-    /// The kind. `None`: an email address, a phone number or a user name.
+    /// The kind of identifier. `None`: an email address, a phone number or a user name.
     pub kind: Option<IdentifierKind>,
-    /// Issuer, for an external identifier; otherwise empty.
+    /// The issuer of an external identifier; otherwise empty.
     pub issuer: String,
-    /// The value.
+    /// The text as typed.
     pub value: String,
 }
 
@@ -96,14 +97,14 @@ pub struct LoginName {
 pub fn look_up_login<V: View>(view: &V, name: &LoginName, realm: &Realm) -> Result<LookedUp, V::Error> {
     // Canonical forms of different kinds never collide, so at most one of these kinds finds an
     // account.
-    const TYPED: [IdentifierKind; 3] = [
+    const LOGIN_KINDS: [IdentifierKind; 3] = [
         IdentifierKind::Email,
         IdentifierKind::Phone,
         IdentifierKind::Username,
     ];
     let kinds: &[IdentifierKind] = match &name.kind {
         Some(kind) => std::slice::from_ref(kind),
-        None => &TYPED,
+        None => &LOGIN_KINDS,
     };
     let mut nothing = LookedUp::Nothing;
     let issuer = &realm.config.username_issuer;
@@ -153,13 +154,13 @@ pub fn read_credentials<V: View>(
     Ok((credentials, activity))
 }
 
-fn listed<'a>(account: &'a Account, identifier: &CanonicalIdentifier) -> Option<&'a Identifier> {
+fn find_identifier<'a>(account: &'a Account, identifier: &CanonicalIdentifier) -> Option<&'a Identifier> {
     let bytes = identifier.claim_bytes();
     let mut identifiers = account.identifiers.iter();
     identifiers.find(|listed| listed.canonical.claim_bytes() == bytes)
 }
 
-fn answers(identifier: &Identifier, login_only: bool, config: &RealmConfig) -> bool {
+fn is_findable(identifier: &Identifier, login_only: bool, config: &RealmConfig) -> bool {
     let is_known = match config.unverified {
         UnverifiedPolicy::LookupAndHold => true,
         UnverifiedPolicy::HoldOnly => identifier.verification.is_some(),
@@ -189,7 +190,9 @@ pub fn find_account<V: View>(view: &V, id: &AccountId) -> Result<Option<Versione
 /// If a row cannot be read.
 pub fn read_account<V: View>(view: &V, id: &AccountId) -> Result<Option<Account>, V::Error> {
     let found = find_account(view, id)?;
-    found.map(|found| note_survivor(view, found.value)).transpose()
+    found
+        .map(|found| refresh_undo_time(view, found.value))
+        .transpose()
 }
 
 /// Clears the undo deadline of a merged account if the merge can no longer be undone, because the
@@ -197,7 +200,7 @@ pub fn read_account<V: View>(view: &V, id: &AccountId) -> Result<Option<Account>
 ///
 /// # Errors
 /// If a row cannot be read.
-pub fn note_survivor<V: View>(view: &V, mut account: Account) -> Result<Account, V::Error> {
+pub fn refresh_undo_time<V: View>(view: &V, mut account: Account) -> Result<Account, V::Error> {
     if let Some(merge) = &mut account.merge
         && merge.undo_time.is_some()
     {
@@ -220,7 +223,7 @@ pub fn find_person<V: View>(view: &V, id: &AccountId) -> Result<Option<Account>,
         stored_id(view, id)?.unwrap_or_else(|| id.clone()),
         BTreeSet::new(),
     );
-    while let Some(Versioned { value: account, .. }) = view.standing(&id)? {
+    while let Some(Versioned { value: account, .. }) = view.account_header(&id)? {
         match &account.merge {
             None => return Ok(Some(account)),
             Some(merge) if seen.insert(id) => id = merge.survivor.clone(),

@@ -8,12 +8,12 @@ use holdfast_types::{Account, Credential, CredentialId, LoginActivity, Restricti
 /// that it did.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Remains {
-    /// The merged account as it was, without the attributes and restrictions that moved to the
-    /// survivor. It still lists its identifiers, although all of them moved.
+    /// The merged account as it was before the merge, without the attributes and restrictions that
+    /// moved to the survivor. It still lists its identifiers, although all of them moved.
     pub account: Account,
-    /// Its credentials, without those that moved.
+    /// The merged account's credentials, without those that moved.
     pub credentials: Vec<Credential>,
-    /// Its login activity.
+    /// The merged account's login activity.
     pub activity: LoginActivity,
     /// What moved to the survivor, apart from the identifiers.
     pub moved: Moved,
@@ -22,13 +22,13 @@ pub struct Remains {
 /// The attributes, restrictions and credentials that a survivor has taken over.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Moved {
-    /// The names of attributes.
+    /// The names of the moved attributes.
     pub attributes: BTreeSet<String>,
-    /// The codes of restrictions.
+    /// The codes of the moved restrictions.
     pub restrictions: BTreeSet<String>,
     /// The survivor's restrictions after this merge and later ones. Releases 0.3.0 and 0.4.0
     /// recorded only those that moved, and 0.2.0 none.
     pub restrictions_as_moved: Vec<Restriction>,
-    /// The ids of credentials.
+    /// The ids of the moved credentials.
     pub credentials: BTreeSet<CredentialId>,
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{
-    Account, ClockDoubt, Erasure, Expect, Item, Millis, Payer, Realm, Rejection, Stamp, Usage,
+    Account, ClockUncertainty, Erasure, Expect, Item, Millis, Payer, Realm, Rejection, Stamp, Usage,
 };
 
 use crate::{ChangeEvent, ItemKey, Outcome, RequestRecord, Row, RowKey};
@@ -19,7 +19,7 @@ pub struct Context<'a> {
     /// what has expired and is hidden.
     pub log_clock: Millis,
     /// How far the log clock may be wrong.
-    pub doubt: ClockDoubt,
+    pub doubt: ClockUncertainty,
 }
 
 impl Context<'_> {
@@ -72,18 +72,18 @@ pub struct Plan {
     pub credentials_ignored: u32,
 }
 
-/// An effect that only some callers may have.
+/// A right that a plan requires of its caller.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Right {
     /// An account gets a secret, a code or a session with which a person can log in to it.
     LetIn,
-    /// The legal holds of an account change.
+    /// The right to change the legal holds of an account.
     Hold,
     /// A merge moves or deletes the items of this collection.
     MergeItems(String),
     /// A restored item exceeds a limit of its collection, as after a merge or a lower limit.
     Exceed {
-        /// What is limited.
+        /// The name of the limit.
         what: &'static str,
         /// The limit.
         limit: u64,

@@ -15,13 +15,15 @@ const MINUTE_MS: u64 = 60_000;
 /// The violations in these rules. If there are none, the rules may be proposed. Paths are those of
 /// the public `Realm` message.
 pub fn check_config(config: &RealmConfig) -> Vec<FieldViolation> {
-    let checks = of_accounts(config).into_iter().chain(of_lists(config));
-    let collections = config.collections.iter().filter_map(of_collection);
+    let checks = account_rule_checks(config)
+        .into_iter()
+        .chain(list_limit_checks(config));
+    let collections = config.collections.iter().filter_map(collection_violation);
     checks.filter_map(violation).chain(collections).collect()
 }
 
-fn of_collection((name, rules): (&String, &Collection)) -> Option<FieldViolation> {
-    let (field, why) = of_sessions(rules).or_else(|| realm_owned_violation(rules))?;
+fn collection_violation((name, rules): (&String, &Collection)) -> Option<FieldViolation> {
+    let (field, why) = session_violation(rules).or_else(|| realm_owned_violation(rules))?;
     Some(FieldViolation::new(
         format!("realm.config.collections[\"{name}\"].{field}"),
         why,
@@ -29,7 +31,7 @@ fn of_collection((name, rules): (&String, &Collection)) -> Option<FieldViolation
 }
 
 /// The invalid field of a session collection and the reason, if any.
-fn of_sessions(rules: &Collection) -> Option<(&'static str, &'static str)> {
+fn session_violation(rules: &Collection) -> Option<(&'static str, &'static str)> {
     let SessionRules {
         lifetime_max_ms,
         evicts,
@@ -62,23 +64,23 @@ fn of_sessions(rules: &Collection) -> Option<(&'static str, &'static str)> {
 
 /// The invalid field of a collection that the realm owns and the reason, if any.
 fn realm_owned_violation(rules: &Collection) -> Option<(&'static str, &'static str)> {
-    const LIFETIME: &str = "is required, or `ttl_max`, because no purge of a person reaches the realm's \
+    const TTL_REQUIRED: &str = "is required, or `ttl_max`, because no purge of a person reaches the realm's \
         items; if none is about a person, declare `no_personal_data` instead";
     Some(match (rules.ttl_max_ms(), rules.of_realm?.no_personal_data) {
         _ if rules.unique_keys => (
             "unique_keys",
             "is only for items of accounts; the realm has each key once anyway",
         ),
-        (None, false) => ("default_ttl", LIFETIME),
+        (None, false) => ("default_ttl", TTL_REQUIRED),
         (Some(max), _) if rules.default_ttl_ms > Some(max) => ("default_ttl", "must be at most `ttl_max`"),
         _ => return None,
     })
 }
 
-/// Whether a field is valid, its name, and its rule.
-type Checked = (bool, &'static str, &'static str);
+/// Whether a field is valid, the field's name, and the text of its rule.
+type FieldCheck = (bool, &'static str, &'static str);
 
-fn of_accounts(config: &RealmConfig) -> [Checked; 9] {
+fn account_rule_checks(config: &RealmConfig) -> [FieldCheck; 9] {
     let RealmConfig {
         quarantine_ms,
         quarantine_by_kind_ms,
@@ -105,9 +107,9 @@ fn of_accounts(config: &RealmConfig) -> [Checked; 9] {
     } = config;
     let ten_years = "must be 0 to 3,650 days";
     [
-        (is_quarantine(quarantine_ms), "quarantine", ten_years),
+        (is_valid_quarantine(quarantine_ms), "quarantine", ten_years),
         (
-            quarantine_by_kind_ms.values().all(is_quarantine),
+            quarantine_by_kind_ms.values().all(is_valid_quarantine),
             "quarantine_by_kind",
             ten_years,
         ),
@@ -149,7 +151,7 @@ fn of_accounts(config: &RealmConfig) -> [Checked; 9] {
     ]
 }
 
-fn of_lists(config: &RealmConfig) -> [Checked; 5] {
+fn list_limit_checks(config: &RealmConfig) -> [FieldCheck; 5] {
     let issuer = &config.username_issuer;
     [
         (
@@ -190,11 +192,11 @@ pub fn is_attribute_name(name: &str) -> bool {
     crate::check::is_name(name, "_.")
 }
 
-fn violation((ok, field, rule): Checked) -> Option<FieldViolation> {
+fn violation((ok, field, rule): FieldCheck) -> Option<FieldViolation> {
     (!ok).then(|| FieldViolation::new(format!("realm.config.{field}"), rule))
 }
 
-fn is_quarantine(ms: &u64) -> bool {
+fn is_valid_quarantine(ms: &u64) -> bool {
     *ms <= 3_650 * DAY_MS
 }
 

@@ -94,11 +94,11 @@ pub struct ItemsDone {
     pub number: i64,
     /// The new counter values after the increments in `writes`, in request order.
     pub counters: Vec<i64>,
-    /// The results of its parts, if it has any.
+    /// The results of the transaction's parts, if it has any.
     pub parts: Vec<PartDone>,
     /// Whether the transaction involves items of the realm, and all its writes appear in change
-    /// events. Many requests write such items in one log entry, so an undo could not infer this
-    /// from the rows.
+    /// events. Many requests write such items in one log entry, so `holdfast undo` could not infer
+    /// this from the rows.
     pub is_all_announced: bool,
 }
 

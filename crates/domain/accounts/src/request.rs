@@ -65,7 +65,7 @@ pub enum Operation {
         /// The times and the deletion of the account.
         past: Past,
     },
-    /// One item of an import that mirrors or compares.
+    /// One item of an import with the mode MIRROR or COMPARE.
     Mirror(Mirroring),
     /// Changes fields other than identifiers.
     Update(Update),
@@ -90,7 +90,7 @@ pub enum Operation {
     },
     /// Adds a credential.
     AddCredential {
-        /// Its id, derived from the request ([`CredentialId::of_request`]).
+        /// The credential's id, derived from the request ([`CredentialId::of_request`]).
         id: CredentialId,
         /// The credential.
         new: NewCredential,
@@ -105,7 +105,7 @@ pub enum Operation {
     ReplaceCredential(ReplaceCredential),
     /// Removes a credential.
     RevokeCredential {
-        /// Its id.
+        /// The credential's id.
         id: CredentialId,
         /// If set, the etag that the account must have.
         etag: Option<String>,
@@ -192,7 +192,7 @@ impl Operation {
 
     /// Whether Holdfast initiates the operation's changes, so that they do not count as account
     /// activity. A failed login changes the account only to lock it.
-    pub(crate) fn is_upkeep(&self) -> bool {
+    pub(crate) fn is_maintenance(&self) -> bool {
         matches!(
             self,
             Operation::Tidy(_)
@@ -204,7 +204,7 @@ impl Operation {
         )
     }
 
-    /// Whether it erases data at a person's request. That works in a deleted realm, too.
+    /// Whether the operation erases data at a person's request. That works in a deleted realm, too.
     pub fn erases(&self) -> bool {
         matches!(
             self,
@@ -230,7 +230,7 @@ impl Operation {
         )
     }
 
-    /// Whether it is an item of an import.
+    /// Whether the operation is an item of an import.
     pub fn imports(&self) -> bool {
         matches!(
             self,
@@ -316,28 +316,29 @@ pub struct NewAccount {
     pub locale: String,
     /// IANA time zone name, or empty.
     pub time_zone: String,
-    /// Its identifiers. The primary one of each kind is the one marked primary, otherwise the
-    /// first.
+    /// The account's identifiers. The primary one of each kind is the one marked primary, otherwise
+    /// the first.
     pub identifiers: Vec<NewIdentifier>,
     /// Attributes by name.
     pub attributes: BTreeMap<String, NewAttribute>,
-    /// Labels.
+    /// Labels by name.
     pub labels: BTreeMap<String, String>,
     /// Codes of the account's initial restrictions.
     pub restrictions: BTreeSet<String>,
-    /// The terms of those restrictions that have any, by code.
+    /// The expiry and case reference of the restrictions that have them, by code.
     pub restriction_terms: BTreeMap<String, RestrictionTerms>,
-    /// Its credentials, which only imports have. If an account exists, they replace those of the
-    /// same kind that an import has stored.
+    /// The account's credentials. Only imports have them. If the account exists, they replace its
+    /// imported credentials of the same kind.
     pub credentials: Vec<ImportedCredential>,
-    /// Set if it comes from an export with secrets.
+    /// Set if the account comes from an export with secrets.
     pub secrets: Option<Box<NewSecrets>>,
 }
 
 /// A credential of an imported account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImportedCredential {
-    /// Its id, derived from the import and its item. So it is recognised if the item is sent again.
+    /// The credential's id, derived from the import and its item. So the credential is recognised
+    /// if the item is sent again.
     pub id: CredentialId,
     /// The credential.
     pub new: NewCredential,
@@ -351,7 +352,7 @@ pub struct Past {
     pub create_time: Option<Millis>,
     /// The account's deletion, pending or done.
     pub deletion: Option<Deletion>,
-    /// When its identifiers were added, in the order of [`NewAccount::identifiers`].
+    /// When the account's identifiers were added, in the order of [`NewAccount::identifiers`].
     pub identifier_times: Vec<Option<Millis>>,
     /// When the account's attributes were set, by name.
     pub attribute_times: BTreeMap<String, Millis>,
@@ -361,7 +362,7 @@ pub struct Past {
     pub restriction_actors: BTreeMap<String, String>,
     /// The account's legal holds.
     pub legal_holds: Vec<LegalHold>,
-    /// The account that it was merged into. Such a merge is final.
+    /// The account that this one was merged into. Such a merge is final.
     pub merged_into: Option<AccountId>,
 }
 
@@ -377,31 +378,31 @@ pub struct NewAttribute {
 /// An identifier that an account has, in any spelling with the same canonical form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IdentifierRef {
-    /// Kind.
+    /// The kind of identifier.
     pub kind: IdentifierKind,
-    /// Issuer, for external ones; otherwise empty.
+    /// The issuer of an external identifier; otherwise empty.
     pub issuer: String,
-    /// The value.
+    /// The identifier as typed.
     pub value: String,
 }
 
 /// An identifier to add.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewIdentifier {
-    /// Kind.
+    /// The kind of identifier.
     pub kind: IdentifierKind,
-    /// Issuer, for external ones; otherwise empty.
+    /// The issuer of an external identifier; otherwise empty.
     pub issuer: String,
     /// The value as its owner typed it.
     pub value: String,
-    /// Whether it becomes the primary one of its kind. `None`: the current primary one stays, or
-    /// one is chosen. `false`: it becomes primary only if there is no other candidate.
+    /// Whether the identifier becomes the primary one of its kind. `None`: the current primary one
+    /// stays, or one is chosen. `false`: it becomes primary only if there is no other candidate.
     pub primary: Option<bool>,
-    /// Whether it may be used to log in. `None`: unchanged if the identifier replaces itself,
-    /// otherwise true.
+    /// Whether the identifier may be used to log in. `None`: unchanged if the identifier replaces
+    /// itself, otherwise true.
     pub login_enabled: Option<bool>,
-    /// Whether its owner proved control of it. `None`: unchanged if the identifier replaces itself,
-    /// otherwise unverified.
+    /// Whether the owner proved control of the identifier. `None`: unchanged if the identifier
+    /// replaces itself, otherwise unverified.
     pub verification: Option<NewVerification>,
     /// The canonical form, if the identifier comes from an export. It shows which phone number a
     /// spelling without a country code means.
@@ -420,11 +421,11 @@ pub struct ExportedForm {
 /// What the caller states about the owner's control of an identifier.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NewVerification {
-    /// There is no proof.
+    /// The owner has not proved control.
     Unverified,
-    /// There is proof.
+    /// The owner has proved control.
     Verified {
-        /// The method: `[a-z][a-z0-9_]{0,62}`.
+        /// The verification method: `[a-z][a-z0-9_]{0,62}`.
         method: String,
         /// When control was proved. `None`: now.
         time: Option<Millis>,
@@ -448,7 +449,7 @@ pub struct Update {
     /// The codes of the new restrictions, which replace all current ones. Restrictions that stay
     /// keep their creation time, and their terms unless the request has new ones.
     pub restrictions: Option<BTreeSet<String>>,
-    /// The terms of those restrictions that have any, by code.
+    /// The expiry and case reference of the restrictions that have them, by code.
     pub restriction_terms: BTreeMap<String, RestrictionTerms>,
     /// Attributes to set.
     pub set_attributes: BTreeMap<String, NewAttribute>,
@@ -488,7 +489,7 @@ pub enum IdentifierChange {
     /// keeps its spelling, flags and verification, but is primary only if there is no other of its
     /// kind.
     Move {
-        /// The account that has it.
+        /// The account that has the identifier.
         from: AccountId,
         /// The identifier.
         identifier: IdentifierRef,
@@ -498,7 +499,7 @@ pub enum IdentifierChange {
 /// A credential to add.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewCredential {
-    /// The name by which its owner knows it, or empty.
+    /// The name by which the owner knows the credential, or empty.
     pub display_name: String,
     /// The value that logins are verified against. Recovery codes start unused.
     pub value: CredentialValue,
@@ -507,11 +508,11 @@ pub struct NewCredential {
 /// The replacement of a credential.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplaceCredential {
-    /// The credential.
+    /// The id of the credential to replace.
     pub id: CredentialId,
     /// If set, the etag that the credential must have.
     pub etag: Option<String>,
-    /// Its new name, or empty.
+    /// The credential's new name, or empty.
     pub display_name: String,
     /// The new value. `None`: only the name changes.
     pub value: Option<CredentialValue>,
@@ -524,11 +525,11 @@ pub struct ReplaceCredential {
 /// A login to record.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Login {
-    /// Whether it succeeded.
+    /// Whether the login succeeded.
     pub succeeded: bool,
     /// How the person logged in: `[a-z][a-z0-9_]{0,62}`.
     pub method: String,
-    /// When. `None`: now.
+    /// The time of the login. `None`: now.
     pub time: Option<Millis>,
     /// The credential that this login uses up. If it was used before, the request is refused.
     pub used: Option<UsedCredential>,
@@ -541,7 +542,7 @@ pub struct Login {
 /// The credential of a login.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UsedCredential {
-    /// The credential.
+    /// The credential's id.
     pub id: CredentialId,
     /// If set, the etag that the credential must have.
     pub etag: Option<String>,

@@ -7,7 +7,7 @@
 
 use holdfast_types::{Account, AccountState, Feature, Idle, LoginActivity, Millis, Retention, Stamp};
 
-use crate::draft::{Draft, Stop};
+use crate::draft::{Draft, OpResult};
 use crate::operation::LOCKED_OUT;
 use crate::{ChangeKind, Row, RowKey, Versioned, View, kind};
 
@@ -16,11 +16,11 @@ use crate::{ChangeKind, Row, RowKey, Versioned, View, kind};
 pub enum Expired {
     /// The account, which was last active at this time.
     Account(Millis),
-    /// These attributes.
+    /// The attributes with these names.
     Attributes(Vec<String>),
 }
 
-/// What the rules would do to this account at this time of the log clock.
+/// What the retention rules would delete of this account at `sure_time`.
 ///
 /// # Errors
 /// If a row cannot be read.
@@ -34,7 +34,7 @@ pub fn expired<V: View>(
         value: account,
         stamp,
     } = account;
-    if let Some(limit) = inactive_until(rules, account, sure_time) {
+    if let Some(limit) = inactivity_cutoff(rules, account, sure_time) {
         let activity = view.get::<kind::Activity>(&account.id)?.map(|row| row.value);
         let used = last_use(account, *stamp, &activity.unwrap_or_default());
         if used <= limit {
@@ -50,12 +50,9 @@ pub fn expired<V: View>(
 }
 
 /// Whether the realm's rules delete this account, which the plan has read.
-pub(crate) fn is_inactive<V: View>(
-    draft: &mut Draft<'_, V>,
-    account: &Account,
-) -> Result<bool, Stop<V::Error>> {
+pub(crate) fn is_inactive<V: View>(draft: &mut Draft<'_, V>, account: &Account) -> OpResult<bool, V> {
     let (ctx, id) = (draft.ctx, &account.id);
-    let Some(limit) = inactive_until(&ctx.realm.config.retention, account, ctx.sure_time()) else {
+    let Some(limit) = inactivity_cutoff(&ctx.realm.config.retention, account, ctx.sure_time()) else {
         return Ok(false);
     };
     let activity = draft.as_stored::<kind::Activity>(id)?;
@@ -65,15 +62,16 @@ pub(crate) fn is_inactive<V: View>(
     Ok(last_use(account, own, &activity).max(items.last_use(of_items)) <= limit)
 }
 
-/// The account is deleted if it was not used after this time. `None`: it is exempt.
-fn inactive_until(rules: &Retention, account: &Account, sure_time: Millis) -> Option<Millis> {
+/// The cutoff for inactivity: the account is deleted if it was not used after this time. `None`: it
+/// is exempt.
+fn inactivity_cutoff(rules: &Retention, account: &Account, sure_time: Millis) -> Option<Millis> {
     let limit = Millis(sure_time.0.checked_sub(rules.inactive_ms?)?);
     // Deleting a suspended account would lift its restriction.
     let is_exempt = account.state() != AccountState::Active || !account.legal_holds.is_empty();
     (!is_exempt && account.create_time <= limit).then_some(limit)
 }
 
-/// The attributes that the rules remove from this account at this time of the log clock.
+/// The attributes that the retention rules remove from this account at `sure_time`.
 pub fn expired_attributes(rules: &Retention, account: &Account, sure_time: Millis) -> Vec<String> {
     if !account.legal_holds.is_empty()
         || !matches!(account.state(), AccountState::Active | AccountState::Suspended)
@@ -99,13 +97,13 @@ fn last_change(account: &Account, stamp: Stamp, activity: &LoginActivity) -> Mil
 }
 
 /// Records that a change does not count as account activity, unless a caller requested it.
-pub(crate) fn note_change<V: View>(
+pub(crate) fn track_idle_time<V: View>(
     draft: &mut Draft<'_, V>,
     change: ChangeKind,
     before: &Account,
     after: &Account,
-) -> Result<(), Stop<V::Error>> {
-    let is_upkeep = draft.request.operation.is_upkeep() || change == ChangeKind::IdentifierDisplaced;
+) -> OpResult<(), V> {
+    let is_upkeep = draft.request.operation.is_maintenance() || change == ChangeKind::IdentifierDisplaced;
     // A restricted user could not log in, so the idle time restarts when a restriction ends. Anyone
     // can trigger a lockout with failed logins, so the end of a lockout does not count.
     let bans = |account: &Account| {

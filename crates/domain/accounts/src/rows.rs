@@ -45,7 +45,7 @@ macro_rules! rows {
                 [$(RowKey::$beside(account.clone())),*].into_iter()
             }
 
-            /// The account that this row is [beside](Self::beside).
+            /// The account that owns this row, if it is an [auxiliary row](Self::beside).
             pub fn beside_of(&self) -> Option<&AccountId> {
                 match self {
                     $(RowKey::$beside(account))|* => Some(account),
@@ -145,7 +145,7 @@ rows! {
         Activity => LoginActivity;
         /// The verification codes of an account, at least one, oldest first.
         VerificationCodes => Vec<VerificationCode>;
-        /// The secrets that an account no longer has, oldest first.
+        /// An account's replaced and revoked secrets, oldest first.
         Retired => Vec<RetiredSecret>;
         /// The undo data of the merges into an account: at least one, oldest first. The merged
         /// accounts belong to the same person.
@@ -228,7 +228,7 @@ pub struct ExpiryKey {
 /// The key of a session's deadline.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionDueKey {
-    /// The deadline, which is compared with the sure time.
+    /// The deadline. It is due once `Context::sure_time` has reached it.
     pub deadline: Millis,
     /// The session.
     pub item: ItemKey,
@@ -239,7 +239,7 @@ pub struct SessionDueKey {
 pub struct HeldKey {
     /// The account.
     pub account: AccountId,
-    /// Its revision.
+    /// The revision of the account.
     pub revision: u64,
 }
 
@@ -249,8 +249,8 @@ mod tests {
 
     use super::*;
 
-    /// A new kind with personal data fails here until it is beside an account, or until a purge
-    /// treats it in another way.
+    /// A new kind with personal data fails here until it is an auxiliary row of an account, or
+    /// until a purge treats it in another way.
     #[test]
     fn no_personal_row_of_an_account_is_forgotten_by_a_purge() {
         let account = AccountId::new("ann").unwrap();
@@ -261,16 +261,16 @@ mod tests {
             kind.owner() == Owner::Account && is_personal && !deleted.contains(kind)
         });
         let treated_otherwise = [
-            // It becomes a tombstone.
+            // The account's row becomes a tombstone.
             RowKind::Account,
             // These rows end with their holds, and a hold prevents the purge.
             RowKind::Held,
-            // The purge hides the items, and a pass then deletes these kinds.
+            // The purge hides the items, and cleanup then deletes these rows.
             RowKind::Inventory,
             RowKind::Item,
-            // It is quarantined.
+            // A claim is quarantined.
             RowKind::Claim,
-            // It goes with its item.
+            // A session's deadline is deleted with its item.
             RowKind::SessionDue,
             // The change log is trimmed by age and size.
             RowKind::Change,

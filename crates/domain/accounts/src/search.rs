@@ -35,7 +35,7 @@ pub struct Search {
     pub field: SearchField,
     /// The states of the accounts to find.
     pub states: BTreeSet<AccountState>,
-    /// The values to find.
+    /// The values that the search matches.
     pub wanted: Wanted,
 }
 
@@ -70,7 +70,7 @@ pub enum Wanted {
     Text(String),
     /// Times, in milliseconds since the Unix epoch.
     Times {
-        /// The earliest one. `None`: there is no limit.
+        /// The start of the range, inclusive. `None`: there is no limit.
         from: Option<i64>,
         /// The end, exclusive. `None`: there is no limit.
         until: Option<i64>,
@@ -122,7 +122,7 @@ pub fn indexed_values(account: &Account, field: &SearchField) -> BTreeSet<Indexe
         SearchField::Phone => phone_numbers(account),
         SearchField::DisplayName => {
             let name = searchable(&account.display_name);
-            [from_each_word(&name), from_each_plain_word(&words(&name))].concat()
+            [word_suffixes(&name), plain_word_suffixes(&words(&name))].concat()
         }
         SearchField::Label(name) => account
             .labels
@@ -133,49 +133,50 @@ pub fn indexed_values(account: &Account, field: &SearchField) -> BTreeSet<Indexe
         SearchField::Attribute(name) => {
             match account.attributes.get(name).map(|attribute| &attribute.value) {
                 Some(AttributeValue::Timestamp(seconds, nanos)) => {
-                    return one_time(seconds * 1_000 + i64::from(nanos / 1_000_000));
+                    return single_time(seconds * 1_000 + i64::from(nanos / 1_000_000));
                 }
                 Some(value) => attribute_texts(value),
                 None => Vec::new(),
             }
         }
-        SearchField::CreateTime => return one_time(signed(account.create_time)),
-        SearchField::UpdateTime => return one_time(signed(account.update_time)),
+        SearchField::CreateTime => return single_time(signed_ms(account.create_time)),
+        SearchField::UpdateTime => return single_time(signed_ms(account.update_time)),
     };
     let texts = texts.into_iter().filter(|text| !text.is_empty());
     texts.map(IndexedValue::Text).collect()
 }
 
-fn one_time(ms: i64) -> BTreeSet<IndexedValue> {
+fn single_time(ms: i64) -> BTreeSet<IndexedValue> {
     BTreeSet::from([IndexedValue::Time(ms)])
 }
 
-fn signed(time: Millis) -> i64 {
+fn signed_ms(time: Millis) -> i64 {
     i64::try_from(time.0).unwrap_or(i64::MAX)
 }
 
-fn of_kind(account: &Account, kind: IdentifierKind) -> impl Iterator<Item = &Identifier> {
+fn identifiers_of_kind(account: &Account, kind: IdentifierKind) -> impl Iterator<Item = &Identifier> {
     let identifiers = account.identifiers.iter();
     identifiers.filter(move |identifier| identifier.canonical.kind == kind)
 }
 
 /// Identifiers as typed and in their canonical form, which differ for `anna@münchen.example`.
 fn spellings(account: &Account, kind: IdentifierKind) -> Vec<String> {
-    of_kind(account, kind)
+    identifiers_of_kind(account, kind)
         .flat_map(|identifier| [&identifier.value, &identifier.canonical.text])
         .map(|spelling| searchable(spelling))
         .collect()
 }
 
 fn phone_numbers(account: &Account) -> Vec<String> {
-    let numbers = of_kind(account, IdentifierKind::Phone).map(|identifier| &identifier.canonical.text);
+    let numbers =
+        identifiers_of_kind(account, IdentifierKind::Phone).map(|identifier| &identifier.canonical.text);
     let forms = |number: &String| std::iter::once(number.clone()).chain(national_digits(number));
     numbers.flat_map(forms).collect()
 }
 
 /// For each word of a name, the text from that word to the end. So `Anna-Lena Smith` is found by
 /// `smith` and by `lena s`.
-fn from_each_word(name: &str) -> Vec<String> {
+fn word_suffixes(name: &str) -> Vec<String> {
     let after_separators = name.match_indices([' ', '-']).map(|(at, _)| at + 1);
     std::iter::once(0)
         .chain(after_separators)
@@ -184,9 +185,9 @@ fn from_each_word(name: &str) -> Vec<String> {
         .collect()
 }
 
-/// Like [`from_each_word`], for a name without punctuation. In a script without spaces, any
+/// Like [`word_suffixes`], for a name without punctuation. In a script without spaces, any
 /// character may begin a word.
-fn from_each_plain_word(name: &str) -> Vec<String> {
+fn plain_word_suffixes(name: &str) -> Vec<String> {
     let begins_word = |(at, character): &(usize, &str)| {
         let before = name[..*at].chars().next_back();
         *character != " "
@@ -282,7 +283,7 @@ mod tests {
         }
     }
 
-    fn texts(field: &str) -> Vec<String> {
+    fn indexed_texts(field: &str) -> Vec<String> {
         let values = indexed_values(&account(), &SearchField::named(field).unwrap());
         let text = |value| match value {
             IndexedValue::Text(text) => text,
@@ -294,15 +295,15 @@ mod tests {
     #[test]
     fn an_account_is_found_by_what_people_type() {
         assert_eq!(
-            texts("email"),
+            indexed_texts("email"),
             ["anna@munchen.example", "anna@xn--mnchen-3ya.example"]
         );
-        assert_eq!(texts("phone"), ["+41446681800", "0446681800"]);
+        assert_eq!(indexed_texts("phone"), ["+41446681800", "0446681800"]);
         assert_eq!(
-            texts("display_name"),
+            indexed_texts("display_name"),
             ["anna lena muller", "anna-lena muller", "lena muller", "muller"]
         );
-        assert_eq!(texts("username"), [""; 0]);
+        assert_eq!(indexed_texts("username"), [""; 0]);
     }
 
     /// How many forms of a search for a display name find this value.
@@ -316,7 +317,7 @@ mod tests {
         search.forms().into_iter().filter(finds).count()
     }
 
-    fn finds(typed: &str, name: &str) -> bool {
+    fn search_finds(typed: &str, name: &str) -> bool {
         let account = Account {
             display_name: name.into(),
             ..account()
@@ -339,11 +340,11 @@ mod tests {
             ("J.R.Smith", &["smith", "j. r. smith"]),
         ] {
             for typed in searches {
-                assert!(finds(typed, name), "{typed} does not find {name}");
+                assert!(search_finds(typed, name), "{typed} does not find {name}");
             }
         }
         for typed in ["oe", "kim roe", "..."] {
-            assert!(!finds(typed, "Roe, Kim (Max)"), "{typed}");
+            assert!(!search_finds(typed, "Roe, Kim (Max)"), "{typed}");
         }
     }
 
@@ -358,9 +359,9 @@ mod tests {
             ("สมชายใจดี", "ใจดี"),
             ("王Lily", "lily"),
         ] {
-            assert!(finds(typed, name), "{typed} does not find {name}");
+            assert!(search_finds(typed, name), "{typed} does not find {name}");
         }
-        assert!(!finds("子花", "佐藤花子"));
+        assert!(!search_finds("子花", "佐藤花子"));
     }
 
     #[test]
@@ -376,15 +377,19 @@ mod tests {
 
     #[test]
     fn attributes_labels_and_times_are_values_too() {
-        assert_eq!(texts("attributes.plan"), ["pro"]);
-        assert_eq!(texts("attributes.logins"), ["-5"]);
-        assert_eq!(texts("attributes.tags"), ["a", "b"], "an empty text is left out");
-        assert_eq!(texts("attributes.trial_end"), ["time -1500"]);
-        assert_eq!(texts("attributes.photo"), [""; 0]);
-        assert_eq!(texts("attributes.missing"), [""; 0]);
-        assert_eq!(texts("labels.team"), ["blue"]);
-        assert_eq!(texts("create_time"), ["time 7"]);
-        assert_eq!(texts("update_time"), ["time 9"]);
+        assert_eq!(indexed_texts("attributes.plan"), ["pro"]);
+        assert_eq!(indexed_texts("attributes.logins"), ["-5"]);
+        assert_eq!(
+            indexed_texts("attributes.tags"),
+            ["a", "b"],
+            "an empty text is left out"
+        );
+        assert_eq!(indexed_texts("attributes.trial_end"), ["time -1500"]);
+        assert_eq!(indexed_texts("attributes.photo"), [""; 0]);
+        assert_eq!(indexed_texts("attributes.missing"), [""; 0]);
+        assert_eq!(indexed_texts("labels.team"), ["blue"]);
+        assert_eq!(indexed_texts("create_time"), ["time 7"]);
+        assert_eq!(indexed_texts("update_time"), ["time 9"]);
     }
 
     #[test]

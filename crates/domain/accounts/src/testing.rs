@@ -17,7 +17,7 @@ pub fn invented_hash(mark: &str) -> String {
 /// One realm's rows and its log clock.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryView {
-    rows: BTreeMap<Name, Versioned<Row>>,
+    rows: BTreeMap<StorageKey, Versioned<Row>>,
     clock: Stamp,
     /// The feature level. `None`: the newest.
     pub feature_level: Option<u32>,
@@ -25,16 +25,16 @@ pub struct MemoryView {
 
 /// The storage key of a row. Claims are identified by the bytes whose keyed hash is the stored key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Name {
+enum StorageKey {
     Claim(Vec<u8>),
     Other(RowKey),
 }
 
-impl Name {
+impl StorageKey {
     fn of(key: &RowKey) -> Self {
         match key {
-            RowKey::Claim(identifier) => Name::Claim(identifier.claim_bytes()),
-            other => Name::Other(other.clone()),
+            RowKey::Claim(identifier) => StorageKey::Claim(identifier.claim_bytes()),
+            other => StorageKey::Other(other.clone()),
         }
     }
 }
@@ -58,15 +58,15 @@ impl MemoryView {
     pub fn apply(&mut self, plan: &Plan, wall: Millis) -> Result<Stamp, RowKey> {
         self.tick(wall);
         for (key, expect) in &plan.guards {
-            let stamp = self.rows.get(&Name::of(key)).map(|row| row.stamp);
+            let stamp = self.rows.get(&StorageKey::of(key)).map(|row| row.stamp);
             if stamp.map_or(Expect::Absent, Expect::Stamp) != *expect {
                 return Err(key.clone());
             }
         }
-        let writes: BTreeMap<Name, &Option<Row>> = plan
+        let writes: BTreeMap<StorageKey, &Option<Row>> = plan
             .writes
             .iter()
-            .map(|(key, row)| (Name::of(key), row))
+            .map(|(key, row)| (StorageKey::of(key), row))
             .collect();
         assert_eq!(writes.len(), plan.writes.len(), "a plan writes each row once");
         for (name, row) in writes {
@@ -97,7 +97,7 @@ impl MemoryView {
         self.rows
             .iter()
             .filter_map(|(name, row)| match (name, &row.value) {
-                (Name::Claim(bytes), Row::Claim(claim)) => Some((&bytes[..], claim)),
+                (StorageKey::Claim(bytes), Row::Claim(claim)) => Some((&bytes[..], claim)),
                 _ => None,
             })
     }
@@ -105,16 +105,16 @@ impl MemoryView {
     /// Every deadline.
     pub fn deadlines(&self) -> impl Iterator<Item = &DueKey> {
         self.rows.keys().filter_map(|name| match name {
-            Name::Other(RowKey::Due(key)) => Some(key),
+            StorageKey::Other(RowKey::Due(key)) => Some(key),
             _ => None,
         })
     }
 
-    /// The accounts that have rows [beside](RowKey::beside) their own.
+    /// The accounts that have [auxiliary rows](RowKey::beside).
     pub fn used_accounts(&self) -> impl Iterator<Item = &AccountId> {
         self.rows.keys().filter_map(|name| match name {
-            Name::Other(key) => key.beside_of(),
-            Name::Claim(_) => None,
+            StorageKey::Other(key) => key.beside_of(),
+            StorageKey::Claim(_) => None,
         })
     }
 
@@ -123,7 +123,7 @@ impl MemoryView {
         self.rows
             .iter()
             .filter_map(|(name, row)| match (name, &row.value) {
-                (Name::Other(RowKey::Remains(id)), Row::Remains(remains)) => Some((id, &remains[..])),
+                (StorageKey::Other(RowKey::Remains(id)), Row::Remains(remains)) => Some((id, &remains[..])),
                 _ => None,
             })
     }
@@ -141,7 +141,7 @@ impl MemoryView {
         self.rows
             .iter()
             .filter_map(|(name, row)| match (name, &row.value) {
-                (Name::Other(RowKey::Request(key)), Row::Request(record)) => Some((key, record)),
+                (StorageKey::Other(RowKey::Request(key)), Row::Request(record)) => Some((key, record)),
                 _ => None,
             })
     }
@@ -151,7 +151,7 @@ impl View for MemoryView {
     type Error = Infallible;
 
     fn row(&self, key: &RowKey) -> Result<Option<Versioned<Row>>, Infallible> {
-        Ok(self.rows.get(&Name::of(key)).cloned())
+        Ok(self.rows.get(&StorageKey::of(key)).cloned())
     }
 
     fn feature_level(&self) -> u32 {

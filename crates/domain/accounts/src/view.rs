@@ -47,8 +47,9 @@ pub trait View {
         Ok(self.account(id)?.is_some())
     }
 
-    /// The account fields that determine its state. A view may leave out the personal data.
-    fn standing(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, Self::Error> {
+    /// The account's header: the fields that determine its state. A view may leave out the personal
+    /// data.
+    fn account_header(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, Self::Error> {
         self.account(id)
     }
 

@@ -1,4 +1,4 @@
-//! Limits of the record. Their errors are the same for new and for existing accounts.
+//! Limits of the record. The errors are the same for new and for existing accounts.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use holdfast_types::{
 
 const NOW: Millis = Millis(1_800_000_000_000);
 
-fn evaluated(
+fn evaluate_operation(
     view: &MemoryView,
     operation: Operation,
 ) -> Result<Evaluation, EvaluateError<std::convert::Infallible>> {
@@ -51,14 +51,14 @@ fn evaluated(
 }
 
 fn plan(view: &MemoryView, operation: Operation) -> Plan {
-    match evaluated(view, operation) {
+    match evaluate_operation(view, operation) {
         Ok(Evaluation::Propose(plan)) => *plan,
         other => panic!("{other:?}"),
     }
 }
 
 /// The exceeded limit and its value.
-fn exceeded(plan: Plan) -> (String, u64) {
+fn exceeded_limit(plan: Plan) -> (String, u64) {
     match plan.outcome {
         Outcome::Refused {
             refusal: Refusal::LimitExceeded { what, limit, .. },
@@ -119,7 +119,7 @@ fn a_new_account_beyond_a_limit_is_refused_like_a_change() {
             edit: Default::default(),
         };
         for operation in [Operation::Create(account), import] {
-            assert_eq!(exceeded(plan(&empty, operation)), (what.to_owned(), limit));
+            assert_eq!(exceeded_limit(plan(&empty, operation)), (what.to_owned(), limit));
         }
     }
 
@@ -134,7 +134,7 @@ fn a_new_account_beyond_a_limit_is_refused_like_a_change() {
             set_attributes: attributes(count, bytes),
             ..Update::default()
         });
-        assert_eq!(exceeded(plan(&with_account, update)).0, what);
+        assert_eq!(exceeded_limit(plan(&with_account, update)).0, what);
     }
 }
 
@@ -171,7 +171,7 @@ fn a_patch_after_which_an_account_would_have_too_much_is_refused() {
             edit: Default::default(),
         };
         assert_eq!(
-            exceeded(plan(&view, patch)),
+            exceeded_limit(plan(&view, patch)),
             (what.to_owned(), limit as u64),
             "{what}"
         );
@@ -194,7 +194,7 @@ fn the_actor_of_a_restored_restriction_has_the_limit_of_any_actor() {
     let mut view = MemoryView::default();
     view.tick(NOW);
     plan(&view, restore(ACTOR_BYTES_MAX));
-    match evaluated(&view, restore(ACTOR_BYTES_MAX + 1)) {
+    match evaluate_operation(&view, restore(ACTOR_BYTES_MAX + 1)) {
         Err(EvaluateError::Rejected(Rejection::Invalid(violations))) => {
             assert_eq!(violations.len(), 1);
             assert_eq!(violations[0].field, "account.restrictions.actor");

@@ -16,7 +16,7 @@ fn config() -> RealmConfig {
     }
 }
 
-fn check(kind: IdentifierKind, table: &[(&str, &str)]) {
+fn assert_canonical(kind: IdentifierKind, table: &[(&str, &str)]) {
     for (value, expected) in table {
         match canonicalize(kind, value, "", &config()) {
             Ok(canonical) => {
@@ -30,7 +30,7 @@ fn check(kind: IdentifierKind, table: &[(&str, &str)]) {
     }
 }
 
-fn refused(kind: IdentifierKind, table: &[&str]) {
+fn assert_refused(kind: IdentifierKind, table: &[&str]) {
     for value in table {
         let result = canonicalize(kind, value, "", &config());
         let reason = result.map(|canonical| canonical.text).expect_err(value);
@@ -44,7 +44,7 @@ fn refused(kind: IdentifierKind, table: &[&str]) {
 
 #[test]
 fn emails() {
-    check(
+    assert_canonical(
         Email,
         &[
             ("ann@example.com", "ann@example.com"),
@@ -98,7 +98,7 @@ fn emails() {
 
 #[test]
 fn invalid_emails() {
-    refused(
+    assert_refused(
         Email,
         &[
             "",
@@ -138,7 +138,7 @@ fn invalid_emails() {
         ["x".repeat(62).as_str(); 3].join(".")
     );
     let long_label = format!("ann@{}.com", "x".repeat(64));
-    refused(Email, &[&long_local, &long_domain, &long_label, &long_address]);
+    assert_refused(Email, &[&long_local, &long_domain, &long_label, &long_address]);
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn case_of_local_parts_is_the_realms_policy() {
 
 #[test]
 fn phones() {
-    check(
+    assert_canonical(
         Phone,
         &[
             ("+41 44 668 18 00", "+41446681800"),
@@ -186,7 +186,7 @@ fn phones() {
             ("\u{a0}+41\u{202f}44\u{2011}668 18 00", "+41446681800"),
         ],
     );
-    refused(
+    assert_refused(
         Phone,
         &[
             "",
@@ -215,7 +215,7 @@ fn phones() {
 
 #[test]
 fn usernames() {
-    check(
+    assert_canonical(
         Username,
         &[
             ("ann", "ann"),
@@ -280,12 +280,12 @@ fn usernames() {
             ("a", "a"),
         ],
     );
-    check(Username, &[(&"x".repeat(64), &"x".repeat(64))]);
+    assert_canonical(Username, &[(&"x".repeat(64), &"x".repeat(64))]);
     // A reader counts 30 characters here. They take 360 bytes.
     let hindi = "क्षि".repeat(30);
-    check(Username, &[(&hindi, &hindi)]);
+    assert_canonical(Username, &[(&hindi, &hindi)]);
     // Each of these letters takes 3 bytes as typed, and 6 in its canonical form.
-    check(Username, &[(&"\u{958}".repeat(64), &"\u{915}\u{93c}".repeat(64))]);
+    assert_canonical(Username, &[(&"\u{958}".repeat(64), &"\u{915}\u{93c}".repeat(64))]);
 }
 
 #[test]
@@ -299,7 +299,7 @@ fn names_that_merely_resemble_each_other_are_different() {
 
 #[test]
 fn invalid_usernames() {
-    refused(
+    assert_refused(
         Username,
         &[
             "",
@@ -324,7 +324,7 @@ fn invalid_usernames() {
             "\u{3164}",
         ],
     );
-    refused(Username, &[&"x".repeat(65)]);
+    assert_refused(Username, &[&"x".repeat(65)]);
 }
 
 #[test]
@@ -366,8 +366,8 @@ fn value(kind: IdentifierKind) -> BoxedStrategy<String> {
     }
 }
 
-/// A change that a reader does not notice.
-fn disguised(value: &str, disguise: u8) -> String {
+/// Changes the spelling in a way that a reader does not notice.
+fn invisible_variant(value: &str, disguise: u8) -> String {
     match disguise {
         // The iota below a letter becomes a letter of its own, and takes the marks after it along.
         // So they are composed first, as `canonicalize` does.
@@ -416,7 +416,7 @@ proptest! {
             // Only the part before the @ is disguised. In domains, `ß` and `ss` are different.
             let (local, domain) = value.rsplit_once('@').filter(|_| kind == Email).unwrap_or((&value, ""));
             let at = if kind == Email { "@" } else { "" };
-            let typed = format!("{}{at}{domain}", disguised(local, disguise));
+            let typed = format!("{}{at}{domain}", invisible_variant(local, disguise));
             prop_assume!(typed.len() <= IDENTIFIER_BYTES_MAX);
             let again = canonicalize(kind, &typed, "", &config());
             prop_assert_eq!(again, Ok(canonical), "{:?} disguised as {}", value, disguise);

@@ -12,7 +12,7 @@ const NUMBERS: &str = include_str!("phones/numbers.tsv");
 
 /// One number in several spellings.
 #[derive(Debug, Clone, Copy)]
-struct Number {
+struct SampleNumber {
     region: &'static str,
     at_home: &'static str,
     abroad: &'static str,
@@ -20,12 +20,12 @@ struct Number {
     e164: &'static str,
 }
 
-fn numbers() -> Vec<Number> {
+fn numbers() -> Vec<SampleNumber> {
     let rows = NUMBERS.lines().filter(|line| !line.starts_with('#'));
     rows.map(|line| {
         let [region, at_home, abroad, from_abroad, e164] =
             line.split('\t').collect::<Vec<_>>().try_into().unwrap();
-        Number {
+        SampleNumber {
             region,
             at_home,
             abroad,
@@ -36,7 +36,7 @@ fn numbers() -> Vec<Number> {
     .collect()
 }
 
-fn read(value: &str, region: &str) -> Result<String, String> {
+fn canonical_phone(value: &str, region: &str) -> Result<String, String> {
     let config = RealmConfig {
         default_phone_region: region.into(),
         ..RealmConfig::default()
@@ -56,7 +56,7 @@ fn a_number_typed_at_home_abroad_and_with_its_country_code_is_one() {
             (number.e164, number.abroad),
             (number.e164, ""),
         ] {
-            let found = read(typed, region);
+            let found = canonical_phone(typed, region);
             if found.as_deref() != Ok(number.e164) {
                 wrong.push(format!("{typed} in {region}: {found:?}, not {}", number.e164));
             }
@@ -67,7 +67,8 @@ fn a_number_typed_at_home_abroad_and_with_its_country_code_is_one() {
     assert!(regions.len() > 240, "{}", regions.len());
 }
 
-/// The rules of release 0.1.0 rejected each of these, or misread it as another person's number.
+/// The rules of release 0.1.0 rejected each of these numbers, or misread it as another person's
+/// number.
 #[test]
 fn numbers_that_were_once_taken_for_others() {
     for (region, typed, e164) in [
@@ -93,7 +94,11 @@ fn numbers_that_were_once_taken_for_others() {
         ("", "+44 7612 652064", "+447612652064"),
         ("GB", "07612 652064", "+447612652064"),
     ] {
-        assert_eq!(read(typed, region).as_deref(), Ok(e164), "{typed} in {region:?}");
+        assert_eq!(
+            canonical_phone(typed, region).as_deref(),
+            Ok(e164),
+            "{typed} in {region:?}"
+        );
     }
 }
 
@@ -116,7 +121,11 @@ fn only_what_a_person_sees_counts() {
         "+๔๙๓๐๒๓๑๒๕๐๑๘",
         "+၄၉၃၀၂၃၁၂၅၀၁၈",
     ] {
-        assert_eq!(read(typed, "").as_deref(), Ok("+493023125018"), "{typed:?}");
+        assert_eq!(
+            canonical_phone(typed, "").as_deref(),
+            Ok("+493023125018"),
+            "{typed:?}"
+        );
     }
     for refused in [
         "\u{202e}+49 30 23125 018",
@@ -127,10 +136,10 @@ fn only_what_a_person_sees_counts() {
         "tel:+493023125018",
         "+1-800-FLOWERS",
     ] {
-        assert!(read(refused, "DE").is_err(), "{refused:?}");
+        assert!(canonical_phone(refused, "DE").is_err(), "{refused:?}");
     }
     for (short, region) in [("112", "DE"), ("911", "US"), ("999", "GB"), ("100", "IN")] {
-        assert!(read(short, region).is_err(), "{short} in {region}");
+        assert!(canonical_phone(short, region).is_err(), "{short} in {region}");
     }
 }
 
@@ -149,14 +158,18 @@ fn surplus_digits_do_not_make_another_number() {
         // A trunk prefix that is no longer used.
         ("CZ", "0601 123 456"),
     ] {
-        assert!(read(typed, region).is_err(), "{typed} in {region:?}");
+        assert!(canonical_phone(typed, region).is_err(), "{typed} in {region:?}");
     }
     for (region, typed, e164) in [
         ("CH", "044 668 18 08", "+41446681808"),
         ("CH", "0860 44 668 18 08", "+41860446681808"),
         ("CZ", "601 123 456", "+420601123456"),
     ] {
-        assert_eq!(read(typed, region).as_deref(), Ok(e164), "{typed} in {region}");
+        assert_eq!(
+            canonical_phone(typed, region).as_deref(),
+            Ok(e164),
+            "{typed} in {region}"
+        );
     }
 }
 
@@ -181,7 +194,7 @@ proptest! {
                 format!("{}{sign}", digit.unwrap_or(c))
             })
             .collect();
-        prop_assert_eq!(read(&typed, number.region), Ok(number.e164.to_owned()), "{}", typed);
+        prop_assert_eq!(canonical_phone(&typed, number.region), Ok(number.e164.to_owned()), "{}", typed);
     }
 
     /// A number in a range that is missing in the table still has only one canonical form.
@@ -190,9 +203,9 @@ proptest! {
         region in select(numbers().iter().map(|number| number.region).collect::<Vec<_>>()),
         typed in "[+]?[0-9]{4,17}",
     ) {
-        if let Ok(text) = read(&typed, region) {
-            prop_assert_eq!(read(&text, ""), Ok(text.clone()));
-            prop_assert_eq!(read(&text, region), Ok(text));
+        if let Ok(text) = canonical_phone(&typed, region) {
+            prop_assert_eq!(canonical_phone(&text, ""), Ok(text.clone()));
+            prop_assert_eq!(canonical_phone(&text, region), Ok(text));
         }
     }
 }

@@ -20,15 +20,15 @@ const IDENTIFIERS: [(IdentifierKind, [&str; 2]); 7] = [
     (IdentifierKind::Username, ["bob", "ＢＯＢ"]),
 ];
 const HOUR_MS: u64 = 3_600_000;
-const START: Millis = Millis(1_800_000_000_000);
+const START_TIME: Millis = Millis(1_800_000_000_000);
 
 #[derive(Debug, Clone)]
-struct Step {
+struct RandomRequest {
     account: &'static str,
     operation: Operation,
     /// One of a few request ids, so that ids are reused.
     request: u8,
-    /// How many plans ago the rows were read.
+    /// How many plans old the rows are that the request is evaluated on.
     stale: usize,
     wait_hours: u64,
 }
@@ -177,7 +177,7 @@ fn purpose_of_code(number: u8) -> CodePurpose {
 }
 
 fn seed_of_code(number: u8) -> Secret<RequestId> {
-    Secret(RequestId::from_parts(START, [number; 10]))
+    Secret(RequestId::from_parts(START_TIME, [number; 10]))
 }
 
 fn credential() -> impl Strategy<Value = NewCredential> {
@@ -240,8 +240,8 @@ fn credential_operation() -> impl Strategy<Value = Operation> {
     ]
 }
 
-/// Checks that exactly those revisions are kept that holds name.
-fn check_held(view: &MemoryView) {
+/// Checks that the stored revisions are exactly those that legal holds refer to.
+fn check_held_revisions(view: &MemoryView) {
     let named = view.accounts().flat_map(|account| {
         let revisions = account.legal_holds.iter().filter_map(|hold| hold.kept_revision);
         revisions.map(|revision| (&account.id, revision))
@@ -254,8 +254,8 @@ fn check_held(view: &MemoryView) {
 fn restore((skip_existing, account, purged, purge_hour): (bool, NewAccount, Option<bool>, u64)) -> Operation {
     let purged_account = purged == Some(true);
     let deletion = purged.map(|purged| Deletion {
-        request_time: START.minus(HOUR_MS),
-        purge_time: START.plus(if purged { 0 } else { purge_hour * HOUR_MS }),
+        request_time: START_TIME.minus(HOUR_MS),
+        purge_time: START_TIME.plus(if purged { 0 } else { purge_hour * HOUR_MS }),
         purged,
     });
     Operation::Restore {
@@ -266,18 +266,18 @@ fn restore((skip_existing, account, purged, purge_hour): (bool, NewAccount, Opti
             account
         },
         past: Past {
-            create_time: Some(START.minus(100 * HOUR_MS)),
+            create_time: Some(START_TIME.minus(100 * HOUR_MS)),
             deletion,
             ..Past::default()
         },
     }
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn random_request() -> impl Strategy<Value = RandomRequest> {
     let stale = prop_oneof![4 => Just(0_usize), 1 => 1..4_usize];
     let wait = prop_oneof![3 => Just(0), 1 => 1..40_u64];
     (select(&ACCOUNTS[..]), operation(), any::<u8>(), stale, wait).prop_map(
-        |(account, operation, request, stale, wait_hours)| Step {
+        |(account, operation, request, stale, wait_hours)| RandomRequest {
             account,
             operation,
             request: request % 64,
@@ -292,7 +292,7 @@ proptest! {
 
     #[test]
     fn rules_hold(
-        steps in proptest::collection::vec(step(), 1..60),
+        steps in proptest::collection::vec(random_request(), 1..60),
         quarantine_hours in select(vec![0, 20, 100]),
         displace_unverified: bool,
         pick in any::<Index>(),
@@ -313,7 +313,7 @@ proptest! {
 }
 
 /// An account other than the request's own can only lose identifiers.
-fn check_loss(old: &Account, new: &Account) {
+fn check_only_identifiers_lost(old: &Account, new: &Account) {
     let names = |account: &Account| -> BTreeSet<Vec<u8>> {
         let listed = account.identifiers.iter();
         listed
@@ -330,7 +330,7 @@ fn check_loss(old: &Account, new: &Account) {
         identifiers: Vec::new(),
         legal_holds: account.legal_holds.iter().map(placed).collect(),
         revision: 0,
-        update_time: START,
+        update_time: START_TIME,
         ..account.clone()
     };
     assert_eq!(rest(new), rest(old));
@@ -338,7 +338,7 @@ fn check_loss(old: &Account, new: &Account) {
 
 /// As long as a merge can be undone, data of the merged account is stored beside the survivor, and
 /// a deadline says when it is deleted. If the survivor is purged, the data is deleted with it.
-fn check_remains(view: &MemoryView) {
+fn check_undo_data(view: &MemoryView) {
     let left: BTreeSet<(&AccountId, &AccountId)> = view
         .merges()
         .flat_map(|(survivor, remains)| remains.iter().map(move |one| (survivor, &one.account.id)))
@@ -361,7 +361,7 @@ fn check_remains(view: &MemoryView) {
     }
 }
 
-/// What has happened so far. The next plan is checked against it.
+/// The states and requests so far. The next plan is checked against them.
 struct History {
     realm: Realm,
     /// The rows after each plan. The last entry is the current state.
@@ -377,7 +377,7 @@ struct History {
 impl History {
     fn new(config: RealmConfig) -> Self {
         let mut view = MemoryView::default();
-        view.tick(START);
+        view.tick(START_TIME);
         History {
             realm: Realm {
                 id: RealmId::default_realm(),
@@ -392,21 +392,21 @@ impl History {
                 code_generation: 0,
             },
             views: vec![view],
-            wall: START,
+            wall: START_TIME,
             effects: BTreeMap::new(),
             applied: Vec::new(),
             resting: BTreeMap::new(),
         }
     }
 
-    fn now(&self) -> &MemoryView {
+    fn current_view(&self) -> &MemoryView {
         self.views.last().expect("there is always a present")
     }
 
-    fn run(&mut self, step: Step) {
+    fn run(&mut self, step: RandomRequest) {
         self.wall = self.wall.plus(step.wait_hours * HOUR_MS);
         let account = AccountId::new(step.account).unwrap();
-        let request_id = RequestId::from_parts(START, [step.request; 10]);
+        let request_id = RequestId::from_parts(START_TIME, [step.request; 10]);
         let (operation, request_id) = match step.operation {
             Operation::Purge { .. } => {
                 let deadline = self.deadline(&account, DueAction::PurgeAccount);
@@ -449,7 +449,7 @@ impl History {
             );
             return;
         };
-        let mut after = self.now().clone();
+        let mut after = self.current_view().clone();
         let applied = after.apply(&plan, self.wall);
         if applied.is_ok() {
             self.check_step(&request, &plan, &after);
@@ -461,13 +461,13 @@ impl History {
             );
         }
         self.views.push(after);
-        self.check_rows();
+        self.check_invariants();
     }
 
     /// The account's deadline for this action, or now if there is none.
     fn deadline(&self, account: &AccountId, action: DueAction) -> Millis {
         let is_it = |due: &&DueKey| due.subject == *account && due.action == action;
-        let due = self.now().deadlines().find(is_it);
+        let due = self.current_view().deadlines().find(is_it);
         due.map_or(self.wall, |due| due.deadline)
     }
 
@@ -496,7 +496,7 @@ impl History {
             assert!(*effects <= ACCOUNTS.len() as u32);
             let key = RequestKey::of(request).unwrap();
             assert!(
-                !self.now().records().any(|(known, _)| *known == key),
+                !self.current_view().records().any(|(known, _)| *known == key),
                 "a request ran twice"
             );
             assert!(
@@ -507,7 +507,7 @@ impl History {
         }
         let latched: BTreeSet<RowKey> = latch_keys(request, &self.realm.config).into_iter().collect();
         assert!(latched.contains(&RowKey::Account(request.account.clone())));
-        let before = self.now();
+        let before = self.current_view();
         for old in before.accounts() {
             let new = after
                 .accounts()
@@ -529,7 +529,7 @@ impl History {
             let is_merge = matches!(event.kind, ChangeKind::Merged | ChangeKind::MergeUndone);
             assert_eq!(event.other_account.is_some(), is_merge);
             if new.id != request.account && !is_merge {
-                check_loss(old, new);
+                check_only_identifiers_lost(old, new);
             }
             if old.state() == AccountState::Deleted {
                 assert_eq!(event.kind, ChangeKind::IdentifierReleased);
@@ -562,9 +562,9 @@ impl History {
         }
     }
 
-    /// Checks what must be true of the rows at any moment.
-    fn check_rows(&self) {
-        let view = self.now();
+    /// Checks the invariants of the current rows.
+    fn check_invariants(&self) {
+        let view = self.current_view();
         let mut listed: BTreeMap<Vec<u8>, (&AccountId, bool)> = BTreeMap::new();
         for account in view.accounts() {
             let mut primaries: BTreeMap<IdentifierKind, u32> = BTreeMap::new();
@@ -626,8 +626,8 @@ impl History {
             purges.chain(ends).collect(),
             "each deletion and each temporary restriction has its deadline, and no other is left"
         );
-        check_remains(view);
-        check_held(view);
+        check_undo_data(view);
+        check_held_revisions(view);
     }
 
     /// A retry of any recorded request gets the same outcome and proposes nothing.
@@ -641,7 +641,7 @@ impl History {
             return;
         }
         let (request, outcome) = with_id[pick.index(with_id.len())];
-        match self.evaluate(self.now(), request) {
+        match self.evaluate(self.current_view(), request) {
             Ok(Evaluation::Replay(record)) => assert_eq!(record.outcome, *outcome),
             other => panic!("a retry was not recognised: {other:?}"),
         }

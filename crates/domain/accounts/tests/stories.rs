@@ -7,7 +7,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::support::World;
+use crate::support::ScriptRunner;
 
 #[test]
 fn outcomes_are_those_in_the_scripts() {
@@ -21,7 +21,7 @@ fn outcomes_are_those_in_the_scripts() {
     let update = std::env::var_os("UPDATE_SCRIPTS").is_some();
     for path in paths {
         let script = fs::read_to_string(&path).unwrap();
-        let transcript = play(&script);
+        let transcript = run_script(&script);
         if update {
             fs::write(&path, transcript).unwrap();
         } else {
@@ -30,8 +30,8 @@ fn outcomes_are_those_in_the_scripts() {
     }
 }
 
-fn play(script: &str) -> String {
-    let mut world = World::new();
+fn run_script(script: &str) -> String {
+    let mut world = ScriptRunner::new();
     let mut transcript = String::new();
     // Indented lines are outcomes, which are generated again.
     for line in script.lines().filter(|line| !line.starts_with("    ")) {

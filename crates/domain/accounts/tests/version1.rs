@@ -11,17 +11,17 @@ use IdentifierKind::{Email, Phone, Username};
 
 const NOW: Millis = Millis(1_800_000_000_000);
 
-struct World {
+struct TestRealm {
     realm: Realm,
     view: MemoryView,
     requests: u8,
 }
 
-impl World {
+impl TestRealm {
     fn new(region: &str) -> Self {
         let mut view = MemoryView::default();
         view.tick(NOW);
-        World {
+        TestRealm {
             realm: Realm {
                 id: RealmId::default_realm(),
                 number: RealmNumber(1),
@@ -43,7 +43,7 @@ impl World {
     }
 
     /// Stores an account as release 0.1.0 did.
-    fn stored(&mut self, id: &str, kind: IdentifierKind, value: &str, canonical: &str) {
+    fn store_old_account(&mut self, id: &str, kind: IdentifierKind, value: &str, canonical: &str) {
         let id = AccountId::new(id).unwrap();
         let canonical = CanonicalIdentifier {
             kind,
@@ -153,7 +153,7 @@ impl World {
     }
 
     fn look_up(&self, kind: IdentifierKind, value: &str) -> Option<String> {
-        let typed = named(kind, value);
+        let typed = identifier_ref(kind, value);
         let recognized = normalize::recognize(&typed, &self.realm.config).ok()?;
         match look_up(&self.view, &self.view, &typed, &recognized, false, &self.realm).unwrap() {
             LookedUp::Found(account, matched) => {
@@ -185,7 +185,7 @@ fn new(kind: IdentifierKind, value: &str) -> NewIdentifier {
 }
 
 /// Restores an account whose identifiers have these spellings and old canonical forms.
-fn restored(kind: IdentifierKind, identifiers: &[(&str, &str)]) -> Operation {
+fn restore_operation(kind: IdentifierKind, identifiers: &[(&str, &str)]) -> Operation {
     let identifier = |(value, text): &(&str, &str)| NewIdentifier {
         canonical: Some(ExportedForm {
             text: (*text).into(),
@@ -203,7 +203,7 @@ fn restored(kind: IdentifierKind, identifiers: &[(&str, &str)]) -> Operation {
     }
 }
 
-fn named(kind: IdentifierKind, value: &str) -> IdentifierRef {
+fn identifier_ref(kind: IdentifierKind, value: &str) -> IdentifierRef {
     IdentifierRef {
         kind,
         issuer: String::new(),
@@ -268,8 +268,8 @@ fn owners_find_their_accounts_and_no_other_account_takes_their_identifiers() {
         (Email, "Ann@Example.com", "ann@example.com", &["ann@example.com"]),
     ];
     for (kind, typed, canonical, others) in stored {
-        let mut world = World::new("CH");
-        world.stored("ann", kind, typed, canonical);
+        let mut world = TestRealm::new("CH");
+        world.store_old_account("ann", kind, typed, canonical);
         for spelling in others.iter().chain([&typed]) {
             assert_eq!(
                 world.look_up(kind, spelling).as_deref(),
@@ -287,8 +287,8 @@ fn owners_find_their_accounts_and_no_other_account_takes_their_identifiers() {
 /// `011 49 1512 3456789`, typed in the USA, was stored as a number in Lower Saxony.
 #[test]
 fn a_number_that_was_taken_for_another_leads_to_its_owner_only() {
-    let mut world = World::new("US");
-    world.stored("ann", Phone, "011 49 1512 3456789", "+495123456789");
+    let mut world = TestRealm::new("US");
+    world.store_old_account("ann", Phone, "011 49 1512 3456789", "+495123456789");
     assert_eq!(
         world.look_up(Phone, "+49 5123 456789"),
         None,
@@ -303,7 +303,7 @@ fn a_number_that_was_taken_for_another_leads_to_its_owner_only() {
     let outcome = world.change(
         "ann",
         IdentifierChange::Replace {
-            old: named(Phone, "+495123456789"),
+            old: identifier_ref(Phone, "+495123456789"),
             new: new(Phone, "+49 1512 3456789"),
         },
     );
@@ -320,9 +320,9 @@ fn a_number_that_was_taken_for_another_leads_to_its_owner_only() {
 /// spelling that its owner has always used.
 #[test]
 fn two_old_accounts_with_one_identifier_stay_apart() {
-    let mut world = World::new("");
-    world.stored("ann", Username, "νικος", "νικος");
-    world.stored("bob", Username, "ΝΙΚΟΣ", "νικοσ");
+    let mut world = TestRealm::new("");
+    world.store_old_account("ann", Username, "νικος", "νικος");
+    world.store_old_account("bob", Username, "ΝΙΚΟΣ", "νικοσ");
     assert_eq!(world.look_up(Username, "νικος").as_deref(), Some("ann"));
     assert_eq!(world.look_up(Username, "ΝΙΚΟΣ").as_deref(), Some("bob"));
     assert!(is_taken(&world.create("cid", Username, "Νικοσ")));
@@ -333,11 +333,11 @@ fn two_old_accounts_with_one_identifier_stay_apart() {
 #[test]
 fn two_old_accounts_with_one_identifier_are_restored() {
     let old = [("ann", "νικος", "νικος"), ("bob", "ΝΙΚΟΣ", "νικοσ")];
-    let restore = |world: &mut World, (id, value, text): (&str, &str, &str)| {
-        world.run(id, restored(Username, &[(value, text)]))
+    let restore = |world: &mut TestRealm, (id, value, text): (&str, &str, &str)| {
+        world.run(id, restore_operation(Username, &[(value, text)]))
     };
     for order in [[0, 1], [1, 0]] {
-        let mut world = World::new("");
+        let mut world = TestRealm::new("");
         for at in order {
             let outcome = restore(&mut world, old[at]);
             assert!(matches!(outcome, Outcome::Done { .. }), "{outcome:?}");
@@ -348,7 +348,7 @@ fn two_old_accounts_with_one_identifier_are_restored() {
         }
     }
     for account in old {
-        let mut world = World::new("");
+        let mut world = TestRealm::new("");
         world.create("cid", Username, "Νικοσ");
         assert!(is_taken(&restore(&mut world, account)));
     }
@@ -363,8 +363,8 @@ fn an_identifier_in_an_old_and_in_todays_form_has_one_owner() {
         (Phone, "011 49 1512 3456789", "+495123456789", "+4915123456789"),
     ] {
         for restored_first in [true, false] {
-            let mut world = World::new("US");
-            let restore = world.plan("ann", restored(kind, &[(value, old)]));
+            let mut world = TestRealm::new("US");
+            let restore = world.plan("ann", restore_operation(kind, &[(value, old)]));
             let create = Operation::Create(NewAccount {
                 identifiers: vec![new(kind, todays)],
                 ..NewAccount::default()
@@ -390,8 +390,8 @@ fn an_identifier_in_an_old_and_in_todays_form_has_one_owner() {
 fn an_account_with_several_old_forms_of_one_identifier_is_restored() {
     let forms = [("علی", "علی"), ("على", "على"), ("علي", "علي")];
     for forms in [&forms[..], &forms[..2]] {
-        let mut world = World::new("");
-        let outcome = world.run("ann", restored(Username, forms));
+        let mut world = TestRealm::new("");
+        let outcome = world.run("ann", restore_operation(Username, forms));
         assert!(matches!(outcome, Outcome::Done { .. }), "{outcome:?}");
         for (value, _) in forms {
             assert_eq!(world.look_up(Username, value).as_deref(), Some("ann"), "{value}");
@@ -403,8 +403,8 @@ fn an_account_with_several_old_forms_of_one_identifier_is_restored() {
 /// The realm's region may have changed since the number was typed. The stored number stays.
 #[test]
 fn what_is_stored_is_not_read_again() {
-    let mut world = World::new("CH");
-    world.stored("ann", Phone, "044 555 01 02", "+41445550102");
+    let mut world = TestRealm::new("CH");
+    world.store_old_account("ann", Phone, "044 555 01 02", "+41445550102");
     world.create("eva", Phone, "044 555 01 03");
     world.realm.config.default_phone_region = "DE".into();
     for (id, value, e164) in [
@@ -425,7 +425,7 @@ fn what_is_stored_is_not_read_again() {
             let outcome = world.change(
                 id,
                 IdentifierChange::Replace {
-                    old: named(Phone, old),
+                    old: identifier_ref(Phone, old),
                     new: verified.clone(),
                 },
             );
@@ -472,7 +472,7 @@ fn a_number_that_was_read_in_a_wrong_region_can_be_corrected() {
         edit: Default::default(),
     };
     let replace = |old: &str, new| {
-        let old = named(Phone, old);
+        let old = identifier_ref(Phone, old);
         Operation::ChangeIdentifiers(ChangeIdentifiers {
             etag: None,
             changes: vec![IdentifierChange::Replace { old, new }],
@@ -491,7 +491,7 @@ fn a_number_that_was_read_in_a_wrong_region_can_be_corrected() {
         (upsert(new(Phone, TYPED)), "+43780006266"),
         (replace(TYPED, primary), "+43780006266"),
     ] {
-        let mut world = World::new("AT");
+        let mut world = TestRealm::new("AT");
         world.create("ann", Phone, TYPED);
         assert_eq!(world.identifier("ann").canonical.text, "+43780006266");
         world.realm.config.default_phone_region = "CH".into();
@@ -505,8 +505,8 @@ fn a_number_that_was_read_in_a_wrong_region_can_be_corrected() {
 /// The command line sends back what it has read when it marks a number as verified.
 #[test]
 fn a_misread_number_stays_when_it_is_sent_back() {
-    let mut world = World::new("US");
-    world.stored("ann", Phone, "011 49 1512 3456789", "+495123456789");
+    let mut world = TestRealm::new("US");
+    world.store_old_account("ann", Phone, "011 49 1512 3456789", "+495123456789");
     let verified = NewIdentifier {
         verification: Some(NewVerification::Verified {
             method: "operator".into(),
@@ -521,7 +521,7 @@ fn a_misread_number_stays_when_it_is_sent_back() {
     let outcome = world.change(
         "ann",
         IdentifierChange::Replace {
-            old: named(Phone, "+495123456789"),
+            old: identifier_ref(Phone, "+495123456789"),
             new: verified,
         },
     );
@@ -568,7 +568,7 @@ fn an_exported_canonical_value_counts_if_the_spelling_can_mean_it() {
         (Email, "new@example.com", "old@example.com", 2, "new@example.com"),
         (Phone, "+41 44 555 01 03", "+41445550102", 2, "+41445550103"),
     ] {
-        let mut world = World::new("DE");
+        let mut world = TestRealm::new("DE");
         let account = NewAccount {
             identifiers: vec![exported(kind, value, text, normalizer)],
             ..NewAccount::default()
@@ -581,7 +581,7 @@ fn an_exported_canonical_value_counts_if_the_spelling_can_mean_it() {
 
 #[test]
 fn an_exported_number_that_the_spelling_cannot_mean_is_refused() {
-    let world = World::new("DE");
+    let world = TestRealm::new("DE");
     let ctx = Context {
         realm: &world.realm,
         now: NOW,
@@ -623,12 +623,12 @@ fn an_exported_number_that_the_spelling_cannot_mean_is_refused() {
 /// a restored account. From then on, no other account can take that identifier.
 #[test]
 fn a_restored_identifier_makes_a_new_realm_look_for_old_forms() {
-    let mut world = World::new("");
+    let mut world = TestRealm::new("");
     world.realm.oldest_normalizer = normalize::NORMALIZER_VERSION;
     world.create("eva", Email, "eva@example.com");
     let plan = world.plan(
         "ann",
-        restored(Email, &[("ａｎｎ@example.com", "ａｎｎ@example.com")]),
+        restore_operation(Email, &[("ａｎｎ@example.com", "ａｎｎ@example.com")]),
     );
     world.view.apply(&plan, NOW).unwrap();
     let written = plan.writes.iter().find_map(|(_, row)| match row {
@@ -644,7 +644,7 @@ fn a_restored_identifier_makes_a_new_realm_look_for_old_forms() {
     // The realm is written only once.
     let plan = world.plan(
         "cid",
-        restored(Email, &[("ｃｉｄ@example.com", "ｃｉｄ@example.com")]),
+        restore_operation(Email, &[("ｃｉｄ@example.com", "ｃｉｄ@example.com")]),
     );
     let realms = plan
         .writes

@@ -1,4 +1,4 @@
-//! Applying one command.
+//! Applies one committed command to the state machine.
 
 mod evaluated;
 
@@ -79,7 +79,7 @@ pub fn apply<T: Tables>(
     }
     let reply = if command.epoch == state.epoch {
         match &command.body {
-            Body::Mutate(mutation) => mutate(state, tables, index, stamp, mutation)?,
+            Body::Mutate(mutation) => apply_mutation(state, tables, index, stamp, mutation)?,
             Body::Tick => Reply::Applied { stamp },
             Body::ExpireRequests { before, first, last } => {
                 expire_requests(state, tables, *before, *first, *last);
@@ -104,7 +104,7 @@ pub fn apply<T: Tables>(
                 ..
             } => {
                 state.request_floor = state.request_floor.min(*request_floor);
-                mutate(state, tables, index, stamp, record)?
+                apply_mutation(state, tables, index, stamp, record)?
             }
             // A sequenced command computes its own stamps and digest.
             Body::Sequenced(sequenced) => return apply_sequenced(state, tables, index, sequenced),
@@ -127,11 +127,11 @@ fn apply_sequenced<T: Tables>(
     if !is_expected && !planted!("entry-applied-without-its-predecessor") {
         reached!("machine.predecessor-missing");
         // The base digest is the only guard. The state is left unchanged, so that another command
-        // that was evaluated on it is still valid.
+        // that was evaluated on this state is still valid.
         return Ok(Reply::GuardFailed { guard: 0 });
     }
     if is_expected && !sequenced.evaluated.is_empty() {
-        evaluated::check(sequenced, state, tables)?;
+        evaluated::verify_rows(sequenced, state, tables)?;
     }
     let changes = sequenced.write(state.shard, tables, index)?;
     state.extra_changes += u64::from(changes.saturating_sub(1));
@@ -143,7 +143,7 @@ fn apply_sequenced<T: Tables>(
 }
 
 /// Checks a mutation's guards, and writes its rows with this stamp if all of them hold.
-fn mutate<T: Tables>(
+fn apply_mutation<T: Tables>(
     state: &State,
     tables: &mut T,
     index: u64,

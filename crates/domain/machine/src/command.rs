@@ -19,12 +19,13 @@ pub struct Command {
     /// The era of the log clock as the proposer saw it. If the log clock has been set back since,
     /// `wall` is ignored.
     pub era: Era,
-    /// What to do.
+    /// The action of the command.
     pub body: Body,
 }
 
 impl Command {
-    /// The stamp after `last` that this command gets, unless it has stamps of its own.
+    /// The stamp that this command gets if the previous stamp is `last`. A sequenced command has
+    /// stamps of its own.
     pub fn stamp_after(&self, last: Stamp) -> Stamp {
         match self.body {
             _ if self.era != last.era() => last.next(Millis(0)),
@@ -67,7 +68,8 @@ pub enum Body {
     SetClock {
         /// The new era.
         era: Era,
-        /// The request floor is lowered to this time, if it is currently later.
+        /// The oldest accepted creation time of a request id (the *request floor*) is lowered to
+        /// this time, if it is currently later.
         request_floor: Millis,
         /// Writes the row that records the correction. It has no guards.
         record: Mutation,
@@ -75,7 +77,7 @@ pub enum Body {
 }
 
 impl Body {
-    /// The feature level that all replicas must support before this is proposed.
+    /// The feature level that all replicas must support before this command is proposed.
     pub fn level(&self) -> u32 {
         match self {
             Body::Mutate(_)

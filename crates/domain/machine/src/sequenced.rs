@@ -75,16 +75,16 @@ pub type SequencedRow = (Family, Bytes, Option<Bytes>);
 /// Takes the next row. `None`: the bytes are not what [`add_row`] writes.
 fn next_row(rows: &mut Bytes) -> Option<SequencedRow> {
     let family = Family::from_u8(rows.try_get_u8().ok()?)?;
-    let key = next_part(rows)?;
+    let key = next_field(rows)?;
     let value = match rows.try_get_u8().ok()? {
         0 => None,
-        1 => Some(next_part(rows)?),
+        1 => Some(next_field(rows)?),
         _ => return None,
     };
     Some((family, key, value))
 }
 
-fn next_part(rows: &mut Bytes) -> Option<Bytes> {
+fn next_field(rows: &mut Bytes) -> Option<Bytes> {
     let length = rows.try_get_u32().ok()? as usize;
     (length <= rows.len()).then(|| rows.split_to(length))
 }

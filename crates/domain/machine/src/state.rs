@@ -11,7 +11,7 @@ use crate::{Body, Command};
 pub struct State {
     /// The shard.
     pub shard: ShardId,
-    /// The stamp of the last command, which is the log clock.
+    /// The stamp of the last command. Its time is the log clock.
     pub stamp: Stamp,
     /// The shard's epoch.
     pub epoch: ShardEpoch,
@@ -35,12 +35,12 @@ pub struct State {
 #[error("the shard's saved state is damaged or from a newer release")]
 pub struct CorruptState;
 
-/// The format of a shard in which each entry has at most one change. It lacks
+/// The storage format of the state while each entry has at most one change. It lacks
 /// [`State::extra_changes`].
 const FORMAT: u8 = 1;
 const LEN: usize = 1 + 4 + 8 + 8 + 4 + 8 + 8 + 16;
-/// The format that is used from the first entry with many changes on. Older releases can read
-/// neither that entry nor this format.
+/// The storage format that is used from the first entry with many changes on. Older releases can
+/// read neither that entry nor this format.
 const FORMAT_WITH_EXTRA: u8 = 2;
 const LEN_WITH_EXTRA: usize = LEN + 8;
 
@@ -103,24 +103,24 @@ impl State {
         let extra_changes = match bytes.first() {
             Some(&FORMAT) if bytes.len() == LEN => 0,
             Some(&FORMAT_WITH_EXTRA) if bytes.len() == LEN_WITH_EXTRA => {
-                u64::from_be_bytes(array(&bytes[LEN..]))
+                u64::from_be_bytes(to_array(&bytes[LEN..]))
             }
             _ => return Err(CorruptState),
         };
         Ok(State {
-            shard: ShardId(u32::from_be_bytes(array(&bytes[1..5]))),
-            stamp: Stamp(u64::from_be_bytes(array(&bytes[5..13]))),
-            epoch: ShardEpoch(u64::from_be_bytes(array(&bytes[13..21]))),
-            feature_level: u32::from_be_bytes(array(&bytes[21..25])),
-            request_floor: Millis(u64::from_be_bytes(array(&bytes[25..33]))),
-            change_floor: u64::from_be_bytes(array(&bytes[33..41])),
-            digest: array(&bytes[41..57]),
+            shard: ShardId(u32::from_be_bytes(to_array(&bytes[1..5]))),
+            stamp: Stamp(u64::from_be_bytes(to_array(&bytes[5..13]))),
+            epoch: ShardEpoch(u64::from_be_bytes(to_array(&bytes[13..21]))),
+            feature_level: u32::from_be_bytes(to_array(&bytes[21..25])),
+            request_floor: Millis(u64::from_be_bytes(to_array(&bytes[25..33]))),
+            change_floor: u64::from_be_bytes(to_array(&bytes[33..41])),
+            digest: to_array(&bytes[41..57]),
             extra_changes,
         })
     }
 }
 
-fn array<const N: usize>(slice: &[u8]) -> [u8; N] {
+fn to_array<const N: usize>(slice: &[u8]) -> [u8; N] {
     let mut out = [0; N];
     out.copy_from_slice(slice);
     out

@@ -18,9 +18,9 @@ use holdfast_machine::{
 use holdfast_types::{Bucket, Family, Millis, ShardEpoch, ShardId, Stamp};
 
 #[derive(Default, Clone, PartialEq, Debug)]
-struct Memory(BTreeMap<(Family, Vec<u8>), Bytes>);
+struct MemoryTables(BTreeMap<(Family, Vec<u8>), Bytes>);
 
-impl Tables for Memory {
+impl Tables for MemoryTables {
     type Error = Infallible;
 
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Infallible> {
@@ -44,7 +44,7 @@ impl Tables for Memory {
 /// A replica: its state, its rows, and the transcript so far.
 struct Replica {
     state: State,
-    tables: Memory,
+    tables: MemoryTables,
     index: u64,
     transcript: String,
 }
@@ -53,7 +53,7 @@ impl Replica {
     fn new() -> Self {
         Replica {
             state: State::new(ShardId(1)),
-            tables: Memory::default(),
+            tables: MemoryTables::default(),
             index: 0,
             transcript: String::new(),
         }
@@ -181,7 +181,7 @@ fn guard(family: Family, key: &str, expect: Expect) -> Guard {
 }
 
 /// A request record with the key layout of the storage schema.
-fn record(bucket: u16, birth: u64) -> Write {
+fn request_record(bucket: u16, birth: u64) -> Write {
     let mut key = layout::request_birth_key(Bucket(bucket), Millis(birth)).to_vec();
     key.extend_from_slice(b"rest of the id");
     Write::Put {
@@ -199,7 +199,7 @@ fn writes(writes: Vec<Write>) -> Mutation {
     }
 }
 
-fn guarded(guards: Vec<Guard>, writes: Vec<Write>) -> Body {
+fn guarded_write(guards: Vec<Guard>, writes: Vec<Write>) -> Body {
     Body::Mutate(Mutation {
         guards,
         writes,
@@ -207,7 +207,7 @@ fn guarded(guards: Vec<Guard>, writes: Vec<Write>) -> Body {
     })
 }
 
-fn born(birth: u64, writes: Vec<Write>) -> Body {
+fn request_born_at(birth: u64, writes: Vec<Write>) -> Body {
     Body::Mutate(Mutation {
         request_birth: Some(Millis(birth)),
         writes,
@@ -254,7 +254,7 @@ fn guards_and_stamps(replica: &mut Replica) {
             guard(account, "ann", Expect::Absent),
             guard(claim, "email", Expect::Absent),
         ],
-        writes: vec![put(account, "ann", "Ann"), email, record(5, 900)],
+        writes: vec![put(account, "ann", "Ann"), email, request_record(5, 900)],
         events: vec![bytes("created"), bytes("claimed")],
     };
     replica.apply("create ann with her email", 1_000, Body::Mutate(create));
@@ -268,7 +268,7 @@ fn guards_and_stamps(replica: &mut Replica) {
         writes: vec![
             put(claim, "other", "ann's"),
             put(account, "ann", "Imposter"),
-            record(5, 950),
+            request_record(5, 950),
         ],
         events: vec![bytes("created")],
         ..Mutation::default()
@@ -279,7 +279,7 @@ fn guards_and_stamps(replica: &mut Replica) {
     // still rise.
     let read = replica.stamp_of(account, "ann");
     let rename = |key: &str, name: &str| {
-        guarded(
+        guarded_write(
             vec![guard(account, key, Expect::Stamp(read))],
             vec![put(account, key, name)],
         )
@@ -299,12 +299,12 @@ fn guards_and_stamps(replica: &mut Replica) {
     // Delete and recreate a row with the same body in the same millisecond. A guard on the first
     // stamp fails.
     let read = replica.stamp_of(claim, "email");
-    let give_up = guarded(
+    let give_up = guarded_write(
         vec![guard(claim, "email", Expect::Stamp(read))],
         vec![delete(claim, "email")],
     );
     replica.apply("delete the claim", 1_004, give_up.clone());
-    let recreate = guarded(
+    let recreate = guarded_write(
         vec![guard(claim, "email", Expect::Absent)],
         vec![put(claim, "email", "ann's")],
     );
@@ -321,7 +321,11 @@ fn expiry_of_requests(replica: &mut Replica) {
     // Expiry deletes the records of old requests, only in the buckets that the command names. But
     // it refuses old requests in all buckets at once.
     for (bucket, birth) in [(4, 5_000), (5, 5_999), (5, 6_000), (6, 5_000)] {
-        replica.apply("a request runs", 5_001, born(birth, vec![record(bucket, birth)]));
+        replica.apply(
+            "a request runs",
+            5_001,
+            request_born_at(birth, vec![request_record(bucket, birth)]),
+        );
     }
     let expire = |before, first, last| Body::ExpireRequests {
         before: Millis(before),
@@ -334,8 +338,16 @@ fn expiry_of_requests(replica: &mut Replica) {
         expire(6_000, 4, 5),
     );
     let late = || vec![put(Family::Account, "late", "Late")];
-    replica.apply("a request born before the floor", 9_001, born(5_999, late()));
-    replica.apply("a request born at the floor", 9_002, born(6_000, late()));
+    replica.apply(
+        "a request born before the floor",
+        9_001,
+        request_born_at(5_999, late()),
+    );
+    replica.apply(
+        "a request born at the floor",
+        9_002,
+        request_born_at(6_000, late()),
+    );
     replica.apply(
         "a mutation without a request",
         9_003,
@@ -352,7 +364,7 @@ fn expiry_of_requests(replica: &mut Replica) {
     replica.apply(
         "a request born before the floor, still",
         9_005,
-        born(5_999, late()),
+        request_born_at(5_999, late()),
     );
 }
 
@@ -411,16 +423,21 @@ fn an_unknown_feature_level_stops_the_node() {
         wall: Millis(1),
         body,
     };
-    let result = apply(&mut State::new(ShardId(1)), &mut Memory::default(), 1, &command);
+    let result = apply(
+        &mut State::new(ShardId(1)),
+        &mut MemoryTables::default(),
+        1,
+        &command,
+    );
     assert!(matches!(result, Err(ApplyError::FeatureLevel { level }) if level == FEATURE_LEVEL + 1));
 }
 
 /// A damaged row stops the node. It does not count as a failed guard.
 #[test]
 fn a_damaged_row_stops_the_node() {
-    let mut tables = Memory::default();
+    let mut tables = MemoryTables::default();
     tables.put(Family::Account, bytes("ann"), bytes("no envelope"));
-    let body = guarded(
+    let body = guarded_write(
         vec![guard(Family::Account, "ann", Expect::Stamp(Stamp(1)))],
         vec![],
     );
@@ -435,7 +452,7 @@ fn a_damaged_row_stops_the_node() {
 }
 
 /// Two replicas that apply the same entries have the same digest. If any part of an entry differs,
-/// so does the digest.
+/// the digest differs too.
 #[test]
 fn digests_agree_and_differ() {
     let run = |mutation: &Mutation, wall: u64| {
@@ -481,8 +498,8 @@ fn digests_agree_and_differ() {
     }
 }
 
-/// A sequenced command is valid on one state only. If the command before it has had no effect, or
-/// another one came in between, it has none either.
+/// A sequenced command is valid on one state only. It has no effect if the command before it had
+/// none, or if another command came in between.
 #[test]
 fn a_sequenced_command_needs_the_one_before() {
     let on = |base, key: &str| {
@@ -501,7 +518,7 @@ fn a_sequenced_command_needs_the_one_before() {
     let [first, second] = [first, second].map(Body::Sequenced);
 
     let run = |commands: &[&Body]| {
-        let (mut state, mut tables) = (State::new(ShardId(1)), Memory::default());
+        let (mut state, mut tables) = (State::new(ShardId(1)), MemoryTables::default());
         let mut replies = Vec::new();
         for (index, body) in (1..).zip(commands) {
             let command = Command {
@@ -529,9 +546,9 @@ fn a_sequenced_command_needs_the_one_before() {
     assert_eq!((replies, rows), (vec![true, true, false], 2));
 }
 
-/// The first command of a shard, with the changes that it is made of. Both store the same row.
-/// `found` is what the second change has read there.
-fn checked(found: Expect, last: &str) -> Command {
+/// Builds a shard's first command from two changes that store the same row. `found` is the state of
+/// that row as the second change has read it.
+fn evaluated_command(found: Expect, last: &str) -> Command {
     let (first, second) = (Stamp(7 << 16), Stamp(8 << 16));
     let change = |stamp, expect, value| Evaluated {
         stamp,
@@ -563,18 +580,24 @@ fn checked(found: Expect, last: &str) -> Command {
 
 #[test]
 fn a_change_of_a_sequenced_command_sees_the_one_before() {
-    let command = checked(Expect::Stamp(Stamp(7 << 16)), "two");
-    let reply = apply(&mut State::new(ShardId(1)), &mut Memory::default(), 1, &command).unwrap();
+    let command = evaluated_command(Expect::Stamp(Stamp(7 << 16)), "two");
+    let reply = apply(
+        &mut State::new(ShardId(1)),
+        &mut MemoryTables::default(),
+        1,
+        &command,
+    )
+    .unwrap();
     assert!(matches!(reply, Reply::Applied { .. }));
 }
 
 #[test]
 #[should_panic(expected = "was evaluated on other rows")]
 fn a_change_that_was_evaluated_on_other_rows_is_noticed() {
-    let command = checked(Expect::Absent, "two");
+    let command = evaluated_command(Expect::Absent, "two");
     drop(apply(
         &mut State::new(ShardId(1)),
-        &mut Memory::default(),
+        &mut MemoryTables::default(),
         1,
         &command,
     ));
@@ -583,10 +606,10 @@ fn a_change_that_was_evaluated_on_other_rows_is_noticed() {
 #[test]
 #[should_panic(expected = "are not those of its changes")]
 fn rows_that_no_change_has_written_are_noticed() {
-    let command = checked(Expect::Stamp(Stamp(7 << 16)), "three");
+    let command = evaluated_command(Expect::Stamp(Stamp(7 << 16)), "three");
     drop(apply(
         &mut State::new(ShardId(1)),
-        &mut Memory::default(),
+        &mut MemoryTables::default(),
         1,
         &command,
     ));

@@ -23,8 +23,7 @@ pub enum Role {
     Login,
     /// May do everything.
     Operator,
-    /// May do nothing. A rule with only this role keeps the default rule for other callers from
-    /// applying.
+    /// May do nothing. It exempts a caller from the default rule (`*`).
     None,
     /// Combined with other roles: migrates accounts in or out, including their secrets.
     Mover,
@@ -59,15 +58,15 @@ impl Role {
 /// The caller's name in the rule that applies to all callers without a rule of their own.
 pub const OTHER_CALLERS: &str = "*";
 
-/// Maximum number of rules of a cluster. All of them are in one row, which every node keeps in
+/// Maximum number of access rules of a cluster. All rules are in one row, which every node keeps in
 /// memory.
 pub const ACCESS_RULES_MAX: usize = 1_000;
 
 /// Maximum number of revoked certificates. They are in the same row as the rules.
 pub const REVOKED_CERTIFICATES_MAX: usize = 10_000;
 
-/// Maximum length of a serial number that someone types. RFC 5280 allows 40 digits, but some CAs
-/// use more.
+/// Maximum length of a serial number in a request. RFC 5280 allows 40 digits, but some CAs use
+/// more.
 const SERIAL_DIGITS_MAX: usize = 128;
 
 /// The serial number of a certificate: pairs of hexadecimal digits in lower case, without leading
@@ -76,7 +75,7 @@ const SERIAL_DIGITS_MAX: usize = 128;
 pub struct SerialNumber(String);
 
 impl SerialNumber {
-    /// The number with these bytes, the most significant first.
+    /// The serial number with these big-endian bytes.
     pub fn from_bytes(bytes: &[u8]) -> Self {
         Self::from_digits(&hex::encode(bytes))
     }
@@ -102,7 +101,7 @@ impl SerialNumber {
         SerialNumber(format!("{digits:0>width$}"))
     }
 
-    /// The digits.
+    /// The hexadecimal digits.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -132,7 +131,7 @@ pub struct AccessRules {
     pub stopped: BTreeMap<String, Millis>,
 }
 
-/// A change of the rules.
+/// A change of the access rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AccessChange {
     /// Replaces these rules: for all realms, and for individual realms. A rule without roles is
@@ -142,7 +141,7 @@ pub enum AccessChange {
     RemoveAll,
 }
 
-/// Why the rules cannot be changed in this way.
+/// Why a change of the access rules is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AccessRefusal {
     /// The caller itself would not be an operator afterwards.
@@ -158,30 +157,30 @@ pub enum AccessRefusal {
 }
 
 impl AccessRules {
-    /// Whether a caller may make a call that requires one of these roles. `realm`: the one that the
-    /// call is about, if any. An operator may make any call.
+    /// Whether a caller may make a call that requires one of these roles. `realm`: the realm that
+    /// the call is about, if any. An operator may make any call.
     pub fn allow(&self, caller: &str, realm: Option<&RealmId>, any_of: &[Role]) -> bool {
         let is_enough = |role: Role| role == Role::Operator || any_of.contains(&role);
         (self.roles.is_empty() && !caller.starts_with(TOKEN_CALLER))
-            || self.granted(caller, realm).any(is_enough)
+            || self.granted_roles(caller, realm).any(is_enough)
     }
 
     /// The roles of a caller, in this realm or in all. Empty if there are no rules.
     pub fn roles_of(&self, caller: &str, realm: Option<&RealmId>) -> Vec<Role> {
-        let roles: BTreeSet<Role> = self.granted(caller, realm).collect();
+        let roles: BTreeSet<Role> = self.granted_roles(caller, realm).collect();
         roles.into_iter().collect()
     }
 
     /// The realms in which a caller has realm-specific roles, with these roles.
     pub fn realms_of(&self, caller: &str) -> impl Iterator<Item = (&RealmId, &BTreeSet<Role>)> {
         self.realm_roles
-            .get(self.name_in_rules(caller))
+            .get(self.rule_name_for(caller))
             .into_iter()
             .flatten()
     }
 
-    fn granted(&self, caller: &str, realm: Option<&RealmId>) -> impl Iterator<Item = Role> {
-        let name = self.name_in_rules(caller);
+    fn granted_roles(&self, caller: &str, realm: Option<&RealmId>) -> impl Iterator<Item = Role> {
+        let name = self.rule_name_for(caller);
         let there = realm.and_then(|realm| self.realm_roles.get(name)?.get(realm));
         let roles = self.roles.get(name).into_iter().chain(there).flatten();
         // An earlier release treated a pattern as a plain name, and so may have stored any role for
@@ -197,7 +196,7 @@ impl AccessRules {
     /// The name of the rule that applies to a caller: its own name, else the longest matching
     /// pattern, else the default rule. Among patterns of equal length, one with the role `none`
     /// wins.
-    fn name_in_rules<'a>(&'a self, caller: &'a str) -> &'a str {
+    fn rule_name_for<'a>(&'a self, caller: &'a str) -> &'a str {
         if self.has_rule(caller) {
             return caller;
         }
@@ -211,7 +210,7 @@ impl AccessRules {
         };
         // A DNS name with a trailing dot is the same host, so it must not evade a `none` rule.
         if let Some(host) = caller.strip_suffix('.').filter(|host| !host.contains(':'))
-            && let name = self.name_in_rules(host)
+            && let name = self.rule_name_for(host)
             && name != OTHER_CALLERS
             && refuses(name)
         {
@@ -244,9 +243,9 @@ impl AccessRules {
         self.roles.contains_key(caller) || self.realm_roles.contains_key(caller)
     }
 
-    /// Gives a rule without roles to those of these callers that have no rule left. Otherwise the
-    /// loss of a role in one realm would give them the roles of a pattern or of all other callers.
-    fn keep_apart<'a>(&mut self, callers: impl Iterator<Item = &'a String>) {
+    /// Gives the role `none` to each of these callers that has no rule left. Otherwise losing a
+    /// role in one realm would give the caller the roles of a pattern or of the default rule.
+    fn block_wider_rules<'a>(&mut self, callers: impl Iterator<Item = &'a String>) {
         for caller in callers {
             let has_wider_rule = self.has_rule(OTHER_CALLERS) || self.patterns().next().is_some();
             if has_wider_rule && !self.has_rule(caller) {
@@ -301,7 +300,7 @@ impl AccessRules {
             stopped: self.stopped.clone(),
         };
         if let AccessChange::Set(new, _) = change {
-            after.keep_apart(self.realm_roles.keys().filter(|name| !new.contains_key(*name)));
+            after.block_wider_rules(self.realm_roles.keys().filter(|name| !new.contains_key(*name)));
         }
         let actual = after.roles.len() + after.realm_roles.values().map(BTreeMap::len).sum::<usize>();
         if actual > ACCESS_RULES_MAX {
@@ -310,14 +309,14 @@ impl AccessRules {
         Ok(after)
     }
 
-    /// The rules without those of one realm. `None`: it has none.
+    /// The access rules without the roles in this realm. `None`: no caller has a role there.
     pub fn without_realm(&self, realm: &RealmId) -> Option<AccessRules> {
         let mut after = self.clone();
         after.realm_roles.retain(|_, realms| {
             realms.remove(realm);
             !realms.is_empty()
         });
-        after.keep_apart(self.realm_roles.keys());
+        after.block_wider_rules(self.realm_roles.keys());
         after.revision += 1;
         (after.realm_roles != self.realm_roles).then_some(after)
     }
@@ -327,7 +326,7 @@ impl AccessRules {
 mod tests {
     use super::*;
 
-    fn set(rules: &[(&str, &[Role])]) -> AccessChange {
+    fn set_rules(rules: &[(&str, &[Role])]) -> AccessChange {
         let rules = rules
             .iter()
             .map(|(caller, roles)| ((*caller).to_owned(), roles.iter().copied().collect()));
@@ -338,7 +337,7 @@ mod tests {
     fn everything_is_allowed_until_the_first_rule() {
         let none = AccessRules::default();
         assert!(none.allow("shop", None, &[]) && none.roles_of("shop", None).is_empty());
-        let first = set(&[
+        let first = set_rules(&[
             ("ops", &[Role::Operator]),
             ("shop", &[Role::Reader, Role::Support]),
         ]);
@@ -350,7 +349,7 @@ mod tests {
         assert!(!rules.allow("stranger", None, &[Role::Reader]));
         assert_eq!(rules.roles_of("shop", None), [Role::Reader, Role::Support]);
 
-        let others = set(&[(OTHER_CALLERS, &[Role::Reader]), ("shop", &[Role::Support])]);
+        let others = set_rules(&[(OTHER_CALLERS, &[Role::Reader]), ("shop", &[Role::Support])]);
         let rules = rules.changed(&others, "ops").unwrap();
         assert!(rules.allow("stranger", None, &[Role::Reader]));
         assert!(
@@ -364,12 +363,18 @@ mod tests {
         let none = AccessRules::default();
         let refused = Err(AccessRefusal::CallerNoOperator);
         // A mistyped name would lock the first operator out.
-        assert_eq!(none.changed(&set(&[("oops", &[Role::Operator])]), "ops"), refused);
-        let both = set(&[("ops", &[Role::Operator]), ("ann", &[Role::Operator])]);
+        assert_eq!(
+            none.changed(&set_rules(&[("oops", &[Role::Operator])]), "ops"),
+            refused
+        );
+        let both = set_rules(&[("ops", &[Role::Operator]), ("ann", &[Role::Operator])]);
         let rules = none.changed(&both, "ops").unwrap();
-        assert_eq!(rules.changed(&set(&[("ops", &[Role::Reader])]), "ops"), refused);
-        assert_eq!(rules.changed(&set(&[("ops", &[])]), "ops"), refused);
-        let one = rules.changed(&set(&[("ann", &[])]), "ops").unwrap();
+        assert_eq!(
+            rules.changed(&set_rules(&[("ops", &[Role::Reader])]), "ops"),
+            refused
+        );
+        assert_eq!(rules.changed(&set_rules(&[("ops", &[])]), "ops"), refused);
+        let one = rules.changed(&set_rules(&[("ann", &[])]), "ops").unwrap();
         assert_eq!(one.roles.len(), 1);
         let open = one.changed(&AccessChange::RemoveAll, "ops").unwrap();
         assert!(open.allow("anyone", None, &[]) && open.revision == 3);
@@ -382,7 +387,7 @@ mod tests {
             let realms = BTreeMap::from([(shop.clone(), roles.iter().copied().collect())]);
             AccessChange::Set(BTreeMap::new(), RealmRoles::from([("guest".to_owned(), realms)]))
         };
-        let first = set(&[("ops", &[Role::Operator]), (OTHER_CALLERS, &[Role::Pipeline])]);
+        let first = set_rules(&[("ops", &[Role::Operator]), (OTHER_CALLERS, &[Role::Pipeline])]);
         let rules = AccessRules::default().changed(&first, "ops").unwrap();
         let rules = rules.changed(&in_shop(&[Role::Reader]), "ops").unwrap();
         for after in [
@@ -391,7 +396,7 @@ mod tests {
         ] {
             let later = after.changed(&first, "ops").unwrap();
             assert_eq!(later.roles_of("guest", Some(&shop)), []);
-            let removed = later.changed(&set(&[("guest", &[])]), "ops").unwrap();
+            let removed = later.changed(&set_rules(&[("guest", &[])]), "ops").unwrap();
             assert_eq!(removed.roles_of("guest", None), [Role::Pipeline]);
         }
     }

@@ -9,7 +9,7 @@ use crate::{AccountId, Identifier, Millis};
 /// One account.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Account {
-    /// Its id within the realm.
+    /// The account's id within the realm.
     pub id: AccountId,
     /// Starts at 1 and grows by one with each change. The etag is this number in decimal.
     pub revision: u64,
@@ -29,8 +29,7 @@ pub struct Account {
     /// Reasons why the account may not be used, sorted by code. An account without any is active,
     /// unless it is deleted or waits to be purged.
     pub restrictions: Vec<Restriction>,
-    /// Cases for which its data must be kept, sorted by reference. While there are any, the account
-    /// is not purged.
+    /// Legal holds, sorted by case reference. While there are any, the account is not purged.
     pub legal_holds: Vec<LegalHold>,
     /// Set while the account waits to be purged, and permanently once it is purged.
     pub deletion: Option<Deletion>,
@@ -41,9 +40,9 @@ pub struct Account {
     /// to callers.
     #[serde(default)]
     pub sessions_ended_ms: u64,
-    /// When it was created.
+    /// When the account was created.
     pub create_time: Millis,
-    /// When it last changed.
+    /// When the account last changed.
     pub update_time: Millis,
 }
 
@@ -102,7 +101,7 @@ impl Account {
 /// The state of an account. It is not stored, but derived from the account's other fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum AccountState {
-    /// May be used.
+    /// The account may be used.
     Active,
     /// There is at least one restriction.
     Suspended,
@@ -132,20 +131,21 @@ impl AccountState {
 pub struct Restriction {
     /// Short code, `[a-z][a-z0-9_]{0,62}`, unique within the account (`fraud`, `payment_overdue`).
     pub code: String,
-    /// When it was set.
+    /// When the restriction was set.
     pub create_time: Millis,
-    /// When it expires, in log time (see [`Stamp`](crate::Stamp)). `None`: only when it is removed.
+    /// When the restriction expires, in log time (see [`Stamp`](crate::Stamp)). `None`: only when
+    /// it is removed.
     pub expire_time: Option<Millis>,
-    /// Opaque id of the person or service that set it. Empty if it was set together with other
-    /// fields of the account.
+    /// Opaque id of the person or service that set the restriction. Empty if it was set together
+    /// with other fields of the account.
     pub actor: String,
-    /// The case that it belongs to, in another system, or empty.
+    /// The restriction's case reference in another system, or empty.
     pub case_reference: String,
 }
 
 impl Restriction {
     /// Whether the restriction is still in force at this time.
-    pub fn stands_at(&self, time: Millis) -> bool {
+    pub fn is_in_force(&self, time: Millis) -> bool {
         self.expire_time.is_none_or(|end| end > time)
     }
 }
@@ -157,7 +157,7 @@ pub struct LegalHold {
     pub case_reference: String,
     /// Opaque id of the person or service that placed the hold, or empty.
     pub actor: String,
-    /// When it was placed.
+    /// When the hold was placed.
     pub create_time: Millis,
     /// The revision of the account that is kept for this case, in a separate row. `None`: the
     /// account has not changed since the hold was placed.
@@ -167,7 +167,7 @@ pub struct LegalHold {
 /// A deletion, requested or completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deletion {
-    /// When it was requested.
+    /// When the deletion was requested.
     pub request_time: Millis,
     /// The account is purged once the log clock (see [`Stamp`](crate::Stamp)) has reached this
     /// time.
@@ -179,7 +179,7 @@ pub struct Deletion {
 /// The merge of an account into another one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Merge {
-    /// The account that has taken over.
+    /// The account that this one was merged into.
     pub survivor: AccountId,
     /// The merge can be undone until the log clock (see [`Stamp`](crate::Stamp)) has reached this
     /// time. `None`: it cannot be undone, because the account was restored.
@@ -191,9 +191,9 @@ pub struct Merge {
 pub struct Attribute {
     /// The value.
     pub value: AttributeValue,
-    /// The system that supplied it, at most 128 bytes, or empty.
+    /// The system that supplied the value, at most 128 bytes, or empty.
     pub source: String,
-    /// When it was set.
+    /// When the attribute was set.
     pub update_time: Millis,
 }
 

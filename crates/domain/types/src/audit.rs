@@ -50,7 +50,8 @@ impl AuditKind {
     }
 }
 
-/// Who has called what, from where, why, and how it ended. Many records may share it.
+/// The details of an audited call: caller, method, stated reason and result. Many audit records may
+/// share them.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct AuditedCall {
     /// The caller's name.
@@ -73,9 +74,9 @@ pub struct AuditedCall {
 /// share it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AuditEntry {
-    /// When the call ended. For several calls, the first one.
+    /// When the call ended. If the record counts several calls, when the first one ended.
     pub time: Millis,
-    /// The request as JSON, if the record has it.
+    /// The request as JSON, if it was recorded.
     pub request: String,
     /// The name of the account that the record is about. Empty: none, or many.
     pub account: String,
@@ -97,8 +98,8 @@ pub struct AuditGroup {
 /// The position of a row in the audit log. A row has the records of one kind that one node has
 /// collected within about a second. Positions sort by time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct AuditPlace {
-    /// When the node made the row. None of its records is newer.
+pub struct AuditPosition {
+    /// When the node built the row. None of its records is newer.
     pub time: Millis,
     /// The node that has answered the calls.
     pub node: NodeId,

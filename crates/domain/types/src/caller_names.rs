@@ -1,4 +1,4 @@
-//! The kinds of callers' names, and the patterns that match them.
+//! The reserved forms of caller names, and the patterns that match caller names.
 
 /// The name of a caller that presents no certificate and gives no name.
 pub const ANONYMOUS: &str = "anonymous";
@@ -16,7 +16,7 @@ pub fn is_reserved_name(name: &str) -> bool {
     name.starts_with(TOKEN_CALLER) || name.starts_with(PATTERN)
 }
 
-/// Whether a name is from a certificate or a token, on a node that asks for these.
+/// Whether a caller name comes from a certificate or a token, on a node that asks for them.
 pub fn is_verified_name(name: &str) -> bool {
     name != ANONYMOUS && !name.starts_with(UNVERIFIED)
 }
@@ -42,8 +42,8 @@ impl<'a> CallerPattern<'a> {
         }
     }
 
-    /// Whether it covers a caller. A pattern for certificates covers no token, because a claim may
-    /// look like any name.
+    /// Whether the pattern matches a caller name. A pattern for certificates covers no token,
+    /// because a claim may look like any name.
     pub fn matches(self, name: &str) -> bool {
         is_verified_name(name)
             && name.starts_with(TOKEN_CALLER) == self.begin.starts_with(TOKEN_CALLER)

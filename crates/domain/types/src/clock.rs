@@ -31,7 +31,8 @@ impl Millis {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Stamp(pub u64);
 
-/// The span between two corrections of the log clock. Only this module computes with eras.
+/// The span between two corrections of the log clock. Each correction begins a new era, so that
+/// stamps keep rising.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Era(u8);
 
@@ -99,7 +100,7 @@ impl Stamp {
 /// The leader's uncertainty about the cluster's time. The margins are zero while the clocks are
 /// right.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct ClockDoubt {
+pub struct ClockUncertainty {
     /// How far the log clock may be ahead. Irreversible actions wait this much longer.
     pub unconfirmed_ms: u64,
     /// How far the wall clocks have jumped ahead without the log clock following. The clocks of
@@ -109,12 +110,12 @@ pub struct ClockDoubt {
     pub era: Era,
 }
 
-/// One occasion on which the log clock was set back.
+/// One correction that set the log clock back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Correction {
     /// From this stamp to the end of its era, the log clock was ahead.
     pub from: Stamp,
-    /// How far it was ahead, in milliseconds.
+    /// How far the log clock was ahead, in milliseconds.
     pub by_ms: u64,
     /// The first stamp of the next era.
     pub next: Stamp,
@@ -160,12 +161,12 @@ impl Corrections {
 
     /// Whether the log clock was ahead at this stamp, and the leader trusted it: an operator had
     /// confirmed the time, or the leader ran an earlier release.
-    pub fn was_believed(&self, stamp: Stamp) -> bool {
+    pub fn was_trusted(&self, stamp: Stamp) -> bool {
         self.first_of(stamp).is_some_and(|(one, stamp)| stamp <= one.from)
     }
 
-    /// The first correction that changes the time of a stamp, and the stamp in its era. A restore
-    /// may have begun that era without changing the time.
+    /// The first correction that changes the time of a stamp, and the stamp converted to that
+    /// correction's era. A restore may have begun that era without changing the time.
     fn first_of(&self, mut stamp: Stamp) -> Option<(&Correction, Stamp)> {
         for one in &self.0 {
             if one.by_ms > 0 && one.covers(stamp) {
@@ -259,7 +260,7 @@ mod tests {
         };
         let corrections = Corrections(vec![step(0, 0), step(1, 5_000)]);
         let row = Stamp::first_of(Millis(5_200));
-        assert!(corrections.was_believed(row) && !corrections.was_believed(Stamp::first_of(Millis(100))));
+        assert!(corrections.was_trusted(row) && !corrections.was_trusted(Stamp::first_of(Millis(100))));
         assert_eq!(corrections.end_of(row, Millis(5_260)), Millis(260));
     }
 

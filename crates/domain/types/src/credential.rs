@@ -56,19 +56,19 @@ impl fmt::Display for CredentialId {
 /// One credential of an account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Credential {
-    /// Its id within the account.
+    /// The credential's id within the account.
     pub id: CredentialId,
     /// Starts at 1 and grows by one with each replacement.
     pub revision: u64,
-    /// The name by which its owner knows it, such as `iPhone`, or empty.
+    /// The name by which the owner knows the credential, such as `iPhone`, or empty.
     pub display_name: String,
-    /// When it was added.
+    /// When the credential was added.
     pub create_time: Millis,
-    /// When it was last replaced.
+    /// When the credential was last replaced.
     pub update_time: Millis,
-    /// When a login last used it. `None`: never.
+    /// When a login last used the credential. `None`: never.
     pub last_use_time: Option<Millis>,
-    /// Whether an import stored its value. Only then may another import replace it.
+    /// Whether an import stored the credential's value. Only then may another import replace it.
     pub imported: bool,
     /// When the password was set, if an earlier revision set it. `None`: this revision did.
     pub password_set: Option<PasswordSet>,
@@ -80,14 +80,14 @@ pub struct Credential {
 /// generations of a cluster can have the same revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PasswordSet {
-    /// The revision.
+    /// The credential's revision.
     pub revision: u64,
-    /// Its update time.
+    /// The update time of that revision.
     pub time: Millis,
 }
 
 impl Credential {
-    /// When its password was set.
+    /// The revision and time at which the password was set. A rehash or rename does not count.
     pub fn last_real_change(&self) -> PasswordSet {
         self.password_set.unwrap_or(PasswordSet {
             revision: self.revision,
@@ -134,7 +134,7 @@ pub enum CredentialValue {
 }
 
 impl CredentialValue {
-    /// Its kind, which never changes.
+    /// The kind of credential. A replacement never changes it.
     pub fn kind(&self) -> CredentialKind {
         match self {
             CredentialValue::PasswordHash(_) => CredentialKind::PasswordHash,
@@ -159,15 +159,15 @@ impl CredentialValue {
 /// A passkey, as its registration returned it (Web Authentication, Level 3).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Passkey {
-    /// The id that the authenticator gave it.
+    /// The credential id that the authenticator has assigned.
     pub raw_id: Vec<u8>,
-    /// Its public key, as a COSE key.
+    /// The passkey's public key, as a COSE key.
     pub public_key: Vec<u8>,
     /// The authenticator's signature counter. It never decreases.
     pub sign_count: u32,
     /// How browsers reach the authenticator: `usb`, `nfc`, `internal` …
     pub transports: Vec<String>,
-    /// The rest of its credential record.
+    /// The rest of the WebAuthn credential record.
     pub details: Box<PasskeyDetails>,
 }
 
@@ -177,7 +177,7 @@ pub struct Passkey {
 pub struct PasskeyDetails {
     /// Whether the authenticator may copy the passkey to other devices.
     pub backup_eligible: Option<bool>,
-    /// Whether there is such a copy.
+    /// Whether the passkey has been copied to another device.
     pub backup_state: Option<bool>,
     /// Whether the authenticator has ever verified its user (`uvInitialized`).
     pub user_verified: Option<bool>,
@@ -226,7 +226,7 @@ pub enum TotpAlgorithm {
 pub struct RecoveryCode {
     /// The hash of the code, in the format of a password's hash.
     pub hash: Secret<String>,
-    /// When it was used. `None`: it can still be used.
+    /// When the code was used. `None`: it is unused.
     pub use_time: Option<Millis>,
 }
 
@@ -235,12 +235,12 @@ pub struct RecoveryCode {
 pub struct RetiredSecret {
     /// A keyed hash of the secret.
     pub fingerprint: [u8; 16],
-    /// Its replay state: a passkey's counter, [`Totp::used_until_s`], or the time at which a
-    /// recovery code was used. 0: not at all.
+    /// The secret's replay protection: a passkey's counter, [`Totp::used_until_s`], or the time at
+    /// which a recovery code was used. 0: unused.
     pub used: u64,
 }
 
-/// The logins to an account.
+/// The recent logins to an account.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LoginActivity {
     /// The last successful login.
@@ -249,7 +249,8 @@ pub struct LoginActivity {
     pub last_failure: Option<LoginAttempt>,
     /// Number of failures since the last success, the end of a lock, or a new password.
     pub failures: u64,
-    /// The latest changes of the account that do not count as activity.
+    /// Set if Holdfast itself made the latest changes of the account, which do not count as
+    /// activity.
     pub idle: Option<Idle>,
     /// The last login with the password. It is kept here, so that a login need not seal and write
     /// the credentials again.
@@ -270,12 +271,12 @@ impl LoginActivity {
 /// A login with one revision of a password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PasswordUse {
-    /// The password.
+    /// The id of the password credential.
     pub credential: CredentialId,
     /// The password's revision. The next change of the password copies the last use into the
     /// credential.
     pub revision: u64,
-    /// When.
+    /// The time of the login.
     pub time: Millis,
 }
 
@@ -293,9 +294,9 @@ pub struct Idle {
 /// An attempt to log in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoginAttempt {
-    /// How: `password`, `passkey`, `google` …
+    /// The login method: `password`, `passkey`, `google` …
     pub method: String,
-    /// When.
+    /// The time of the attempt.
     pub time: Millis,
 }
 

@@ -14,8 +14,7 @@ pub enum Family {
     Activity = 3,
     /// Claims: which account holds an identifier.
     Claim = 4,
-    /// Request records: the outcome of each request id, so that a repeated request has no second
-    /// effect.
+    /// Request records: the outcome of each request id, which makes retries idempotent.
     Request = 5,
     /// Deadlines, and what happens when they pass.
     Due = 6,
@@ -74,8 +73,9 @@ impl Family {
             Family::Request => "request",
             Family::Due => "due",
             Family::Change => "change",
-            // Release 0.1.0 reserved these two for transactions across shards. They keep their
-            // names, because it does not open a data directory with a family that it does not know.
+            // Release 0.1.0 reserved these two families for transactions across shards. They keep
+            // their names, because it does not open a data directory with a family that it does not
+            // know.
             Family::Search => "txn",
             Family::Audit => "intent",
             Family::Meta => "meta",

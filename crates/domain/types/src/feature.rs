@@ -7,8 +7,8 @@
 /// Declares the features, by level.
 macro_rules! features {
     ($($level:literal => { $($(#[doc = $doc:literal])+ $name:ident,)+ })+) => {
-        /// Something that a cluster may use only from some feature level on. The greater of two
-        /// features needs at least the level of the other.
+        /// Something that a cluster may use only from some feature level on. Features are ordered
+        /// by their level.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Feature {
             $($($(#[doc = $doc])+ $name,)+)+
@@ -18,7 +18,7 @@ macro_rules! features {
             /// All features, in the order of their levels.
             pub const ALL: &[Feature] = &[$($(Feature::$name,)+)+];
 
-            /// The lowest feature level that has it.
+            /// The lowest feature level that has this feature.
             pub const fn level(self) -> u32 {
                 match self {
                     $($(Feature::$name)|+ => $level,)+
@@ -66,7 +66,8 @@ features! {
         QuarantineByKind,
         /// The revisions that legal holds keep.
         HeldRevisions,
-        /// The recorded refusal of an etag that may match later.
+        /// Recording the refusal of an etag that is ahead of the current one, and so may match
+        /// later.
         EtagsAhead,
         /// Items in collections.
         Items,

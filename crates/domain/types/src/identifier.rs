@@ -65,7 +65,7 @@ pub enum LoginNamespace {
 /// The form in which identifiers are compared, with the version of the rules that produced it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CanonicalIdentifier {
-    /// Kind.
+    /// The kind of identifier.
     pub kind: IdentifierKind,
     /// For external identifiers the issuer, compared exactly; otherwise empty.
     pub issuer: String,
@@ -98,16 +98,16 @@ impl CanonicalIdentifier {
 pub struct Identifier {
     /// The value as its owner typed it. Personal data.
     pub value: String,
-    /// Its canonical form (and kind, issuer, normaliser version).
+    /// The identifier's canonical form (and kind, issuer, normaliser version).
     pub canonical: CanonicalIdentifier,
     /// Whether it is the default identifier of its kind. An account has exactly one default for
     /// each kind of identifier it has.
     pub primary: bool,
-    /// Whether it may be used to log in.
+    /// Whether the identifier may be used to log in.
     pub login_enabled: bool,
-    /// Whether and how its owner proved control of it.
+    /// Whether and how the owner proved control of the identifier.
     pub verification: Option<Verification>,
-    /// When it was added to the account.
+    /// When the identifier was added to the account.
     pub create_time: Millis,
 }
 

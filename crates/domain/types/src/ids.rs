@@ -28,7 +28,7 @@ pub struct InvalidName {
     pub reason: String,
 }
 
-fn invalid(reason: impl Into<String>) -> InvalidName {
+fn invalid_name(reason: impl Into<String>) -> InvalidName {
     InvalidName {
         reason: reason.into(),
     }
@@ -52,7 +52,7 @@ impl RealmId {
         if ok {
             Ok(RealmId(name))
         } else {
-            Err(invalid(
+            Err(invalid_name(
                 "a realm name must be 1 to 63 lower-case letters, digits or hyphens, start with a letter and not end with a hyphen",
             ))
         }
@@ -99,7 +99,7 @@ impl AccountId {
     pub fn new(id: impl AsRef<str>) -> Result<Self, InvalidName> {
         let id = id.as_ref();
         if id.is_empty() || id.len() > Self::MAX_LEN {
-            return Err(invalid(format!(
+            return Err(invalid_name(format!(
                 "an account id must have 1 to {} bytes, but this one has {}",
                 Self::MAX_LEN,
                 id.len()
@@ -109,10 +109,10 @@ impl AccountId {
             .bytes()
             .find(|b| !b.is_ascii_graphic() || matches!(b, b'/' | b'%' | b'?' | b'#'))
         {
-            Some(_) => Err(invalid(
+            Some(_) => Err(invalid_name(
                 "an account id must be printable ASCII without space, '/', '%', '?' and '#'",
             )),
-            None if id == "-" || id == "." || id == ".." => Err(invalid("this account id is reserved")),
+            None if id == "-" || id == "." || id == ".." => Err(invalid_name("this account id is reserved")),
             None => Ok(AccountId(id.into())),
         }
     }
@@ -161,8 +161,8 @@ impl AccountId {
     /// Also empty for a version-8 UUID in lower case, which saves reads: such ids are usually
     /// [derived](Self::derive), and a derived id has no other spelling.
     pub fn other_spellings(&self) -> Vec<AccountId> {
-        const HYPHENATED: usize = 36;
-        if self.0.len() != HYPHENATED {
+        const UUID_TEXT_LEN: usize = 36;
+        if self.0.len() != UUID_TEXT_LEN {
             return Vec::new();
         }
         let Ok(uuid) = Uuid::try_parse(&self.0) else {
@@ -214,7 +214,7 @@ impl RequestId {
     /// Parses the textual form. Only version-7 UUIDs are accepted.
     pub fn parse(text: &str) -> Result<Self, InvalidName> {
         let id = Uuid::parse_str(text)
-            .map_err(|_| invalid("a request id must be a UUID of version 7 (RFC 9562)"))?;
+            .map_err(|_| invalid_name("a request id must be a UUID of version 7 (RFC 9562)"))?;
         Self::from_uuid(id)
     }
 
@@ -226,7 +226,7 @@ impl RequestId {
         if id.get_version_num() == 7 {
             Ok(RequestId(id))
         } else {
-            Err(invalid(
+            Err(invalid_name(
                 "a request id must be a UUID of version 7, because its creation time decides whether the request may still run",
             ))
         }

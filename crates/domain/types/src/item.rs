@@ -22,9 +22,9 @@ pub const TAKEN_ITEMS: &str = "_taken";
 /// The rules of a collection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Collection {
-    /// The roles that may read it.
+    /// The roles that may read the collection.
     pub read_roles: BTreeSet<Role>,
-    /// The roles that may write it.
+    /// The roles that may write the collection.
     pub write_roles: BTreeSet<Role>,
     /// If not empty, only these callers may use the collection.
     pub callers: BTreeSet<String>,
@@ -34,9 +34,9 @@ pub struct Collection {
     pub items_max: u64,
     /// The lifetime of an item without an expiry of its own, milliseconds. `None`: unlimited.
     pub default_ttl_ms: Option<u64>,
-    /// Whether its changes enter the change log.
+    /// Whether changes of the collection's items enter the change log.
     pub feed: bool,
-    /// What a merge does with it.
+    /// What a merge of accounts does with the collection's items.
     pub on_merge: OnMerge,
     /// The operator's explicit setting for [`Self::is_secret`].
     pub secret: Option<bool>,
@@ -94,7 +94,7 @@ impl Collection {
             .or(self.default_ttl_ms.filter(|_| !rules.no_personal_data))
     }
 
-    /// Whether inventories have [`Tally::logins`] for it.
+    /// Whether inventories list this collection's login sessions in [`Tally::logins`].
     pub fn lists_logins(&self) -> bool {
         self.sessions && self.items_max <= SessionRules::LISTED_MAX
     }
@@ -179,7 +179,7 @@ pub enum ItemValue {
 }
 
 impl ItemValue {
-    /// Its bytes.
+    /// The bytes of the value.
     pub fn as_bytes(&self) -> &[u8] {
         match self {
             ItemValue::Data(bytes) => bytes,
@@ -199,20 +199,21 @@ impl fmt::Debug for ItemValue {
 pub struct Item {
     /// The value.
     pub value: ItemValue,
-    /// The revision of the inventory that wrote it. The etag is this number in decimal.
+    /// The revision of the inventory at which the item was written. The etag is this number in
+    /// decimal.
     pub revision: u64,
-    /// When it was written.
+    /// When the item was written.
     pub update_time: Millis,
     /// The item expires when the log clock reaches this time.
     pub expire_time: Option<Millis>,
     /// The start of the item's lifetime, if the log clock was unconfirmed then. If the clock is
     /// corrected, so is the expiry.
     pub counted_from: Option<Stamp>,
-    /// The merged account that it came from. It goes back there if the merge is undone.
+    /// The merged account that the item came from. The item goes back there if the merge is undone.
     pub origin: Option<AccountId>,
     /// The caller whose quota the item counts against.
     pub payer: Option<String>,
-    /// Whether it was written with a claim on its key, as in a collection with unique keys.
+    /// Whether the item was written with a claim on its key, as in a collection with unique keys.
     pub is_claimed: bool,
     /// Set if the item is a session. For sessions of release 0.6.0, it is derived when the item is
     /// read.
@@ -220,18 +221,18 @@ pub struct Item {
 }
 
 impl Item {
-    /// Whether it has expired when the log clock shows this time.
+    /// Whether the item has expired when the log clock shows this time.
     pub fn has_expired(&self, log_clock: Millis) -> bool {
         self.expire_time.is_some_and(|time| time <= log_clock)
     }
 
-    /// The time of its own deadline, if it is a session that has one.
+    /// When the item is next checked for expiry, if it is a session with its own deadline.
     pub fn due(&self) -> Option<Millis> {
         self.session?.due
     }
 
     /// When the cleanup of the account's items must remove this item.
-    pub fn pass_time(&self) -> Option<Millis> {
+    pub fn cleanup_time(&self) -> Option<Millis> {
         self.expire_time.filter(|_| self.due().is_none())
     }
 }
@@ -245,7 +246,7 @@ pub struct Inventory {
     pub collections: BTreeMap<String, Tally>,
     /// The account is merged into another one, so its items are hidden.
     pub is_set_aside: bool,
-    /// While this is set, requests about the items have to wait.
+    /// Set while a merge or its undo moves the items. Requests about them have to wait.
     pub moving: Option<Moving>,
     /// When the next cleanup of the items is due. It stays set until that cleanup has finished.
     pub due: Option<Millis>,
@@ -258,7 +259,8 @@ pub struct Inventory {
     pub last_event: Option<Stamp>,
     /// Whether an event was written together with this row, and so has the row's stamp.
     pub has_event: bool,
-    /// When a caller last changed the items, if Holdfast has written the row by itself since.
+    /// When a caller last changed the items. Set only if Holdfast itself has rewritten the
+    /// inventory since.
     pub idle_since: Option<Millis>,
     /// The state of the expiry index. Only the realm has one: an account's expired items are found
     /// by cleanup.
@@ -271,8 +273,8 @@ pub struct ExpiryIndex {
     /// A lower bound for all entries. Scans begin here, to skip the tombstones of deleted entries.
     /// `None`: the index is empty.
     pub first: Option<Stamp>,
-    /// The first of the entries that were written after [`Self::revision`]. A scan may have missed
-    /// those.
+    /// The earliest index entry that was written after [`Self::revision`]. A scan may have missed
+    /// such entries.
     pub first_new: Option<Stamp>,
     /// The revision of the inventory at which a scan last set [`Self::first`].
     pub revision: u64,
@@ -361,9 +363,9 @@ impl Tally {
 pub enum Moving {
     /// This account was merged, and its items go to the survivor.
     ToSurvivor(AccountId),
-    /// The merge of that account into this one was undone, and its items go back.
+    /// The merge of the named account into this one was undone, and its items go back.
     BackTo(AccountId),
-    /// Items come from that account.
+    /// Items arrive from the named account.
     ArrivingFrom(AccountId),
 }
 

@@ -18,7 +18,7 @@
 //! - [`ids`] and [`clock`]: names, numbers and time.
 //! - [`feature`]: what a cluster may use only after an upgrade.
 //! - [`plural`]: nouns that follow a number in a message.
-//! - [`split_mix`]: numbers from a seed, for runs that can be repeated.
+//! - [`split_mix`]: numbers from a seed, for runs that are reproducible.
 #![forbid(unsafe_code)]
 
 pub mod access;
@@ -54,11 +54,11 @@ pub use access::{
 pub use account::{
     Account, AccountState, Attribute, AttributeValue, Deletion, LegalHold, Merge, Restriction,
 };
-pub use audit::{AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall};
+pub use audit::{AuditEntry, AuditGroup, AuditKind, AuditPosition, AuditedCall};
 pub use caller_names::{
     ANONYMOUS, CallerPattern, PATTERN, TOKEN_CALLER, UNVERIFIED, is_reserved_name, is_verified_name,
 };
-pub use clock::{Clock, ClockDoubt, Correction, Corrections, Era, Expect, Millis, Stamp};
+pub use clock::{Clock, ClockUncertainty, Correction, Corrections, Era, Expect, Millis, Stamp};
 pub use credential::{
     Credential, CredentialId, CredentialKind, CredentialValue, Idle, LoginActivity, LoginAttempt, Passkey,
     PasskeyDetails, PasswordSet, PasswordUse, RecoveryCode, RetiredSecret, Secret, Totp, TotpAlgorithm,

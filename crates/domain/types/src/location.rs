@@ -1,4 +1,4 @@
-//! Where a node runs, and the ids that it has over time.
+//! A node's zone and region, and the ids that it gets when it is rebuilt.
 
 use serde::Serialize;
 
@@ -7,26 +7,26 @@ use crate::ids::NodeId;
 /// Where a node runs, as its configuration says. An empty name means none.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct Location {
-    /// The machines that may fail together, such as those of one data centre.
+    /// The failure domain: machines that may fail together, such as those of one data centre.
     pub zone: String,
-    /// The zones that are within a few milliseconds of each other.
+    /// The region: a group of zones within a few milliseconds of each other.
     pub region: String,
     /// Whether the node is a read replica, which never becomes a voter.
     pub read_replica: bool,
 }
 
 impl Location {
-    /// Whether both have a zone, and it is the same. Regions may use the same names for zones.
+    /// Whether both nodes are in the same named zone. Regions may use the same names for zones.
     pub fn shares_zone(&self, other: &Location) -> bool {
         !self.zone.is_empty() && (&self.zone, &self.region) == (&other.zone, &other.region)
     }
 
-    /// Whether both have a region, and it is the same.
+    /// Whether both nodes are in the same named region.
     pub fn shares_region(&self, other: &Location) -> bool {
         !self.region.is_empty() && self.region == other.region
     }
 
-    /// Whether both have a region, and it is not the same.
+    /// Whether the nodes are in two different named regions.
     pub fn is_far_from(&self, other: &Location) -> bool {
         !self.region.is_empty() && !other.region.is_empty() && self.region != other.region
     }
@@ -40,9 +40,9 @@ pub const REBUILD_STEP: NodeId = 1_000_000;
 /// The ids that a node had before it was rebuilt, oldest first.
 pub fn former_ids(node: NodeId) -> Vec<NodeId> {
     // Caps the list, because operators may choose very large ids. No node is rebuilt this often.
-    const FORMER_MAX: usize = 1_000;
+    const FORMER_IDS_MAX: usize = 1_000;
     let before = |id: &NodeId| id.checked_sub(REBUILD_STEP).filter(|id| *id > 0);
-    let former = std::iter::successors(before(&node), before).take(FORMER_MAX);
+    let former = std::iter::successors(before(&node), before).take(FORMER_IDS_MAX);
     let mut former: Vec<NodeId> = former.collect();
     former.reverse();
     former

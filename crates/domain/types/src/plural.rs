@@ -1,4 +1,4 @@
-//! Nouns that follow a number in a message.
+//! Formats counts and durations for messages.
 
 use std::fmt::Display;
 

@@ -21,7 +21,7 @@ impl StreamPosition {
     const ENDING: u32 = u32::MAX;
 
     /// The position of a stream whose realm is purged. It stopped reading the log at `index`, and
-    /// has delivered the purges of these accounts, in the order of their ids.
+    /// has delivered the purges of `accounts`, in the order of their ids.
     pub fn ending(index: u64, accounts: Delivered) -> Self {
         StreamPosition {
             index,
@@ -64,10 +64,10 @@ impl Delivered {
 /// The location of an account's previous change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OlderChange {
-    /// It has this stamp.
+    /// The previous change has this stamp.
     At(Stamp),
-    /// It is somewhere before this position in the log. Changes written by release 0.1.0 do not
-    /// record the stamp of the previous one.
+    /// The previous change is somewhere before this position in the log. Changes written by release
+    /// 0.1.0 do not record the stamp of the previous one.
     Before {
         /// Log index.
         index: u64,

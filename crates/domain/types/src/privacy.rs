@@ -9,7 +9,7 @@ use crate::{AccountId, Deletion, LegalHold, Millis, Realm, Secret};
 /// A use of personal data to which a person can consent.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Purpose {
-    /// The callers that may read its keys, besides operators.
+    /// The callers that may read the purpose's encryption keys, besides operators.
     pub callers: BTreeSet<String>,
 }
 
@@ -18,7 +18,7 @@ pub struct Purpose {
 pub struct Retention {
     /// An account is deleted after this long without a login or a change, in milliseconds.
     pub inactive_ms: Option<u64>,
-    /// How long after it was set an attribute is removed, in milliseconds, by name.
+    /// How long each attribute is kept after it was set, in milliseconds, by attribute name.
     pub attributes_ms: BTreeMap<String, u64>,
     /// The rules change at most this many accounts per day.
     pub accounts_per_day_max: u64,
@@ -37,7 +37,7 @@ impl Retention {
 /// A person's consent decisions, and the resulting purpose keys.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Consents {
-    /// Oldest first.
+    /// The consent decisions, oldest first.
     pub decisions: Vec<Decision>,
     /// The purpose keys. For each purpose, at most one is the account's own, and the others come
     /// from merges.
@@ -48,18 +48,18 @@ pub struct Consents {
 /// it was recorded for. Empty: it is the account's own.
 pub type Origin = Vec<AccountId>;
 
-/// One decision of a person.
+/// One grant or withdrawal of consent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
     /// The purpose.
     pub purpose: String,
     /// Whether the person consents.
     pub is_granted: bool,
-    /// When it was recorded.
+    /// When the decision was recorded.
     pub time: Millis,
     /// The version of the text that the person was shown.
     pub text_version: String,
-    /// Where the person decided.
+    /// Where the person decided, such as a web form.
     pub source: String,
     /// The merged accounts that the decision came through.
     pub origin: Origin,
@@ -81,7 +81,7 @@ pub fn every_key_of(realm: &Realm, purpose: &str) -> PurposeKeyId {
 pub struct PurposeKey {
     /// The purpose.
     pub purpose: String,
-    /// Its id.
+    /// The key's id.
     pub id: PurposeKeyId,
     /// 256 random bits.
     pub key: Secret<[u8; 32]>,
@@ -134,41 +134,45 @@ impl CaseId {
 }
 
 impl LegalHold {
-    /// Whether this is the hold for that case, even if it has only its placeholder.
+    /// Whether this is the hold for that case. A hold that a restore has re-applied has only a
+    /// placeholder as its case reference, and matches too.
     pub fn is_for(&self, realm: &Realm, case_reference: &str) -> bool {
         CaseId::of(realm, &self.case_reference) == CaseId::of(realm, case_reference)
     }
 }
 
-/// An event that a restore must re-apply, or must know of in order to re-apply another.
+/// An entry of the erasure ledger: an event that a restore must re-apply, or must know of in order
+/// to re-apply another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Erasure {
     /// An account was purged.
     Purged {
         /// The account.
         account: AccountId,
-        /// The accounts whose merges into it could still be undone.
+        /// The accounts that were merged into the purged one, and whose merges could still be
+        /// undone.
         merged: Vec<AccountId>,
     },
     /// An account was merged. From now on, purging the survivor also purges this account.
     Merged {
         /// The account.
         account: AccountId,
-        /// The account that took it over.
+        /// The account that it was merged into.
         survivor: AccountId,
     },
     /// The merge of this account was undone.
     MergeUndone(AccountId),
     /// A purpose key was destroyed.
     Withdrawn {
-        /// The accounts that have had it.
+        /// The accounts that have held the key.
         accounts: Vec<AccountId>,
         /// The key, or [`every_key_of`] its purpose.
         key: PurposeKeyId,
     },
     /// The purge of the realm has begun.
     RealmPurged,
-    /// Rows were replaced whose earlier versions must leave the files, such as unsealed secrets.
+    /// Rows were overwritten, and erasure compaction must remove their earlier versions from the
+    /// files. An example is secrets that were stored unencrypted.
     Replaced,
     /// A deletion was requested.
     Deleted {
@@ -187,7 +191,7 @@ pub enum Erasure {
         account: AccountId,
         /// The case.
         case: CaseId,
-        /// When it was placed.
+        /// When the hold was placed.
         time: Millis,
     },
     /// A legal hold was lifted.

@@ -13,9 +13,9 @@ use crate::{
 /// A realm's record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Realm {
-    /// Its name.
+    /// The realm's name.
     pub id: RealmId,
-    /// The number that represents it in keys.
+    /// The number that represents the realm in keys.
     pub number: RealmNumber,
     /// The key for the hash that gives an account its slot, for derived ids, and for request
     /// digests. It never rotates, because it determines where rows are stored.
@@ -35,7 +35,7 @@ pub struct Realm {
     /// A part of each [`SessionStamp`](crate::SessionStamp). Changing it ends all sessions.
     #[serde(default)]
     pub session_seed: [u8; 16],
-    /// A restore increments it, which invalidates earlier
+    /// A restore increments this counter, which invalidates earlier
     /// [codes](crate::VerificationCode::generation).
     #[serde(default)]
     pub code_generation: u64,
@@ -53,8 +53,7 @@ pub struct ClaimKey {
 /// The rules of a realm.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RealmConfig {
-    /// How long after its removal an identifier cannot be claimed by another account, in
-    /// milliseconds.
+    /// How long a removed identifier stays reserved for its former account, in milliseconds.
     pub quarantine_ms: u64,
     /// The quarantine in milliseconds for kinds of identifier that override `quarantine_ms`.
     pub quarantine_by_kind_ms: BTreeMap<IdentifierKind, u64>,
@@ -84,7 +83,7 @@ pub struct RealmConfig {
     pub search: SearchIndexes,
     /// After this many failed logins in a row, the account is restricted for a while. 0: never.
     pub login_failures_max: u32,
-    /// How long that restriction lasts, in milliseconds.
+    /// How long the lockout after failed logins lasts, in milliseconds.
     pub login_lockout_ms: u64,
     /// Whether a login may have a passkey counter of 0 although the stored one is higher.
     pub passkey_counter_may_reset: bool,
@@ -104,22 +103,22 @@ pub struct RealmConfig {
     pub retention: Retention,
 }
 
-/// Another database that has the same accounts as a realm.
+/// The other database of a live migration, which has the same accounts as the realm.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mirror {
-    /// Its name.
+    /// The name of the other database.
     pub source: String,
-    /// The caller that copies its changes.
+    /// The caller that copies the other database's changes into the realm.
     pub caller: String,
     /// Whether the cutover has happened, so that the realm takes the writes. Otherwise the other
     /// database does.
     pub is_switched: bool,
-    /// The realm's revision when this was set.
+    /// The realm's revision when the mirror was set.
     pub generation: u64,
 }
 
 impl RealmConfig {
-    /// The database that takes the writes in place of this realm.
+    /// The other database of a migration, as long as it takes the writes in place of this realm.
     pub fn mirrored(&self) -> Option<&Mirror> {
         self.mirror.as_ref().filter(|mirror| !mirror.is_switched)
     }
@@ -131,7 +130,7 @@ impl RealmConfig {
             .is_some_and(|rules| rules.sessions)
     }
 
-    /// The limits of this caller.
+    /// The rate limit and quota of this caller.
     pub fn share_of(&self, caller: &str) -> Share {
         let own = self.caller_shares.get(caller);
         let share = own.or_else(|| self.caller_shares.get(OTHER_CALLERS));
@@ -181,8 +180,8 @@ impl Default for RealmConfig {
 /// What an unverified identifier may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UnverifiedPolicy {
-    /// It is reserved for its account, and lookups find it.
+    /// The identifier is reserved for its account, and lookups find it.
     LookupAndHold,
-    /// It is reserved for its account, but lookups do not find it until it is verified.
+    /// The identifier is reserved for its account, but lookups do not find it until it is verified.
     HoldOnly,
 }

@@ -22,20 +22,20 @@ pub enum Refusal {
     AccountPurged,
     /// The account's state forbids the operation.
     StateForbids {
-        /// The state it is in.
+        /// The account's state.
         state: AccountState,
     },
     /// The identifier is taken or in quarantine. The response does not reveal which of the two, nor
     /// which account has it.
     IdentifierUnavailable {
-        /// Its kind.
+        /// The kind of identifier.
         kind: IdentifierKind,
-        /// Its position in the request's list, from 0.
+        /// The identifier's position in the request's list, from 0.
         index: u32,
     },
     /// The account does not have the identifier that the request removes or replaces.
     IdentifierNotFound {
-        /// Its position in the request's list, from 0.
+        /// The identifier's position in the request's list, from 0.
         index: u32,
     },
     /// The account has no such credential.
@@ -55,14 +55,14 @@ pub enum Refusal {
     RestrictionNotFound,
     /// The account has no legal hold for this case.
     LegalHoldNotFound,
-    /// Another database takes the writes.
+    /// The realm mirrors another database, which takes the writes.
     RealmMirrored,
     /// A legal hold forbids deleting the account's data.
     LegalHold,
     /// Two accounts cannot be merged, or their merge cannot be undone.
     MergeForbidden(MergeObstacle),
     /// The request has an etag that the account or the credential does not have yet. Unlike a stale
-    /// one, it could match later, so this result must be recorded. A part of a transaction also
+    /// etag, it could match later, so this result must be recorded. A part of a transaction also
     /// uses it for a stale etag.
     EtagAhead {
         /// The revision that the account or the credential had.
@@ -105,11 +105,11 @@ pub enum ItemObstacle {
     Revision(u64),
     /// The item's value is not an integer, or the sum overflows.
     NoCounter,
-    /// Another account has its key, in a collection with unique keys.
+    /// Another account has the item's key, in a collection with unique keys.
     KeyUnavailable,
-    /// The sum is less than the request allows.
+    /// The counter would fall below the request's minimum.
     BelowMinimum,
-    /// The sum is greater than the request allows.
+    /// The counter would rise above the request's maximum.
     AboveMaximum,
     /// The item has a different value.
     OtherValue,
@@ -157,9 +157,11 @@ pub enum Rejection {
     ItemsMoving,
     /// The items have changed since the scan that the request is based on. It needs another scan.
     ScanOutdated,
-    /// An import's mode, caller or generation does not match the realm's mirror.
+    /// An import's mode, caller or generation does not match the realm's migration setting
+    /// (`mirror`).
     NotTheMirror,
-    /// A comparison has found that these fields differ, or these parts of them. They are sorted.
+    /// An import in compare mode has found differences in these fields or subfields. They are
+    /// sorted.
     Differs(Vec<String>),
     /// The request id was used before with different content.
     RequestIdReused,

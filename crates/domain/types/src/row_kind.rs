@@ -18,45 +18,46 @@ use crate::{Family, ShardId};
 const PREFIX_BYTES: usize = 5;
 /// The part of an account's key before its id: placement, slot and realm.
 const ACCOUNT_HEAD_BYTES: usize = 8;
-/// Ends an account id in a key. No id contains it.
+/// Ends an account id in a key. No id contains this byte.
 const SEPARATOR: u8 = b'/';
-/// No bucket begins with this byte.
+/// The first byte of keys that sort after all buckets. No bucket begins with it.
 const AFTER_BUCKETS: u8 = 0xff;
 
 /// How the keys of a kind differ from the other keys in its family. The letters are stored, and
 /// must never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum KeyForm {
-    /// The family has no other kind.
+enum KeyFormat {
+    /// The family has no other kind of row, so its keys need no marker.
     Any,
     /// A shard and this letter are the whole key.
     Single(u8),
-    /// A shard and this letter, then more.
+    /// The key begins with a shard and this letter.
     Prefix(u8),
     /// The key of an account.
     OfAccount,
     /// The key of an account, `/` and this letter, perhaps with more.
     Suffix(u8),
-    /// A bucket, then more.
+    /// The key begins with a bucket.
     Bucketed,
-    /// [`AFTER_BUCKETS`] and a shard, then more.
+    /// The key begins with [`AFTER_BUCKETS`] and a shard.
     AfterBuckets,
 }
 
 /// What a row belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Owner {
-    /// One account.
+    /// The row belongs to one account.
     Account,
-    /// One realm, but no single account.
+    /// The row belongs to a realm, but to no single account.
     Realm,
-    /// The replicated state, but no single realm.
+    /// The row is replicated, but belongs to no single realm.
     Cluster,
-    /// This node. Snapshots and backups do not contain the row.
+    /// The row is local to this node. Snapshots and backups do not contain it.
     Node,
 }
 
-/// How sensitive some bytes are. Each level may also contain what the lower ones do.
+/// How sensitive the key or the record of a row is. Each level may also contain what the lower ones
+/// do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Content {
     /// Ids, times, counts, rules and keyed hashes.
@@ -68,9 +69,9 @@ pub enum Content {
 }
 
 /// An entry of the table of row kinds.
-struct Shape {
+struct RowLayout {
     family: Family,
-    form: KeyForm,
+    form: KeyFormat,
     owner: Owner,
     key: Content,
     record: Content,
@@ -88,10 +89,10 @@ macro_rules! row_kinds {
             /// Every kind.
             pub const ALL: &[RowKind] = &[$(RowKind::$kind),*];
 
-            const fn shape(self) -> Shape {
-                use KeyForm::*;
+            const fn layout(self) -> RowLayout {
+                use KeyFormat::*;
                 match self {
-                    $(RowKind::$kind => Shape {
+                    $(RowKind::$kind => RowLayout {
                         family: Family::$family,
                         form: $form,
                         owner: Owner::$owner,
@@ -112,7 +113,7 @@ row_kinds! {
     Credentials: Credential, OfAccount, Account, Plain, Secret;
     /// The verification codes of an account. The account's key, suffix.
     VerificationCodes: Credential, Suffix(b'v'), Account, Plain, Secret;
-    /// The secrets that an account no longer has. The account's key, suffix.
+    /// An account's replaced and revoked secrets. The account's key, suffix.
     Retired: Credential, Suffix(b'r'), Account, Plain, Secret;
     /// The undo data of merges. The survivor's key, suffix.
     Remains: Credential, Suffix(b'm'), Account, Plain, Secret;
@@ -158,7 +159,7 @@ row_kinds! {
 
     /// The rules and keys of a realm. Prefix, realm.
     Realm: Meta, Prefix(b'r'), Realm, Plain, Secret;
-    /// The mark of a realm that has had an account. Prefix, realm.
+    /// Marks a realm that has ever had an account. Prefix, realm.
     Inhabited: Meta, Prefix(b'a'), Realm, Plain, Plain;
     /// The progress of an import. Prefix, realm, import id, the caller's hash.
     Import: Meta, Prefix(b'i'), Realm, Plain, Plain;
@@ -172,7 +173,7 @@ row_kinds! {
     Retaining: Meta, Prefix(b't'), Realm, Plain, Plain;
     /// The number of the newest erasure. Prefix.
     LastErasure: Meta, Single(b'e'), Cluster, Plain, Plain;
-    /// The progress of erasures. Prefix.
+    /// The stages that erasures have reached. Prefix.
     Stages: Meta, Single(b'g'), Cluster, Plain, Plain;
     /// The data keys and the receipt key, wrapped by the root key. Prefix.
     Keys: Meta, Single(b'k'), Cluster, Plain, Plain;
@@ -186,7 +187,7 @@ row_kinds! {
     Member: Meta, Prefix(b'n'), Cluster, Plain, Plain;
     /// The newest backup. Prefix.
     Backup: Meta, Single(b'b'), Cluster, Plain, Plain;
-    /// The feature level that the cluster was created with. Prefix.
+    /// The feature level that the cluster was bootstrapped with. Prefix.
     Founding: Meta, Single(b'f'), Cluster, Plain, Plain;
     /// The unconfirmed part of the log clock, and its corrections. Prefix.
     Clock: Meta, Single(b'z'), Cluster, Plain, Plain;
@@ -196,7 +197,7 @@ row_kinds! {
     State: Meta, Single(b's'), Cluster, Plain, Plain;
     /// The id of the last applied log entry. Prefix.
     Applied: Meta, Single(b'a'), Cluster, Plain, Plain;
-    /// The membership as of that entry. Prefix.
+    /// The membership as of the last applied entry. Prefix.
     Membership: Meta, Single(b'm'), Cluster, Plain, Plain;
 
     /// An entry of Raft's log, which may contain any row. Shard, log index.
@@ -228,22 +229,22 @@ row_kinds! {
 impl RowKind {
     /// The family that has these rows.
     pub const fn family(self) -> Family {
-        self.shape().family
+        self.layout().family
     }
 
     /// What a row belongs to.
     pub const fn owner(self) -> Owner {
-        self.shape().owner
+        self.layout().owner
     }
 
     /// How sensitive the key of a row is.
     pub const fn key_content(self) -> Content {
-        self.shape().key
+        self.layout().key
     }
 
     /// How sensitive the record of a row is.
     pub const fn record_content(self) -> Content {
-        self.shape().record
+        self.layout().record
     }
 
     /// The first bytes of the keys in this shard: the shard and the kind's letter.
@@ -252,9 +253,9 @@ impl RowKind {
     /// If the kind has no prefix. In a constant, that is a compile error.
     pub const fn prefix(self, shard: ShardId) -> [u8; PREFIX_BYTES] {
         let [a, b, c, d] = shard.0.to_be_bytes();
-        match self.shape().form {
-            KeyForm::Single(letter) | KeyForm::Prefix(letter) => [a, b, c, d, letter],
-            KeyForm::AfterBuckets => [AFTER_BUCKETS, a, b, c, d],
+        match self.layout().form {
+            KeyFormat::Single(letter) | KeyFormat::Prefix(letter) => [a, b, c, d, letter],
+            KeyFormat::AfterBuckets => [AFTER_BUCKETS, a, b, c, d],
             _ => panic!("this kind of row has no prefix"),
         }
     }
@@ -270,7 +271,7 @@ impl RowKind {
     /// # Panics
     /// If the kind has no suffix. In a constant, that is a compile error.
     pub const fn suffix(self) -> [u8; 2] {
-        let KeyForm::Suffix(letter) = self.shape().form else {
+        let KeyFormat::Suffix(letter) = self.layout().form else {
             panic!("this kind of row has no suffix");
         };
         [SEPARATOR, letter]
@@ -282,14 +283,14 @@ impl RowKind {
             let id = key.get(ACCOUNT_HEAD_BYTES..)?;
             Some(&id[id.iter().position(|byte| *byte == SEPARATOR)?..])
         };
-        match self.shape().form {
-            KeyForm::Any => true,
-            KeyForm::Single(letter) => key.len() == PREFIX_BYTES && key[PREFIX_BYTES - 1] == letter,
-            KeyForm::Prefix(letter) => key.len() > PREFIX_BYTES && key[PREFIX_BYTES - 1] == letter,
-            KeyForm::Bucketed => key.first() != Some(&AFTER_BUCKETS),
-            KeyForm::AfterBuckets => key.first() == Some(&AFTER_BUCKETS),
-            KeyForm::OfAccount => after_id().is_none(),
-            KeyForm::Suffix(letter) => after_id().is_some_and(|rest| rest.get(1) == Some(&letter)),
+        match self.layout().form {
+            KeyFormat::Any => true,
+            KeyFormat::Single(letter) => key.len() == PREFIX_BYTES && key[PREFIX_BYTES - 1] == letter,
+            KeyFormat::Prefix(letter) => key.len() > PREFIX_BYTES && key[PREFIX_BYTES - 1] == letter,
+            KeyFormat::Bucketed => key.first() != Some(&AFTER_BUCKETS),
+            KeyFormat::AfterBuckets => key.first() == Some(&AFTER_BUCKETS),
+            KeyFormat::OfAccount => after_id().is_none(),
+            KeyFormat::Suffix(letter) => after_id().is_some_and(|rest| rest.get(1) == Some(&letter)),
         }
     }
 
@@ -324,11 +325,11 @@ impl RowKind {
 
 #[cfg(test)]
 mod tests {
-    use super::KeyForm::*;
+    use super::KeyFormat::*;
     use super::*;
 
     /// Whether no key of one form is a key of the other, or lies in a scan of the other's prefix.
-    fn are_apart(one: KeyForm, other: KeyForm) -> bool {
+    fn are_disjoint(one: KeyFormat, other: KeyFormat) -> bool {
         match (one, other) {
             (Single(one) | Prefix(one), Single(other) | Prefix(other)) => one != other,
             (Suffix(one), Suffix(other)) => one != other,
@@ -339,9 +340,9 @@ mod tests {
     }
 
     /// A key of this kind. The realm in an account's key is 47, which is also the byte for `/`.
-    fn example(kind: RowKind) -> Vec<u8> {
+    fn example_key(kind: RowKind) -> Vec<u8> {
         let account = &b"\0\0\0\0\0\0\0/ann"[..];
-        match kind.shape().form {
+        match kind.layout().form {
             Any | OfAccount | Bucketed => account.to_vec(),
             Single(_) => kind.prefix(ShardId(0)).to_vec(),
             Prefix(_) | AfterBuckets => [&kind.prefix(ShardId(0))[..], &[0]].concat(),
@@ -354,7 +355,7 @@ mod tests {
         let mut sharing = Vec::new();
         for one in RowKind::ALL {
             for other in RowKind::in_family(one.family()).filter(|other| other > one) {
-                if !are_apart(one.shape().form, other.shape().form) {
+                if !are_disjoint(one.layout().form, other.layout().form) {
                     sharing.push((*one, other));
                 }
             }
@@ -367,7 +368,7 @@ mod tests {
     #[test]
     fn a_key_belongs_to_one_kind() {
         for kind in RowKind::ALL {
-            let key = example(*kind);
+            let key = example_key(*kind);
             let kinds = RowKind::in_family(kind.family()).filter(|kind| kind.has_key(&key));
             assert_eq!(kinds.collect::<Vec<_>>(), [*kind]);
         }

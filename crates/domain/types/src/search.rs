@@ -71,7 +71,7 @@ impl fmt::Display for SearchField {
 pub struct SearchIndexes {
     /// The indexed fields.
     pub fields: BTreeSet<SearchField>,
-    /// The fields whose index is complete. Only these can be searched.
+    /// The fields whose index is complete. Only these fields can be searched.
     pub ready: BTreeSet<SearchField>,
     /// Whether a sweep is due: some accounts may lack index rows, or have rows of an index that was
     /// dropped.
@@ -105,7 +105,7 @@ impl SearchIndexes {
 mod tests {
     use super::*;
 
-    fn fields(names: &[&str]) -> BTreeSet<SearchField> {
+    fn parse_fields(names: &[&str]) -> BTreeSet<SearchField> {
         let named = |name: &&str| SearchField::named(name).unwrap();
         names.iter().map(named).collect()
     }
@@ -134,19 +134,19 @@ mod tests {
     fn an_index_can_be_searched_once_a_sweep_has_completed_it() {
         let mut indexes = SearchIndexes::default();
         assert!(indexes.is_unused());
-        indexes.declare(fields(&["email"]));
+        indexes.declare(parse_fields(&["email"]));
         assert!(indexes.sweeping && indexes.ready.is_empty());
         indexes.complete();
-        assert_eq!(indexes.ready, fields(&["email"]));
+        assert_eq!(indexes.ready, parse_fields(&["email"]));
 
-        indexes.declare(fields(&["email", "phone"]));
-        assert_eq!(indexes.ready, fields(&["email"]), "it stays usable");
+        indexes.declare(parse_fields(&["email", "phone"]));
+        assert_eq!(indexes.ready, parse_fields(&["email"]), "it stays usable");
         indexes.complete();
         // While the index is dropped, accounts that change lose their rows in it. So it must be
         // built again.
-        indexes.declare(fields(&["phone"]));
-        indexes.declare(fields(&["email", "phone"]));
-        assert_eq!(indexes.ready, fields(&["phone"]));
+        indexes.declare(parse_fields(&["phone"]));
+        indexes.declare(parse_fields(&["email", "phone"]));
+        assert_eq!(indexes.ready, parse_fields(&["phone"]));
 
         indexes.declare(BTreeSet::new());
         assert!(!indexes.is_unused(), "accounts still have index rows");
@@ -157,10 +157,10 @@ mod tests {
     #[test]
     fn the_same_declaration_changes_nothing() {
         let mut indexes = SearchIndexes::default();
-        indexes.declare(fields(&["email"]));
+        indexes.declare(parse_fields(&["email"]));
         indexes.complete();
         let before = indexes.clone();
-        indexes.declare(fields(&["email"]));
+        indexes.declare(parse_fields(&["email"]));
         assert_eq!(indexes, before);
     }
 }

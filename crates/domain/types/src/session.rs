@@ -10,19 +10,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Account, AccountId, Collection, ItemPlace, Millis, Realm, RealmConfig, Stamp};
 
-/// A session in use slides this many times within its idle timeout.
+/// A session in use is extended (it *slides*) this many times within its idle timeout.
 const SLIDES_PER_TIMEOUT: u64 = 10;
-/// It also slides at least this often, so that retention and lists of devices see its use.
-const SLIDE_PAUSE_MS_MAX: u64 = 3_600_000;
+/// A session in use is extended at least this often, so that retention and lists of devices see its
+/// use.
+const SLIDE_INTERVAL_MS_MAX: u64 = 3_600_000;
 
 /// The session data of an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Session {
-    /// Stays the same when the session gets a new key.
+    /// The session's id. It stays the same when the session gets a new key.
     pub id: SessionId,
-    /// When it began. This is a stamp, so that a correction of the log clock applies to it.
+    /// When the session began. This is a stamp, so that a correction of the log clock applies to
+    /// it.
     pub start: Stamp,
-    /// How long it lasts after a use.
+    /// How long the session lasts after a use.
     pub idle: IdleTimeout,
     /// Whether a login created the session. Only such sessions evict, or are evicted.
     pub is_login: bool,
@@ -36,14 +38,14 @@ pub struct Session {
 pub enum IdleTimeout {
     /// The collection's current idle timeout.
     OfCollection,
-    /// This many milliseconds.
+    /// The session's own idle timeout, in milliseconds.
     Own(u64),
-    /// Its expiry is fixed.
+    /// No idle timeout: the expiry is fixed.
     Never,
 }
 
 impl Session {
-    /// Its idle timeout in milliseconds. `None`: its expiry is fixed.
+    /// The session's idle timeout in milliseconds. `None`: its expiry is fixed.
     pub fn idle_ms(&self, rules: &Collection) -> Option<u64> {
         match self.idle {
             IdleTimeout::OfCollection => rules.default_ttl_ms,
@@ -56,7 +58,7 @@ impl Session {
     /// and ends at `end`.
     pub fn slide_time(&self, rules: &Collection, written: Millis, end: Millis) -> Millis {
         let Some(idle_ms) = self.idle_ms(rules) else {
-            return written.plus(SLIDE_PAUSE_MS_MAX);
+            return written.plus(SLIDE_INTERVAL_MS_MAX);
         };
         // A write of only the value does not restart the idle timeout.
         let can_last_longer = self.end(rules, end.plus(1)) > end;
@@ -65,10 +67,10 @@ impl Session {
         } else {
             written
         };
-        used.plus((idle_ms / SLIDES_PER_TIMEOUT).min(SLIDE_PAUSE_MS_MAX))
+        used.plus((idle_ms / SLIDES_PER_TIMEOUT).min(SLIDE_INTERVAL_MS_MAX))
     }
 
-    /// When it ends, if its idle timeout ends at `expiry`.
+    /// When the session ends: at `expiry`, or earlier if the absolute timeout requires it.
     pub fn end(&self, rules: &Collection, expiry: Millis) -> Millis {
         let lifetime_ms = rules.session_rules.lifetime_max_ms;
         lifetime_ms.map_or(expiry, |ms| expiry.min(self.start.millis().plus(ms)))
@@ -114,7 +116,7 @@ impl fmt::Display for SessionId {
 pub struct SessionRules {
     /// The absolute timeout: a session ends this many milliseconds after its start.
     pub lifetime_max_ms: Option<u64>,
-    /// Whether a login at the limit ends the oldest session.
+    /// Whether a login at the item limit evicts the oldest session.
     pub evicts: bool,
     /// The last time that the absolute timeout was raised or removed.
     pub raise: Option<Raise>,
@@ -136,7 +138,8 @@ impl SessionRules {
     /// that misses the cache decodes that list.
     pub const LISTED_MAX: u64 = 32;
 
-    /// Records that these rules replace `old` at this stamp. `sure_time` has certainly passed.
+    /// Records a raise of the absolute timeout, if these rules replace `old` at this stamp.
+    /// `sure_time` is a time that has certainly passed.
     pub fn follow(&mut self, old: &SessionRules, stamp: Stamp, sure_time: Millis) {
         let is_raised = |old_ms: &u64| self.lifetime_max_ms.is_none_or(|ms| ms > *old_ms);
         self.raise = match old.lifetime_max_ms.filter(is_raised) {
@@ -171,12 +174,13 @@ pub struct SessionReach {
 }
 
 impl SessionReach {
-    /// The reach for one account, which excludes the collections that the realm owns.
+    /// The collections affected by ending one account's sessions. Those that the realm owns are
+    /// left out.
     pub fn of_account(config: &RealmConfig) -> Self {
         Self::among(config, |rules| rules.of_realm.is_none())
     }
 
-    /// The reach for the whole realm.
+    /// The collections affected by ending all sessions of the realm.
     pub fn of_realm(config: &RealmConfig) -> Self {
         Self::among(config, |_| true)
     }

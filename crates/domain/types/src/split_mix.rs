@@ -1,4 +1,4 @@
-//! Choices that look random and depend only on a seed, so that a run can be repeated. Simulations,
+//! Pseudorandom numbers that depend only on a seed, so that a run is reproducible. Simulations,
 //! tests and generated accounts use them. They must never make a key, an id or a secret.
 
 /// A stream of numbers derived from a seed (SplitMix64; Steele, Lea and Flood, *Fast Splittable

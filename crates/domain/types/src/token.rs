@@ -11,11 +11,11 @@ use crate::{Placement, RealmNumber, ShardEpoch, ShardId};
 pub struct ConsistencyToken {
     /// The first 8 bytes of the cluster's id. A token from another cluster is refused.
     pub cluster: [u8; 8],
-    /// Realm.
+    /// The realm of the response.
     pub realm: RealmNumber,
-    /// Placement.
+    /// The placement of the shard.
     pub placement: Placement,
-    /// Shard.
+    /// The shard whose log `index` refers to.
     pub shard: ShardId,
     /// The shard's epoch when the token was issued.
     pub epoch: ShardEpoch,
@@ -54,17 +54,17 @@ impl ConsistencyToken {
             return Err(InvalidToken);
         }
         Ok(ConsistencyToken {
-            cluster: array(&body[1..9]),
-            realm: RealmNumber(u32::from_be_bytes(array(&body[9..13]))),
-            placement: Placement(u16::from_be_bytes(array(&body[13..15]))),
-            shard: ShardId(u32::from_be_bytes(array(&body[15..19]))),
-            epoch: ShardEpoch(u64::from_be_bytes(array(&body[19..27]))),
-            index: u64::from_be_bytes(array(&body[27..35])),
+            cluster: to_array(&body[1..9]),
+            realm: RealmNumber(u32::from_be_bytes(to_array(&body[9..13]))),
+            placement: Placement(u16::from_be_bytes(to_array(&body[13..15]))),
+            shard: ShardId(u32::from_be_bytes(to_array(&body[15..19]))),
+            epoch: ShardEpoch(u64::from_be_bytes(to_array(&body[19..27]))),
+            index: u64::from_be_bytes(to_array(&body[27..35])),
         })
     }
 }
 
-fn array<const N: usize>(slice: &[u8]) -> [u8; N] {
+fn to_array<const N: usize>(slice: &[u8]) -> [u8; N] {
     let mut out = [0; N];
     out.copy_from_slice(slice);
     out

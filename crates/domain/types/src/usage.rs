@@ -22,7 +22,7 @@ pub struct Usage {
     pub held_accounts: i64,
     /// The size of the account records.
     pub account_bytes: i64,
-    /// The rows of items that callers have written.
+    /// The number of item rows that callers have written.
     pub items: i64,
     /// The size of all rows of items.
     pub item_bytes: i64,
@@ -34,7 +34,7 @@ impl Usage {
         self.account_bytes + self.item_bytes
     }
 
-    fn with(self, other: Usage, sign: i64) -> Usage {
+    fn add_signed(self, other: Usage, sign: i64) -> Usage {
         Usage {
             accounts: self.accounts + sign * other.accounts,
             held_accounts: self.held_accounts + sign * other.held_accounts,
@@ -49,7 +49,7 @@ impl Add for Usage {
     type Output = Usage;
 
     fn add(self, other: Usage) -> Usage {
-        self.with(other, 1)
+        self.add_signed(other, 1)
     }
 }
 
@@ -57,11 +57,11 @@ impl Sub for Usage {
     type Output = Usage;
 
     fn sub(self, other: Usage) -> Usage {
-        self.with(other, -1)
+        self.add_signed(other, -1)
     }
 }
 
-/// The party within a realm that usage is charged to.
+/// Whom storage usage is charged to, within a realm.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Payer {
     /// The whole realm.

@@ -6,17 +6,17 @@ use crate::{IdentifierKind, Millis, Realm, Secret};
 /// What redeeming a code does, besides verifying its identifier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum CodePurpose {
-    /// Nothing else.
+    /// The code only verifies the identifier.
     #[default]
     Verify,
-    /// Nothing else in Holdfast. The login service logs the person in.
+    /// The login service logs the person in. Holdfast itself only verifies the identifier.
     LogIn,
-    /// It sets the password.
+    /// The code sets the password.
     SetPassword,
-    /// It adds the identifier, perhaps in place of another one.
+    /// The code adds the identifier, perhaps in place of another one.
     NewIdentifier,
-    /// It undoes a deletion, adds the identifier even if that is in quarantine, and may set the
-    /// password.
+    /// The code undoes a deletion, adds the identifier even if that is in quarantine, and may set
+    /// the password.
     Return,
 }
 
@@ -38,25 +38,25 @@ impl CodePurpose {
 pub struct VerificationCode {
     /// The hash of the code.
     pub hash: Secret<[u8; 32]>,
-    /// A keyed hash of the identifier that it verifies.
+    /// A keyed hash of the identifier that the code verifies.
     pub identifier: [u8; 32],
     /// The method of verification that is recorded with the proof, such as `email_link`.
     pub method: String,
     /// The code is valid until the log clock (see [`Stamp`](crate::Stamp)) reaches this time.
     pub expire_time: Millis,
-    /// When it was redeemed. `None`: it can still be used.
+    /// When the code was redeemed. `None`: it is unused.
     pub use_time: Option<Millis>,
-    /// What redeeming it does.
+    /// What redeeming the code does.
     pub purpose: CodePurpose,
     /// The identifier to add. `None`: the account had it, or the code is no longer valid.
     pub pending: Option<PendingIdentifier>,
-    /// The realm's [`code_generation`](Realm::code_generation) when it was created. A later
+    /// The realm's [`code_generation`](Realm::code_generation) when the code was created. A later
     /// generation invalidates the code, unless its purpose is only to verify.
     pub generation: u64,
 }
 
 impl VerificationCode {
-    /// Whether it can be redeemed when the log clock shows this time.
+    /// Whether the code can be redeemed when the log clock shows this time.
     pub fn is_valid(&self, realm: &Realm, log_clock: Millis) -> bool {
         let is_current = self.generation >= realm.code_generation || self.purpose == CodePurpose::Verify;
         is_current && self.use_time.is_none() && log_clock < self.expire_time
@@ -66,12 +66,12 @@ impl VerificationCode {
 /// An identifier that an account gets when a code is redeemed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PendingIdentifier {
-    /// Kind.
+    /// The kind of identifier.
     pub kind: IdentifierKind,
-    /// Issuer, for an external one; otherwise empty.
+    /// The issuer of an external identifier; otherwise empty.
     pub issuer: String,
     /// The value as its owner typed it. Personal data.
     pub value: String,
-    /// A keyed hash of the identifier that it replaces.
+    /// A keyed hash of the identifier that this one replaces.
     pub replaces: Option<[u8; 32]>,
 }

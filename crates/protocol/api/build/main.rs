@@ -19,8 +19,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let root = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("../../../proto");
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
 
-    let public = files(&root.join("holdfast/v1"))?;
-    let internal = files(&root.join("holdfast/internal/v1"))?;
+    let public = proto_files(&root.join("holdfast/v1"))?;
+    let internal = proto_files(&root.join("holdfast/internal/v1"))?;
 
     let api = compile(&root, &public)?;
     std::fs::write(out.join("public.bin"), api.file_descriptor_set().encode_to_vec())?;
@@ -29,7 +29,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let all: Vec<PathBuf> = public.into_iter().chain(internal).collect();
     let compiled = compile(&root, &all)?;
     std::fs::write(&everything, compiled.file_descriptor_set().encode_to_vec())?;
-    let with_secrets = secrets::marked(&compiled.descriptor_pool())?;
+    let with_secrets = secrets::marked_messages(&compiled.descriptor_pool())?;
     std::fs::write(out.join("secrets.rs"), secrets::generate(&with_secrets))?;
 
     // `src/secrets.rs` has a `Debug` for these messages that leaves the secrets out.
@@ -86,7 +86,7 @@ fn limit_items(generated: &Path) -> Result<(), Box<dyn Error>> {
 }
 
 /// The .proto files of a directory, sorted. Cargo reruns this script when one of them changes.
-fn files(directory: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
+fn proto_files(directory: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
     println!("cargo::rerun-if-changed={}", directory.display());
     let mut files = Vec::new();
     for entry in std::fs::read_dir(directory)? {

@@ -17,11 +17,11 @@ pub(crate) fn generate(api: &DescriptorPool) -> Result<String, String> {
     for (number, method) in methods.enumerate() {
         let wrong = |why| format!("{}: {why}; see method_rules.proto", method.full_name());
         let rules = Rules::of(method.options(), "method_rules", api).map_err(wrong)?;
-        code += &constant(&method, &rules, number).map_err(wrong)?;
-        code += &request(&method);
+        code += &method_constant(&method, &rules, number).map_err(wrong)?;
+        code += &rpc_impl(&method);
         let _ = write!(all, "&{}, ", method.name().to_shouty_snake_case());
         if !is_stream(&method) {
-            unary += &row(&method, &rules.variant("route").map_err(wrong)?);
+            unary += &macro_row(&method, &rules.variant("route").map_err(wrong)?);
         }
         if rules.is_batchable() {
             let (service, name) = (method.parent_service(), method.name().to_snake_case());
@@ -49,8 +49,8 @@ pub(crate) fn generate(api: &DescriptorPool) -> Result<String, String> {
     ))
 }
 
-/// The static `Method`.
-fn constant(method: &MethodDescriptor, rules: &Rules, number: usize) -> Result<String, String> {
+/// The code of the static `Method` for this method.
+fn method_constant(method: &MethodDescriptor, rules: &Rules, number: usize) -> Result<String, String> {
     let service = method.parent_service();
     let port = Rules::of(service.options(), "service_rules", method.parent_pool())?.variant("port")?;
     let (deadline, deadline_max) = (rules.number("deadline_s")?, rules.number("deadline_s_max")?);
@@ -59,7 +59,7 @@ fn constant(method: &MethodDescriptor, rules: &Rules, number: usize) -> Result<S
     }
     let (effect, route) = (rules.variant("effect")?, rules.variant("route")?);
     let (permit, audit) = (rules.variant("permit")?, rules.variant("audit")?);
-    let callers = callers(rules, method.parent_pool())?;
+    let callers = callers_variant(rules, method.parent_pool())?;
     let is_batchable = rules.is_batchable();
     let is_single = !is_stream(method) && !method.name().starts_with("Batch");
     if is_batchable && !(is_single && port == "Client" && ["Read", "Once"].contains(&&*effect)) {
@@ -79,8 +79,8 @@ fn constant(method: &MethodDescriptor, rules: &Rules, number: usize) -> Result<S
     ))
 }
 
-/// The variant of `Callers`.
-fn callers(rules: &Rules, api: &DescriptorPool) -> Result<String, String> {
+/// The code of the `Callers` variant for a method's roles.
+fn callers_variant(rules: &Rules, api: &DescriptorPool) -> Result<String, String> {
     let known = api
         .get_enum_by_name("holdfast.v1.Role")
         .ok_or("the API has no roles")?;
@@ -111,7 +111,7 @@ fn callers(rules: &Rules, api: &DescriptorPool) -> Result<String, String> {
 }
 
 /// The implementation of `Rpc` for the method's request.
-fn request(method: &MethodDescriptor) -> String {
+fn rpc_impl(method: &MethodDescriptor) -> String {
     let input = method.input();
     let accessor = |field: &str, of_type: &str| match input.get_field_by_name(field) {
         Some(_) => {
@@ -125,12 +125,12 @@ fn request(method: &MethodDescriptor) -> String {
         method.name().to_shouty_snake_case(),
         accessor("request_id", "String"),
         accessor("consistency", "Option<v1::Consistency>"),
-        scope(&input),
+        realm_and_weight(&input),
     )
 }
 
 /// The methods `realm` and `weight`, which follow from the names of the request's fields.
-fn scope(input: &MessageDescriptor) -> String {
+fn realm_and_weight(input: &MessageDescriptor) -> String {
     let has = |field: &&str| input.get_field_by_name(field).is_some();
     let mut names: Vec<String> = ["parent", "name"]
         .into_iter()
@@ -164,7 +164,7 @@ fn scope(input: &MessageDescriptor) -> String {
 }
 
 /// The method's line in `for_each_unary_method`.
-fn row(method: &MethodDescriptor, route: &str) -> String {
+fn macro_row(method: &MethodDescriptor, route: &str) -> String {
     let (file, service) = (method.parent_file(), method.parent_service());
     let places = file.file_descriptor_proto().source_code_info.iter();
     let mut places = places.flat_map(|info| &info.location);
@@ -184,7 +184,7 @@ fn is_stream(method: &MethodDescriptor) -> bool {
     method.is_client_streaming() || method.is_server_streaming()
 }
 
-/// The value of one of our options.
+/// The value of the option `method_rules` or `service_rules`.
 struct Rules(DynamicMessage);
 
 impl Rules {

@@ -4,7 +4,7 @@ use heck::{ToSnakeCase, ToUpperCamelCase};
 use protox::prost_reflect::{DescriptorPool, MessageDescriptor};
 
 /// The messages that have the option.
-pub(crate) fn marked(pool: &DescriptorPool) -> Result<Vec<MessageDescriptor>, &'static str> {
+pub(crate) fn marked_messages(pool: &DescriptorPool) -> Result<Vec<MessageDescriptor>, &'static str> {
     let option = pool
         .get_extension_by_name("holdfast.v1.has_secrets")
         .ok_or("the option `has_secrets` is not defined")?;

@@ -7,15 +7,15 @@ use prost::{DecodeError, Message};
 
 pub use crate::server::{Served, account_service_server};
 
-/// The field in which these responses have their accounts.
-const ACCOUNTS: u32 = 1;
+/// The protobuf field number of the accounts in these responses.
+const ACCOUNTS_FIELD: u32 = 1;
 
-/// A response, and accounts for its first field.
+/// A response, and the encoded accounts for its first field.
 #[derive(Clone, Default)]
 pub struct Encoded<R> {
-    /// Each is an encoded [`Account`](crate::v1::Account).
+    /// Each entry is an encoded [`Account`](crate::v1::Account).
     pub accounts: Vec<Bytes>,
-    /// The other fields.
+    /// The response's other fields.
     pub rest: R,
 }
 
@@ -27,7 +27,7 @@ impl<R> From<R> for Encoded<R> {
 }
 
 impl<R: Message + Default> Encoded<R> {
-    /// The plain response.
+    /// Decodes the accounts, and returns the ordinary response.
     pub fn decoded(self) -> R {
         if self.accounts.is_empty() {
             return self.rest;
@@ -44,7 +44,7 @@ impl<R: Message + Default> Encoded<R> {
 impl<R: Message> Message for Encoded<R> {
     fn encode_raw(&self, buffer: &mut impl BufMut) {
         for account in &self.accounts {
-            encoding::encode_key(ACCOUNTS, WireType::LengthDelimited, buffer);
+            encoding::encode_key(ACCOUNTS_FIELD, WireType::LengthDelimited, buffer);
             encoding::encode_varint(account.len() as u64, buffer);
             buffer.put_slice(account);
         }
@@ -62,7 +62,7 @@ impl<R: Message> Message for Encoded<R> {
     }
 
     fn encoded_len(&self) -> usize {
-        encoding::bytes::encoded_len_repeated(ACCOUNTS, &self.accounts) + self.rest.encoded_len()
+        encoding::bytes::encoded_len_repeated(ACCOUNTS_FIELD, &self.accounts) + self.rest.encoded_len()
     }
 
     fn clear(&mut self) {

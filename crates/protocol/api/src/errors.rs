@@ -30,9 +30,9 @@ pub const TLS_NEEDED: &str = "this port needs TLS";
 /// Whether a failed request may have taken effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum OutcomeView {
-    /// It had no effect and never will.
+    /// The request had no effect and never will.
     NotApplied,
-    /// It may have taken effect, or may still do so.
+    /// The request may have taken effect, or may still do so.
     Unknown,
 }
 
@@ -113,7 +113,7 @@ impl ErrorView {
     }
 }
 
-/// Takes the outcome out of the facts. Anything but an explicit `NOT_APPLIED` means that it is
+/// Removes the outcome from the metadata. Anything but an explicit `NOT_APPLIED` means that it is
 /// unknown.
 fn take_outcome(metadata: &mut BTreeMap<String, String>) -> OutcomeView {
     match metadata.remove(OUTCOME_KEY).as_deref() {

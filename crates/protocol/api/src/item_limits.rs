@@ -15,12 +15,12 @@ use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
 
 use crate::descriptors::TYPES;
 
-/// The most items of the lists and maps that are in no other list. No method takes more than 1,024
-/// in one of them.
+/// The maximum total number of items in a request's top-level lists and maps. No method accepts
+/// more than 1,024 in one of them.
 const OUTER_ITEMS_MAX: usize = 10_000;
-/// The most messages in lists within those items. A thousand imported accounts with all the
-/// identifiers, restrictions and credentials that they may have stay below it. Texts and maps
-/// there are not counted, so too many of them fail only their own item.
+/// The maximum total number of messages in nested lists. A thousand imported accounts with all the
+/// identifiers, restrictions and credentials that they may have stay below it. Texts and maps there
+/// are not counted, so too many of them fail only their own item.
 const INNER_ITEMS_MAX: usize = 200_000;
 /// The size of an empty item: its tag and its length.
 const ITEM_BYTES_MIN: usize = 2;
@@ -49,8 +49,8 @@ impl<D: Decoder<Item: Name, Error = Status>> Decoder for Limited<D> {
     type Error = Status;
 
     fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<D::Item>, Status> {
-        // tonic keeps a message in one piece.
-        admit::<D::Item>(message.chunk())?;
+        // tonic keeps a message in one contiguous buffer, so `chunk` returns all of it.
+        check_request::<D::Item>(message.chunk())?;
         self.0.decode(message)
     }
 
@@ -60,27 +60,27 @@ impl<D: Decoder<Item: Name, Error = Status>> Decoder for Limited<D> {
 }
 
 /// Refuses an encoded request with too many items.
-pub(crate) fn admit<M: Name>(bytes: &[u8]) -> Result<(), Status> {
-    check::<M>(bytes).map_err(|why| Status::invalid_argument(why.to_string()))
+pub(crate) fn check_request<M: Name>(bytes: &[u8]) -> Result<(), Status> {
+    check_counts::<M>(bytes).map_err(|why| Status::invalid_argument(why.to_string()))
 }
 
-fn check<M: Name>(bytes: &[u8]) -> Result<(), Unreadable> {
+fn check_counts<M: Name>(bytes: &[u8]) -> Result<(), DecodeFailure> {
     if bytes.len() <= OUTER_ITEMS_MAX * ITEM_BYTES_MIN {
         return Ok(());
     }
     let request = TYPES.get_message_by_name(&M::full_name());
     let request = request.expect("the requests of public methods are in the public descriptors");
-    Counts::default().add(&request, bytes, false)
+    ItemCounts::default().add(&request, bytes, false)
 }
 
-/// The items that were found so far.
+/// The number of top-level and nested list items counted so far.
 #[derive(Default)]
-struct Counts {
+struct ItemCounts {
     outer: usize,
     inner: usize,
 }
 
-impl Counts {
+impl ItemCounts {
     /// Counts the items of a message. No message of the API contains itself, so the depth of this
     /// recursion does not depend on the input.
     fn add(
@@ -88,7 +88,7 @@ impl Counts {
         message: &MessageDescriptor,
         mut bytes: &[u8],
         in_item: bool,
-    ) -> Result<(), Unreadable> {
+    ) -> Result<(), DecodeFailure> {
         while !bytes.is_empty() {
             let (number, wire_type) = decode_key(&mut bytes)?;
             let mut value = bytes;
@@ -112,15 +112,15 @@ impl Counts {
         field: &FieldDescriptor,
         content: &[u8],
         in_item: bool,
-    ) -> Result<(), Unreadable> {
+    ) -> Result<(), DecodeFailure> {
         let is_item = field.is_list() || field.is_map();
         if is_item && !in_item {
-            count(&mut self.outer, OUTER_ITEMS_MAX, "items")?;
+            count_item(&mut self.outer, OUTER_ITEMS_MAX, "items")?;
         }
         match field.kind() {
             Kind::Message(message) if !field.is_map() => {
                 if is_item && in_item {
-                    count(&mut self.inner, INNER_ITEMS_MAX, "items within other items")?;
+                    count_item(&mut self.inner, INNER_ITEMS_MAX, "items within other items")?;
                 }
                 self.add(&message, content, in_item || is_item)
             }
@@ -129,10 +129,10 @@ impl Counts {
     }
 }
 
-fn count(counted: &mut usize, max: usize, what: &str) -> Result<(), Unreadable> {
+fn count_item(counted: &mut usize, max: usize, what: &str) -> Result<(), DecodeFailure> {
     *counted += 1;
     if *counted > max {
-        return Err(Unreadable::because(format!(
+        return Err(DecodeFailure::because(format!(
             "the request has more than {max} {what}"
         )));
     }
@@ -142,15 +142,15 @@ fn count(counted: &mut usize, max: usize, what: &str) -> Result<(), Unreadable> 
 /// Why a request is not decoded. It is written like an error of prost, from which
 /// `Problem::from_transport` in the crate `wire` takes the field.
 #[derive(Debug)]
-struct Unreadable {
+struct DecodeFailure {
     /// `Message.field: ` for each step, from the inside out.
     path: String,
     why: String,
 }
 
-impl Unreadable {
+impl DecodeFailure {
     fn because(why: String) -> Self {
-        Unreadable {
+        DecodeFailure {
             path: String::new(),
             why,
         }
@@ -162,15 +162,15 @@ impl Unreadable {
     }
 }
 
-impl From<DecodeError> for Unreadable {
+impl From<DecodeError> for DecodeFailure {
     fn from(error: DecodeError) -> Self {
         let said = error.to_string();
         let why = said.split_once(": ").map_or(&*said, |(_, why)| why);
-        Unreadable::because(why.to_owned())
+        DecodeFailure::because(why.to_owned())
     }
 }
 
-impl fmt::Display for Unreadable {
+impl fmt::Display for DecodeFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.path, self.why)
     }
@@ -186,7 +186,7 @@ mod tests {
 
     /// The message that a caller gets, if the request is refused.
     fn refusal<M: Name>(bytes: &[u8]) -> Option<String> {
-        let why = check::<M>(bytes).err()?;
+        let why = check_counts::<M>(bytes).err()?;
         Some(Problem::from_transport(&Status::invalid_argument(why.to_string())).message)
     }
 

@@ -34,12 +34,12 @@ use simulated_server as server;
 /// The maximum number of items in one batch.
 pub const BATCH_ITEMS_MAX: usize = 100;
 
-/// The metadata with a cluster's ID. Each answer has it. A request that has it is refused by the
-/// nodes of any other cluster.
+/// The gRPC metadata key for a cluster's ID. Each response has it. A request that has it is refused
+/// by the nodes of any other cluster.
 pub const CLUSTER_KEY: &str = "holdfast-cluster";
 
-/// A header that nodes take like `authorization`. Some libraries of HTTP/2 send the whole value of
-/// `authorization` with every call, but that of other headers only once for a connection.
+/// A header that nodes accept in place of `authorization`. Some HTTP/2 libraries send the whole
+/// value of `authorization` with every call, but send other headers only once per connection.
 pub const TOKEN_KEY: &str = "holdfast-authorization";
 
 /// Maximum size of a bearer token. All headers of a call in HTTP/2 may have 16 KiB together.
@@ -48,6 +48,6 @@ pub const TOKEN_BYTES_MAX: usize = 12 << 10;
 /// Decodes the request of a call in a batch, with the limits and the errors of a single call.
 pub fn decode_request<M: prost::Name + Default>(bytes: bytes::Bytes) -> Result<M, tonic::Status> {
     #[cfg(not(madsim))]
-    item_limits::admit::<M>(&bytes)?;
+    item_limits::check_request::<M>(&bytes)?;
     M::decode(bytes).map_err(|error| tonic::Status::invalid_argument(error.to_string()))
 }

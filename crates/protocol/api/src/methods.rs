@@ -25,56 +25,58 @@ pub use crate::v1::service_rules::Port;
 /// A public method. None of its enums is `Unspecified`.
 #[derive(Debug)]
 pub struct Method {
-    /// Its path without the leading slash, such as `holdfast.v1.AccountService/GetAccount`.
+    /// The method's path without the leading slash, such as
+    /// `holdfast.v1.AccountService/GetAccount`.
     pub name: &'static str,
-    /// Its place in [`ALL`]. It differs between releases.
+    /// The method's index in [`ALL`]. It differs between releases.
     pub number: usize,
-    /// Whether its requests or responses are streams.
+    /// Whether the method's requests or responses are streams.
     pub is_stream: bool,
-    /// The port that serves it.
+    /// The port that serves the method.
     pub port: Port,
-    /// What a repeated request does.
+    /// What a retry of a request does.
     pub effect: Effect,
     /// Which node answers.
     pub route: Route,
-    /// The permit that a call needs.
+    /// The admission control permit that a call needs.
     pub permit: Permit,
     /// How long a call without a deadline may take.
     pub deadline: Duration,
     /// How long any call may take.
     pub deadline_max: Duration,
-    /// Who may call it.
+    /// Who may call the method.
     pub callers: Callers,
     /// Which calls are in the audit log.
     pub audit: Audit,
-    /// Whether [`BATCH`] can carry its calls.
+    /// Whether [`BATCH`] can carry the method's calls.
     pub is_batchable: bool,
 }
 
 impl Method {
-    /// The full name of its service, and its own name.
+    /// The full name of the method's service, and the method's own name.
     pub fn service_and_verb(&self) -> (&'static str, &'static str) {
         self.name.split_once('/').expect("a path has a slash")
     }
 
-    /// Whether it is served on the client port, like all methods about accounts.
+    /// Whether the method is served on the client port, like all methods about accounts.
     pub fn is_on_client_port(&self) -> bool {
         self.port == Port::Client
     }
 
-    /// Whether its calls have request ids, which make them safe to repeat. An import resumes in
-    /// its own way.
+    /// Whether the method's calls have request ids, which make them idempotent. An import resumes
+    /// in its own way.
     pub fn has_request_id(&self) -> bool {
         self.effect == Effect::Once && !self.is_stream
     }
 
-    /// Whether its calls return replicated data. The status of a node is none, and needs no permit.
+    /// Whether the method returns replicated data. A node's status is not replicated, and needs no
+    /// permit.
     pub fn reads(&self) -> bool {
         self.effect == Effect::Read && self.permit != Permit::None
     }
 
-    /// Whether its calls should be answered soon. A stream lasts as long as its caller wants, and a
-    /// change of members as long as the data takes.
+    /// Whether the method's calls should finish quickly. A stream lasts as long as its caller
+    /// wants, and a membership change as long as the data takes to copy.
     pub fn is_quick(&self) -> bool {
         matches!(self.permit, Permit::Read | Permit::Write)
     }
@@ -101,31 +103,31 @@ impl Callers {
 
 /// The request of a public method.
 pub trait Rpc: Message {
-    /// Its method.
+    /// The method of this request.
     const METHOD: &'static Method;
 
-    /// Its field `request_id`, if it has one.
+    /// The request's field `request_id`, if it has one.
     fn request_id_mut(&mut self) -> Option<&mut String> {
         None
     }
 
-    /// Its field `consistency`, if it has one.
+    /// The request's field `consistency`, if it has one.
     fn consistency_mut(&mut self) -> Option<&mut Option<v1::Consistency>> {
         None
     }
 
-    /// The realm that it is about, by its fields `parent` and `name`, or else by the name of its
-    /// `account` or `realm`. All other names in a request must be in this realm.
+    /// The realm that the request is about, by its fields `parent` and `name`, or else by the name
+    /// of its `account` or `realm`. All other names in a request must be in this realm.
     fn realm(&self) -> Option<RealmId>;
 
-    /// How many requests it stands for: the length of a batch.
+    /// How many requests this one counts as: the length of a batch, otherwise 1.
     fn weight(&self) -> usize {
         1
     }
 }
 
-/// The realm in these names of resources. Empty names are ignored. `None`: there is none, or the
-/// names disagree.
+/// The realm in these resource names. Empty names are ignored. `None`: there is none, or the names
+/// disagree.
 pub fn realm_of(names: &[&str]) -> Option<RealmId> {
     let named = names.iter().filter(|name| !name.is_empty());
     let mut realms = named.map(|name| name.strip_prefix("realms/")?.split('/').next());

@@ -5,7 +5,7 @@ use prost::Message;
 use crate::encoded::Encoded;
 pub use crate::v1::account_service_server;
 
-/// The simulated network needs the client's type.
+/// The response type of a handler. The simulated network needs the same type as the client.
 pub type Served<R> = R;
 
 pub(crate) fn served<R: Message + Default>(response: Encoded<R>) -> Served<R> {

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use crate::schema::{Schemas, comment};
 
-const ABOUT: &str = "\
+const API_DESCRIPTION: &str = "\
 Stores customer accounts. Any node answers any request.
 
 Each method is a POST with a JSON object, as the Connect protocol specifies. Streams need gRPC and are not listed here.
@@ -17,7 +17,7 @@ JSON has the names of this document, such as `displayName`. The descriptions cal
 may use either name. Fields that are empty, zero or false are left out of responses.";
 
 /// The codes of errors in the Connect protocol.
-const CODES: [&str; 16] = [
+const ERROR_CODES: [&str; 16] = [
     "canceled",
     "unknown",
     "invalid_argument",
@@ -40,7 +40,7 @@ const CODES: [&str; 16] = [
 ///
 /// # Errors
 /// If the API lacks something that the document needs.
-pub(crate) fn of(api: &DescriptorPool) -> Result<Value, String> {
+pub(crate) fn generate(api: &DescriptorPool) -> Result<Value, String> {
     let mut schemas = Schemas::new(api)?;
     let mut paths = Map::new();
     let mut tags = BTreeMap::new();
@@ -57,17 +57,17 @@ pub(crate) fn of(api: &DescriptorPool) -> Result<Value, String> {
             }
         }
     }
-    let mut schemas = schemas.made();
-    schemas.insert("Reason".to_owned(), reasons(api)?);
-    schemas.insert("Error".to_owned(), error());
-    schemas.insert("ErrorDetail".to_owned(), error_detail());
+    let mut schemas = schemas.into_map();
+    schemas.insert("Reason".to_owned(), reason_schema(api)?);
+    schemas.insert("Error".to_owned(), error_schema());
+    schemas.insert("ErrorDetail".to_owned(), error_detail_schema());
     let tags: Vec<Value> = tags.into_values().collect();
     Ok(json!({
         "openapi": "3.1.0",
         "info": {
             "title": "Holdfast",
             "version": "v1",
-            "description": ABOUT,
+            "description": API_DESCRIPTION,
             "license": { "name": "Apache 2.0", "identifier": "Apache-2.0" },
         },
         "servers": [{
@@ -85,7 +85,7 @@ pub(crate) fn of(api: &DescriptorPool) -> Result<Value, String> {
             } },
             "responses": { "Error": {
                 "description": "The method failed.",
-                "content": content(&json!({ "$ref": "#/components/schemas/Error" })),
+                "content": json_content(&json!({ "$ref": "#/components/schemas/Error" })),
             } },
             "schemas": schemas,
         },
@@ -101,11 +101,11 @@ fn operation(service: &ServiceDescriptor, method: &MethodDescriptor, schemas: &m
         "summary": summary.unwrap_or_default().trim_end_matches('.'),
         "description": about,
         "parameters": [{ "$ref": "#/components/parameters/TimeLimit" }],
-        "requestBody": { "required": true, "content": content(&schemas.reference(&method.input())) },
+        "requestBody": { "required": true, "content": json_content(&schemas.reference(&method.input())) },
         "responses": {
             "200": {
                 "description": "The method succeeded.",
-                "content": content(&schemas.reference(&method.output())),
+                "content": json_content(&schemas.reference(&method.output())),
             },
             "default": { "$ref": "#/components/responses/Error" },
         },
@@ -120,13 +120,13 @@ fn operation(service: &ServiceDescriptor, method: &MethodDescriptor, schemas: &m
     item
 }
 
-fn content(schema: &Value) -> Value {
+fn json_content(schema: &Value) -> Value {
     json!({ "application/json": { "schema": schema } })
 }
 
 /// The schema of an error's reason. Reasons appear in errors without the prefix `REASON_`. They are
 /// described but not listed as an enum, because later releases may add some.
-fn reasons(api: &DescriptorPool) -> Result<Value, String> {
+fn reason_schema(api: &DescriptorPool) -> Result<Value, String> {
     let reasons = api
         .get_enum_by_name("holdfast.v1.Reason")
         .ok_or("the API has no reasons")?;
@@ -139,7 +139,7 @@ fn reasons(api: &DescriptorPool) -> Result<Value, String> {
     Ok(json!({ "type": "string", "description": about.join("\n") }))
 }
 
-fn error() -> Value {
+fn error_schema() -> Value {
     json!({
         "type": "object",
         "description": "Why a call failed.",
@@ -147,7 +147,7 @@ fn error() -> Value {
         "properties": {
             "code": {
                 "type": "string",
-                "enum": CODES,
+                "enum": ERROR_CODES,
                 "description": "The kind of error. Each has its HTTP status.",
             },
             "message": { "type": "string", "description": "A sentence for people." },
@@ -160,7 +160,7 @@ fn error() -> Value {
     })
 }
 
-fn error_detail() -> Value {
+fn error_detail_schema() -> Value {
     let debug = "The detail in JSON. `google.rpc.ErrorInfo` has a `reason` (see the schema `Reason`) and `metadata`, with \
                  the `outcome` of the call. `google.rpc.BadRequest` has `fieldViolations`, and `google.rpc.RetryInfo` has \
                  a `retryDelay`.";

@@ -22,10 +22,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     // Read at run time: another clone with the same target directory may have built this program.
     let root = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("../../../proto");
     match std::env::args().nth(1).as_deref() {
-        Some("openapi") => println!("{:#}", document::of(&compiled(&root)?)?),
+        Some("openapi") => println!("{:#}", document::generate(&compile_api(&root)?)?),
         Some("service-config") => println!("{:#}", service_config::document()),
         Some("reference") => {
-            for (name, page) in reference::pages(&compiled(&root)?)? {
+            for (name, page) in reference::pages(&compile_api(&root)?)? {
                 print!("\x0c{name}\n{page}");
             }
         }
@@ -35,7 +35,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 /// Compiles the public API, with comments.
-fn compiled(root: &Path) -> Result<DescriptorPool, Box<dyn Error>> {
+fn compile_api(root: &Path) -> Result<DescriptorPool, Box<dyn Error>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(root.join("holdfast/v1"))? {
         let path = entry?.path();
@@ -57,7 +57,7 @@ mod tests {
 
     use super::*;
 
-    fn references<'a>(value: &'a Value, found: &mut BTreeSet<&'a str>) {
+    fn collect_references<'a>(value: &'a Value, found: &mut BTreeSet<&'a str>) {
         match value {
             Value::Object(entries) => {
                 for (key, value) in entries {
@@ -65,11 +65,11 @@ mod tests {
                         Value::String(target) if key == "$ref" => {
                             found.insert(target);
                         }
-                        _ => references(value, found),
+                        _ => collect_references(value, found),
                     }
                 }
             }
-            Value::Array(values) => values.iter().for_each(|value| references(value, found)),
+            Value::Array(values) => values.iter().for_each(|value| collect_references(value, found)),
             _ => {}
         }
     }
@@ -77,8 +77,8 @@ mod tests {
     #[test]
     fn every_unary_method_and_every_reference_is_described() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../proto");
-        let api = compiled(&root).unwrap();
-        let document = document::of(&api).unwrap();
+        let api = compile_api(&root).unwrap();
+        let document = document::generate(&api).unwrap();
         for service in api.services() {
             for method in service.methods() {
                 let path = format!("/{}/{}", service.full_name(), method.name());
@@ -88,7 +88,7 @@ mod tests {
             }
         }
         let mut found = BTreeSet::new();
-        references(&document, &mut found);
+        collect_references(&document, &mut found);
         assert!(found.len() > 50, "{found:?}");
         for reference in found {
             let target = document.pointer(reference.strip_prefix('#').unwrap());

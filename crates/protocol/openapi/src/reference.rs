@@ -13,7 +13,7 @@ mod text;
 use prost_reflect::DescriptorPool;
 
 /// The first line of each page.
-const MARK: &str =
+const GENERATED_NOTICE: &str =
     "<!-- Made by `cargo xtask pages` from proto/holdfast/v1, with crates/protocol/openapi. -->";
 
 /// The pages, each with its file name in `docs/reference`.
@@ -23,17 +23,17 @@ const MARK: &str =
 pub(crate) fn pages(api: &DescriptorPool) -> Result<Vec<(String, String)>, String> {
     let mut pages = vec![
         ("methods.md".to_owned(), services::index(api)),
-        ("types.md".to_owned(), fields::types(api)),
+        ("types.md".to_owned(), fields::types_page(api)),
         ("roles.md".to_owned(), roles::page()),
-        ("errors.md".to_owned(), problems::reasons(api)?),
-        ("alarms.md".to_owned(), problems::alarms(api)?),
+        ("errors.md".to_owned(), problems::reasons_page(api)?),
+        ("alarms.md".to_owned(), problems::alarms_page(api)?),
     ];
     for service in api.services() {
-        pages.push((text::file_of(service.name()), services::page(&service)?));
+        pages.push((text::page_file(service.name()), services::page(&service)?));
     }
     let marked = pages
         .into_iter()
-        .map(|(name, page)| (name, format!("{MARK}\n{page}")));
+        .map(|(name, page)| (name, format!("{GENERATED_NOTICE}\n{page}")));
     Ok(marked.collect())
 }
 
@@ -46,12 +46,12 @@ mod tests {
 
     #[test]
     fn every_method_has_a_section_with_its_fields() {
-        let api = crate::compiled(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../proto")).unwrap();
+        let api = crate::compile_api(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../proto")).unwrap();
         let pages: BTreeMap<_, _> = super::pages(&api).unwrap().into_iter().collect();
         for method in methods::ALL {
             let (service, verb) = method.service_and_verb();
             let service = api.get_service_by_name(service).unwrap();
-            let page = &pages[&super::text::file_of(service.name())];
+            let page = &pages[&super::text::page_file(service.name())];
             let (_, rest) = page.split_once(&format!("\n## {verb}\n")).unwrap();
             let section = rest.split("\n## ").next().unwrap();
             let described = service.methods().find(|one| one.name() == verb).unwrap();

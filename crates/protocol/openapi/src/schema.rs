@@ -7,7 +7,7 @@ use prost_reflect::{
 };
 use serde_json::{Map, Value, json};
 
-const BEHAVIOR: &str = "google.api.field_behavior";
+const BEHAVIOR_OPTION: &str = "google.api.field_behavior";
 
 /// Values of `google.api.FieldBehavior`.
 pub(crate) const REQUIRED: i32 = 2;
@@ -25,12 +25,12 @@ impl Schemas {
     /// # Errors
     /// If the API does not know `google.api.field_behavior`.
     pub(crate) fn new(api: &DescriptorPool) -> Result<Self, String> {
-        api.get_extension_by_name(BEHAVIOR)
+        api.get_extension_by_name(BEHAVIOR_OPTION)
             .ok_or("the API does not say which fields are required")?;
         let mut in_responses = BTreeSet::new();
         for service in api.services() {
             for method in service.methods() {
-                collect(&method.output(), &mut in_responses);
+                collect_names(&method.output(), &mut in_responses);
             }
         }
         Ok(Schemas {
@@ -40,7 +40,7 @@ impl Schemas {
     }
 
     /// The collected schemas, by name.
-    pub(crate) fn made(self) -> Map<String, Value> {
+    pub(crate) fn into_map(self) -> Map<String, Value> {
         self.made
     }
 
@@ -60,10 +60,10 @@ impl Schemas {
         let mut required = Vec::new();
         for field in message.fields() {
             let mut schema = self.field(&field);
-            if behaves(&field, REQUIRED) && self.in_responses.contains(message.full_name()) {
+            if has_behavior(&field, REQUIRED) && self.in_responses.contains(message.full_name()) {
                 let about = schema["description"].as_str().unwrap_or_default();
                 schema["description"] = format!("{about}\n\nRequired in requests.").into();
-            } else if behaves(&field, REQUIRED) {
+            } else if has_behavior(&field, REQUIRED) {
                 required.push(field.json_name().to_owned());
             }
             properties.insert(field.json_name().to_owned(), schema);
@@ -101,7 +101,7 @@ impl Schemas {
             kind => self.kind(&kind),
         };
         schema["description"] = comment(&field.parent_file(), field.path()).into();
-        if behaves(field, OUTPUT_ONLY) {
+        if has_behavior(field, OUTPUT_ONLY) {
             schema["readOnly"] = true.into();
         }
         schema
@@ -116,10 +116,10 @@ impl Schemas {
             Kind::Double => json!({ "type": "number", "format": "double" }),
             Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => json!({ "type": "integer", "format": "int32" }),
             Kind::Uint32 | Kind::Fixed32 => json!({ "type": "integer", "minimum": 0, "maximum": u32::MAX }),
-            // Strings, because many languages read numbers of JSON as doubles.
+            // 64-bit integers are strings, because many languages read JSON numbers as doubles.
             Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => json!({ "type": "string", "format": "int64" }),
             Kind::Uint64 | Kind::Fixed64 => json!({ "type": "string", "format": "uint64" }),
-            Kind::Enum(choices) => self.choices(choices),
+            Kind::Enum(choices) => self.enum_schema(choices),
             Kind::Message(message) => match message.full_name() {
                 "google.protobuf.Timestamp" => json!({ "type": "string", "format": "date-time" }),
                 "google.protobuf.Duration" => {
@@ -133,7 +133,7 @@ impl Schemas {
         }
     }
 
-    fn choices(&mut self, choices: &EnumDescriptor) -> Value {
+    fn enum_schema(&mut self, choices: &EnumDescriptor) -> Value {
         let file = choices.parent_file();
         let mut about = vec![comment(&file, choices.path()), String::new()];
         let mut names = Vec::new();
@@ -148,8 +148,8 @@ impl Schemas {
 }
 
 /// Whether a field has this value of the option `google.api.field_behavior`.
-pub(crate) fn behaves(field: &FieldDescriptor, behavior: i32) -> bool {
-    let Some(option) = field.parent_pool().get_extension_by_name(BEHAVIOR) else {
+pub(crate) fn has_behavior(field: &FieldDescriptor, behavior: i32) -> bool {
+    let Some(option) = field.parent_pool().get_extension_by_name(BEHAVIOR_OPTION) else {
         return false;
     };
     let options = field.options();
@@ -161,11 +161,11 @@ pub(crate) fn behaves(field: &FieldDescriptor, behavior: i32) -> bool {
 }
 
 /// Adds the names of a message and of all messages in it.
-fn collect(message: &MessageDescriptor, names: &mut BTreeSet<String>) {
+fn collect_names(message: &MessageDescriptor, names: &mut BTreeSet<String>) {
     if names.insert(message.full_name().to_owned()) {
         for field in message.fields() {
             if let Kind::Message(inner) = field.kind() {
-                collect(&inner, names);
+                collect_names(&inner, names);
             }
         }
     }

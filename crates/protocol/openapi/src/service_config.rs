@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 /// A call that waits for a connection fails only at its deadline. With a longer deadline than this,
 /// a wrong address would go unnoticed for too long.
-const WAIT_S_MAX: u64 = 30;
+const WAIT_FOR_READY_S_MAX: u64 = 30;
 
 /// The config. Methods with the same deadline and retries share an entry.
 pub(crate) fn document() -> Value {
@@ -21,11 +21,11 @@ pub(crate) fn document() -> Value {
     }
     let entries = groups.into_iter().map(|((deadline_s, is_retried), names)| {
         let mut entry = json!({ "name": names, "timeout": format!("{deadline_s}s") });
-        if deadline_s <= WAIT_S_MAX {
+        if deadline_s <= WAIT_FOR_READY_S_MAX {
             entry["waitForReady"] = true.into();
         }
         if is_retried {
-            // Together, the waits outlast an election.
+            // Together, the backoffs outlast a leader election.
             entry["retryPolicy"] = json!({
                 "maxAttempts": 5,
                 "initialBackoff": "0.2s",
@@ -43,7 +43,7 @@ pub(crate) fn document() -> Value {
     })
 }
 
-/// Streams have their own ways to resume.
+/// Whether gRPC libraries should retry the method. Streams have their own ways to resume.
 fn is_retried(method: &Method) -> bool {
     !method.is_stream && matches!(method.effect, Effect::Read | Effect::Once)
 }

@@ -16,7 +16,7 @@ use crate::network;
 
 /// HTTP/2's default size of a frame.
 const FRAME_BYTES: usize = 16 << 10;
-/// The simulator cannot sleep for less. Shorter times add up until they reach this.
+/// The simulator's shortest sleep. Shorter delays add up until they reach it.
 const SLEEP_MIN: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
@@ -30,12 +30,12 @@ thread_local! {
     static LINKS: RefCell<Links> = RefCell::default();
 }
 
-/// Sets the bandwidth of each link that has none of its own. `None`: no limit.
+/// Sets the default bandwidth, for links without a limit of their own. `None`: no limit.
 pub fn limit_all(kbit_per_s: Option<NonZeroU64>) {
     LINKS.with_borrow_mut(|links| links.usual_kbit_per_s = kbit_per_s);
 }
 
-/// Sets the bandwidth from one machine to another. `None`: that of all other links.
+/// Sets the bandwidth from one machine to another. `None`: the default bandwidth.
 pub fn limit(from: Place, to: Place, kbit_per_s: Option<NonZeroU64>) {
     LINKS.with_borrow_mut(|links| match kbit_per_s {
         Some(limit) => links.kbit_per_s.insert((from, to), limit),
@@ -54,12 +54,12 @@ impl Links {
     }
 }
 
-/// Waits until the link has carried this many bytes. The latency comes on top.
-pub(crate) async fn carry(from: Place, to: Place, bytes: usize) {
+/// Waits until the link has carried this many bytes. This does not include the latency.
+pub(crate) async fn transmit(from: Place, to: Place, bytes: usize) {
     for sent in (0..bytes).step_by(FRAME_BYTES) {
-        // A sender gets no further without acknowledgements.
+        // Without acknowledgements, the sender cannot send further frames.
         while sent > 0 && !network::is_open(from, to) {
-            sleep(network::RETRANSMISSION).await;
+            sleep(network::RETRANSMIT_DELAY).await;
         }
         let frame = FRAME_BYTES.min(bytes - sent);
         match LINKS.with_borrow_mut(|links| links.queue((from, to), frame)) {

@@ -8,14 +8,16 @@ use futures::{Stream, StreamExt};
 use prost::Message;
 use tokio::time::{Instant, timeout};
 
-use crate::bandwidth::carry;
+use crate::bandwidth::transmit;
 use crate::codec::Streaming;
 use crate::codegen::http::uri::PathAndQuery;
 use crate::codegen::{BoxMessage, IdentityInterceptor, RequestExt};
-use crate::connection::{Held, Side};
+use crate::connection::{ClientHandle, CloseFlag, Side};
 use crate::metadata::MetadataMap;
-use crate::network::{self, Said};
-use crate::pipe::{Answer, Asked, Call, Caller, Receiver, Waiting, across, arrival, pipe, unbox};
+use crate::network::{self, MessageKind};
+use crate::pipe::{
+    Call, CallerGuard, Receiver, RequestBody, ResponseFrame, arrival_time, pipe, reencode, unbox,
+};
 use crate::service::Interceptor;
 use crate::transport::{Channel, Error};
 use crate::{Extensions, Request, Response, Status};
@@ -38,18 +40,18 @@ impl<T> Grpc<T, IdentityInterceptor> {
 }
 
 /// An open call.
-struct Open {
-    answers: Receiver<Answer>,
+struct OpenCall {
+    answers: Receiver<ResponseFrame>,
     /// Tells the server when the caller has stopped waiting for answers.
-    _waiting: Waiting,
-    connection: Arc<Held>,
+    _waiting: CallerGuard,
+    connection: Arc<ClientHandle>,
 }
 
-impl Open {
+impl OpenCall {
     /// Waits for the bytes of a response. Only the client knows its type, and so its size.
     async fn download<M: Message + 'static>(&mut self, message: BoxMessage) -> Result<M, Status> {
         let message: M = unbox(message)?;
-        carry(
+        transmit(
             self.connection.0.server,
             self.connection.0.client,
             message.encoded_len(),
@@ -91,15 +93,15 @@ impl<F: Interceptor> Grpc<Channel, F> {
         let call = async {
             let (metadata, message) = self.intercept(request)?;
             let connection = self.channel.connection().await?;
-            if let Some(later) = network::twin(&path) {
-                send_twin(&connection, &path, &metadata, Box::new(across(&message)), later);
+            if let Some(later) = network::duplicate_delay(&path) {
+                send_duplicate(&connection, &path, &metadata, Box::new(reencode(&message)), later);
             }
-            carry(connection.0.client, connection.0.server, message.encoded_len()).await;
-            let asked = Asked::One(Box::new(across(&message)));
-            let open = open(&connection, path, metadata, asked)?;
-            single(open).await
+            transmit(connection.0.client, connection.0.server, message.encoded_len()).await;
+            let asked = RequestBody::One(Box::new(reencode(&message)));
+            let open = open_call(&connection, path, metadata, asked)?;
+            receive_one(open).await
         };
-        within(deadline, call).await
+        with_deadline(deadline, call).await
     }
 
     /// Many requests, one response.
@@ -120,13 +122,13 @@ impl<F: Interceptor> Grpc<Channel, F> {
         let call = async {
             let (metadata, messages) = self.intercept(request)?;
             let connection = self.channel.connection().await?;
-            let (asked, pump) = pump(&connection, path.clone(), messages);
-            let open = open(&connection, path, metadata, asked)?;
-            let answer = single(open).await;
+            let (asked, pump) = spawn_sender(&connection, path.clone(), messages);
+            let open = open_call(&connection, path, metadata, asked)?;
+            let answer = receive_one(open).await;
             drop(pump);
             answer
         };
-        within(deadline, call).await
+        with_deadline(deadline, call).await
     }
 
     /// One request, many responses.
@@ -147,12 +149,12 @@ impl<F: Interceptor> Grpc<Channel, F> {
         let call = async {
             let (metadata, message) = self.intercept(request)?;
             let connection = self.channel.connection().await?;
-            carry(connection.0.client, connection.0.server, message.encoded_len()).await;
-            let asked = Asked::One(Box::new(across(&message)));
-            let open = open(&connection, path, metadata, asked)?;
-            many(open, ()).await
+            transmit(connection.0.client, connection.0.server, message.encoded_len()).await;
+            let asked = RequestBody::One(Box::new(reencode(&message)));
+            let open = open_call(&connection, path, metadata, asked)?;
+            receive_stream(open, ()).await
         };
-        within(deadline, call).await
+        with_deadline(deadline, call).await
     }
 
     /// Many requests, many responses.
@@ -173,11 +175,11 @@ impl<F: Interceptor> Grpc<Channel, F> {
         let call = async {
             let (metadata, messages) = self.intercept(request)?;
             let connection = self.channel.connection().await?;
-            let (asked, pump) = pump(&connection, path.clone(), messages);
-            let open = open(&connection, path, metadata, asked)?;
-            many(open, pump).await
+            let (asked, pump) = spawn_sender(&connection, path.clone(), messages);
+            let open = open_call(&connection, path, metadata, asked)?;
+            receive_stream(open, pump).await
         };
-        within(deadline, call).await
+        with_deadline(deadline, call).await
     }
 
     fn intercept<T>(&mut self, request: Request<T>) -> Result<(MetadataMap, T), Status> {
@@ -186,25 +188,25 @@ impl<F: Interceptor> Grpc<Channel, F> {
     }
 }
 
-fn open(
-    connection: &Arc<Held>,
+fn open_call(
+    connection: &Arc<ClientHandle>,
     path: PathAndQuery,
     metadata: MetadataMap,
-    asked: Asked,
-) -> Result<Open, Status> {
+    asked: RequestBody,
+) -> Result<OpenCall, Status> {
     let (sender, answers) = pipe(&connection.0, Side::Server);
-    network::say(connection.0.client, connection.0.server, &path, Said::Asks);
-    let caller = Arc::new(Caller::default());
-    let waiting = Waiting(Arc::clone(&caller));
+    network::notify_listener(connection.0.client, connection.0.server, &path, MessageKind::Asks);
+    let caller = Arc::new(CloseFlag::default());
+    let waiting = CallerGuard(Arc::clone(&caller));
     connection.0.call(Call {
         path,
         metadata,
         asked,
         answers: sender,
         caller,
-        arrives: arrival(&connection.0, Side::Client),
+        arrives: arrival_time(&connection.0, Side::Client),
     })?;
-    Ok(Open {
+    Ok(OpenCall {
         answers,
         _waiting: waiting,
         connection: Arc::clone(connection),
@@ -213,8 +215,8 @@ fn open(
 
 /// Sends the same request again a little later, as a client that retries would, and ignores the
 /// response.
-fn send_twin(
-    connection: &Arc<Held>,
+fn send_duplicate(
+    connection: &Arc<ClientHandle>,
     path: &PathAndQuery,
     metadata: &MetadataMap,
     message: BoxMessage,
@@ -224,7 +226,7 @@ fn send_twin(
     let twin = Call {
         path: path.clone(),
         metadata: metadata.clone(),
-        asked: Asked::One(message),
+        asked: RequestBody::One(message),
         answers,
         caller: Arc::default(),
         arrives: Some(Instant::now() + later),
@@ -235,19 +237,19 @@ fn send_twin(
 
 /// Sends a stream of requests from its own task. The task ends when the second returned value is
 /// dropped.
-fn pump<M: Message + Default + 'static>(
-    connection: &Arc<Held>,
+fn spawn_sender<M: Message + Default + 'static>(
+    connection: &Arc<ClientHandle>,
     path: PathAndQuery,
     messages: impl Stream<Item = M> + Send + 'static,
-) -> (Asked, impl Send + 'static) {
+) -> (RequestBody, impl Send + 'static) {
     let (mut sender, receiver) = pipe::<Option<BoxMessage>>(&connection.0, Side::Client);
     let (client, server) = (connection.0.client, connection.0.server);
     let task = madsim::task::spawn(async move {
         let mut messages = std::pin::pin!(messages);
         while let Some(message) = messages.next().await {
-            network::say(client, server, &path, Said::AsksMore);
-            carry(client, server, message.encoded_len()).await;
-            if sender.send(Some(Box::new(across(&message)))).await.is_err() {
+            network::notify_listener(client, server, &path, MessageKind::AsksMore);
+            transmit(client, server, message.encoded_len()).await;
+            if sender.send(Some(Box::new(reencode(&message)))).await.is_err() {
                 // The server has stopped reading.
                 return;
             }
@@ -255,32 +257,32 @@ fn pump<M: Message + Default + 'static>(
         // The server may have stopped reading, which is fine at the end of the stream.
         let _ = sender.send(None).await;
     });
-    (Asked::Many(receiver), task.cancel_on_drop())
+    (RequestBody::Many(receiver), task.cancel_on_drop())
 }
 
-async fn single<M: Message + 'static>(mut open: Open) -> Result<Response<M>, Status> {
-    let metadata = head(&mut open).await?;
+async fn receive_one<M: Message + 'static>(mut open: OpenCall) -> Result<Response<M>, Status> {
+    let metadata = receive_headers(&mut open).await?;
     match open.answers.receive().await? {
-        Answer::Message(message) => Ok(Response::from_parts(
+        ResponseFrame::Message(message) => Ok(Response::from_parts(
             metadata,
             open.download(message?).await?,
             Extensions::new(),
         )),
-        Answer::Head(_) | Answer::End => Err(Status::internal("the response has no message")),
+        ResponseFrame::Head(_) | ResponseFrame::End => Err(Status::internal("the response has no message")),
     }
 }
 
-async fn many<M: Message + 'static>(
-    mut open: Open,
+async fn receive_stream<M: Message + 'static>(
+    mut open: OpenCall,
     pump: impl Send + 'static,
 ) -> Result<Response<Streaming<M>>, Status> {
-    let metadata = head(&mut open).await?;
+    let metadata = receive_headers(&mut open).await?;
     let stream = futures::stream::unfold(Some((open, pump)), |state| async {
         let (mut open, pump) = state?;
         let next = match open.answers.receive().await {
-            Ok(Answer::Message(Ok(message))) => open.download(message).await,
-            Ok(Answer::Message(Err(status))) | Err(status) => Err(status),
-            Ok(Answer::Head(_) | Answer::End) => return None,
+            Ok(ResponseFrame::Message(Ok(message))) => open.download(message).await,
+            Ok(ResponseFrame::Message(Err(status))) | Err(status) => Err(status),
+            Ok(ResponseFrame::Head(_) | ResponseFrame::End) => return None,
         };
         let state = next.is_ok().then_some((open, pump));
         Some((next, state))
@@ -289,14 +291,16 @@ async fn many<M: Message + 'static>(
     Ok(Response::from_parts(metadata, stream, Extensions::new()))
 }
 
-async fn head(open: &mut Open) -> Result<MetadataMap, Status> {
+async fn receive_headers(open: &mut OpenCall) -> Result<MetadataMap, Status> {
     match open.answers.receive().await? {
-        Answer::Head(head) => head,
-        Answer::Message(_) | Answer::End => Err(Status::internal("the response has no headers")),
+        ResponseFrame::Head(head) => head,
+        ResponseFrame::Message(_) | ResponseFrame::End => {
+            Err(Status::internal("the response has no headers"))
+        }
     }
 }
 
-async fn within<T>(
+async fn with_deadline<T>(
     deadline: Option<Duration>,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {

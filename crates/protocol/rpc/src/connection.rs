@@ -31,9 +31,9 @@ pub(crate) struct Connection {
     pub(crate) server: Place,
     /// Calls opened by the client, for the server to take.
     calls: mpsc::UnboundedSender<Call>,
-    client_end: End,
-    server_end: End,
-    /// The server takes no new calls.
+    client_end: CloseFlag,
+    server_end: CloseFlag,
+    /// Set once the server takes no new calls.
     draining: AtomicBool,
     /// Whether one of the machines has lost power. Data that has met a cut link is then lost,
     /// because it is not sent again.
@@ -42,9 +42,9 @@ pub(crate) struct Connection {
 
 /// The client's reference to a connection. When the last channel and the last call that use it are
 /// gone, the client's end closes.
-pub(crate) struct Held(pub(crate) Arc<Connection>);
+pub(crate) struct ClientHandle(pub(crate) Arc<Connection>);
 
-impl Drop for Held {
+impl Drop for ClientHandle {
     fn drop(&mut self) {
         self.0.client_end.finish();
     }
@@ -53,20 +53,20 @@ impl Drop for Held {
 /// A process's reference to its end of a connection. It exists from the start, even while the
 /// connection still waits in a port's queue. Dropping it closes the end, so the end also closes
 /// when the process dies.
-pub(crate) struct Kept {
+pub(crate) struct EndGuard {
     connection: Arc<Connection>,
     side: Side,
 }
 
-impl Drop for Kept {
+impl Drop for EndGuard {
     fn drop(&mut self) {
         self.connection.finish(self.side);
     }
 }
 
-impl Kept {
+impl EndGuard {
     fn new(connection: &Arc<Connection>, side: Side) -> Self {
-        Kept {
+        EndGuard {
             connection: Arc::clone(connection),
             side,
         }
@@ -76,47 +76,48 @@ impl Kept {
         &self.connection
     }
 
-    /// Holds this end open until the connection ends.
+    /// Holds this end open until the connection closes, the peer's close arrives, or pings time
+    /// out.
     pub(crate) async fn watch(self, keep_alive: Option<KeepAlive>) {
         let (connection, side) = (&self.connection, self.side);
         let (here, there) = (connection.place(side), connection.place(side.other()));
         let news = async {
             connection.end(side.other()).finished().await;
-            network::travel(there, here).await;
+            network::await_delivery(there, here).await;
         };
         let pings = async {
             match keep_alive {
-                Some(keep_alive) => unanswered(here, there, keep_alive).await,
+                Some(keep_alive) => ping_timeout(here, there, keep_alive).await,
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
             biased;
-            () = connection.over(side) => {}
+            () = connection.closed(side) => {}
             () = news => {}
             () = pings => {}
         }
     }
 }
 
-/// Whether one process considers the connection closed.
+/// A flag that tasks can wait for. It is set once an end of a connection, or a call, is closed.
 #[derive(Default)]
-struct End {
+pub(crate) struct CloseFlag {
     over: AtomicBool,
     changed: Notify,
 }
 
-impl End {
+impl CloseFlag {
     fn is_over(&self) -> bool {
         self.over.load(Ordering::SeqCst)
     }
 
-    fn finish(&self) {
+    pub(crate) fn finish(&self) {
         self.over.store(true, Ordering::SeqCst);
         self.changed.notify_waiters();
     }
 
-    async fn finished(&self) {
+    pub(crate) async fn finished(&self) {
         loop {
             let changed = self.changed.notified();
             if self.is_over() {
@@ -147,19 +148,22 @@ impl Connection {
     /// Opens a connection from the current machine.
     pub(crate) async fn open(
         address: SocketAddr,
-        patience: Option<Duration>,
+        time_limit: Option<Duration>,
         keep_alive: Option<KeepAlive>,
-    ) -> Result<Arc<Held>, Status> {
-        let attempt = Self::shake_hands(address, keep_alive);
-        match patience {
+    ) -> Result<Arc<ClientHandle>, Status> {
+        let attempt = Self::handshake(address, keep_alive);
+        match time_limit {
             None => attempt.await,
-            Some(patience) => timeout(patience, attempt)
+            Some(time_limit) => timeout(time_limit, attempt)
                 .await
                 .unwrap_or_else(|_| Err(not_connected(io::ErrorKind::TimedOut, "connection timed out"))),
         }
     }
 
-    async fn shake_hands(address: SocketAddr, keep_alive: Option<KeepAlive>) -> Result<Arc<Held>, Status> {
+    async fn handshake(
+        address: SocketAddr,
+        keep_alive: Option<KeepAlive>,
+    ) -> Result<Arc<ClientHandle>, Status> {
         let refused = || {
             Err(not_connected(
                 io::ErrorKind::ConnectionRefused,
@@ -167,43 +171,43 @@ impl Connection {
             ))
         };
         let client = madsim::plugin::node();
-        let Some(server) = network::place_of(address.ip()) else {
+        let Some(server) = network::machine_at(address.ip()) else {
             return refused();
         };
-        if network::refuses(client, server) {
+        if network::refuses_connection(client, server) {
             return refused();
         }
-        network::travel(client, server).await;
+        network::await_delivery(client, server).await;
         let (calls, opened) = mpsc::unbounded_channel();
         let connection = Arc::new(Connection {
             client,
             server,
             calls,
-            client_end: End::default(),
-            server_end: End::default(),
+            client_end: CloseFlag::default(),
+            server_end: CloseFlag::default(),
             draining: AtomicBool::new(false),
             severed: AtomicBool::new(false),
         });
-        let accepted = network::accept(address, Kept::new(&connection, Side::Server), opened);
+        let accepted = network::accept(address, EndGuard::new(&connection, Side::Server), opened);
         // From here on, dropping this future closes the client's end.
-        let held = Arc::new(Held(connection));
-        network::travel(server, client).await;
+        let held = Arc::new(ClientHandle(connection));
+        network::await_delivery(server, client).await;
         if !accepted {
             return refused();
         }
-        madsim::task::spawn(Kept::new(&held.0, Side::Client).watch(keep_alive));
+        madsim::task::spawn(EndGuard::new(&held.0, Side::Client).watch(keep_alive));
         Ok(held)
     }
 
     /// Opens a call. If the server's end is already gone, this closes the client's end too, without
-    /// waiting for the news to arrive. So the next call opens a new connection.
+    /// waiting for the server's close to arrive. So the next call opens a new connection.
     pub(crate) fn call(&self, call: Call) -> Result<(), Status> {
         if self.end(Side::Client).is_over() {
-            return Err(broken());
+            return Err(reset_error());
         }
         self.calls.send(call).map_err(|_| {
             self.finish(Side::Client);
-            broken()
+            reset_error()
         })
     }
 
@@ -218,7 +222,7 @@ impl Connection {
     }
 
     /// Waits until this end is closed.
-    pub(crate) async fn over(&self, side: Side) {
+    pub(crate) async fn closed(&self, side: Side) {
         self.end(side).finished().await;
     }
 
@@ -241,7 +245,7 @@ impl Connection {
         self.severed.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn touches(&self, place: Place) -> bool {
+    pub(crate) fn involves(&self, place: Place) -> bool {
         self.client == place || self.server == place
     }
 
@@ -252,7 +256,7 @@ impl Connection {
         }
     }
 
-    fn end(&self, side: Side) -> &End {
+    fn end(&self, side: Side) -> &CloseFlag {
         match side {
             Side::Client => &self.client_end,
             Side::Server => &self.server_end,
@@ -261,12 +265,12 @@ impl Connection {
 }
 
 /// Waits until the peer has failed to answer pings for too long.
-async fn unanswered(here: Place, there: Place, keep_alive: KeepAlive) {
+async fn ping_timeout(here: Place, there: Place, keep_alive: KeepAlive) {
     loop {
         sleep(keep_alive.interval).await;
-        if !network::answers(here, there) {
+        if !network::answers_ping(here, there) {
             sleep(keep_alive.timeout).await;
-            if !network::answers(here, there) {
+            if !network::answers_ping(here, there) {
                 return;
             }
         }
@@ -274,7 +278,7 @@ async fn unanswered(here: Place, there: Place, keep_alive: KeepAlive) {
 }
 
 /// The error for a caller whose connection broke. The request may have arrived.
-pub(crate) fn broken() -> Status {
+pub(crate) fn reset_error() -> Status {
     Status::from(io::Error::new(io::ErrorKind::ConnectionReset, "connection reset"))
 }
 

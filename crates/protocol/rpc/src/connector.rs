@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use crate::write_coalescing::Gathered;
 
 /// A channel that connects when it is first used, and reconnects after its connection breaks.
-/// Requests made at the same moment are sent together (see
+/// Requests made at the same time are sent together (see
 /// [`write_coalescing`](crate::write_coalescing)).
 pub fn connect_lazy(endpoint: &Endpoint) -> Channel {
     let mut tcp = HttpConnector::new();

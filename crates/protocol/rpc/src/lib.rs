@@ -12,7 +12,7 @@
 //! - data sent into a cut link arrives once the link is restored, if both ends are still waiting;
 //! - a process that dies closes its connections, so its peers soon learn of it, but a machine that
 //!   loses power tells its peers nothing;
-//! - when a caller goes away, its handler is dropped as soon as the news arrives;
+//! - when a caller goes away, its handler is dropped as soon as the cancellation arrives;
 //! - a slow reader slows the writer down, and so does a link with a limited `bandwidth`.
 //!
 //! `network` simulates the network and its faults, `connection` one connection, and `pipe` one

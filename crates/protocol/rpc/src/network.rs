@@ -16,15 +16,15 @@ use tokio::sync::mpsc;
 
 use crate::Code;
 use crate::codegen::http::uri::PathAndQuery;
-use crate::connection::{Connection, Kept};
+use crate::connection::{Connection, EndGuard};
 use crate::pipe::Call;
 
 /// A connection as the server receives it, with the calls that the client opens on it.
-pub(crate) type Accepted = (Kept, mpsc::UnboundedReceiver<Call>);
+pub(crate) type Accepted = (EndGuard, mpsc::UnboundedReceiver<Call>);
 
-/// A message as seen by the listener, at the moment it is sent. It may not arrive.
+/// A message as the listener sees it when it is sent. It may not arrive.
 #[derive(Debug, Clone)]
-pub struct Overheard {
+pub struct SentMessage {
     /// The sender.
     pub from: Place,
     /// The receiver.
@@ -32,12 +32,12 @@ pub struct Overheard {
     /// The method called.
     pub path: PathAndQuery,
     /// The kind of message.
-    pub said: Said,
+    pub said: MessageKind,
 }
 
 /// The kinds of messages in a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Said {
+pub enum MessageKind {
     /// A request, or the start of a stream of requests.
     Asks,
     /// Another request of a stream.
@@ -48,37 +48,37 @@ pub enum Said {
     Refuses(Code),
 }
 
-/// Receives a copy of each message sent.
-type Listener = Box<dyn FnMut(Overheard)>;
+/// A callback that receives a copy of each message sent.
+type Listener = Box<dyn FnMut(SentMessage)>;
 
-/// Extra faults of one link, in addition to [`Weather`].
+/// Extra faults of one link, in addition to [`LinkConditions`].
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Poor {
+pub struct LinkFaults {
     /// Additional latency of each message.
     pub latency: Duration,
-    /// Additional share of messages that are lost and sent again.
+    /// Additional fraction of messages that are lost and sent again.
     pub loss: f64,
 }
 
 /// The properties of all links that are not cut.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Weather {
+pub struct LinkConditions {
     /// Lowest latency of a message.
     pub latency_min: Duration,
     /// Highest latency of a message.
     pub latency_max: Duration,
-    /// The share of messages that are lost and sent again later.
+    /// The fraction of messages that are lost and sent again later.
     pub loss: f64,
-    /// Share of connection attempts through a cut link that get no response. The others are
+    /// The fraction of connection attempts through a cut link that get no response. The others are
     /// refused.
     pub silent: f64,
-    /// Share of unary requests that arrive twice.
+    /// The fraction of unary requests that arrive twice.
     pub duplicates: f64,
 }
 
-impl Default for Weather {
+impl Default for LinkConditions {
     fn default() -> Self {
-        Weather {
+        LinkConditions {
             latency_min: Duration::from_millis(1),
             latency_max: Duration::from_millis(10),
             loss: 0.0,
@@ -89,29 +89,29 @@ impl Default for Weather {
 }
 
 /// Time until a lost message is sent again. It doubles with each attempt.
-pub(crate) const RETRANSMISSION: Duration = Duration::from_millis(200);
+pub(crate) const RETRANSMIT_DELAY: Duration = Duration::from_millis(200);
 /// Longest time between two attempts to send a message.
-const RETRANSMISSION_MAX: Duration = Duration::from_secs(2);
+const RETRANSMIT_DELAY_MAX: Duration = Duration::from_secs(2);
 /// Longest delay between a request and its duplicate.
-const TWIN: Duration = Duration::from_secs(3);
+const DUPLICATE_DELAY_MAX: Duration = Duration::from_secs(3);
 /// Path prefix of the services for clients.
-const PUBLIC: &str = "/holdfast.v1.";
+const PUBLIC_PREFIX: &str = "/holdfast.v1.";
 /// Latency of a message within one machine.
-const LOOPBACK: Duration = Duration::from_micros(20);
+const LOOPBACK_LATENCY: Duration = Duration::from_micros(20);
 
 #[derive(Default)]
 struct Network {
-    weather: Weather,
+    conditions: LinkConditions,
     places: BTreeMap<IpAddr, Place>,
     ports: BTreeMap<SocketAddr, mpsc::UnboundedSender<Accepted>>,
     /// Directed links that are cut.
     cut: BTreeSet<(Place, Place)>,
     /// Directed links with extra faults.
-    poor: BTreeMap<(Place, Place), Poor>,
-    /// The region of each far machine, and the latency from there to the region of all others.
+    faults: BTreeMap<(Place, Place), LinkFaults>,
+    /// For each machine in a remote region: that region, and its latency to the main region.
     far: BTreeMap<Place, (usize, Duration)>,
     /// Machines without power.
-    dark: BTreeSet<Place>,
+    powered_off: BTreeSet<Place>,
     /// Machines whose processes are paused while the kernel keeps running.
     frozen: BTreeSet<Place>,
     connections: Vec<Weak<Connection>>,
@@ -123,49 +123,49 @@ thread_local! {
     static LISTENER: RefCell<Option<Listener>> = const { RefCell::new(None) };
 }
 
-fn with<T>(act: impl FnOnce(&mut Network) -> T) -> T {
+fn with_network<T>(act: impl FnOnce(&mut Network) -> T) -> T {
     NETWORK.with_borrow_mut(act)
 }
 
 /// Changes the properties of all links.
-pub fn change_weather(change: impl FnOnce(&mut Weather)) {
-    with(|network| change(&mut network.weather));
+pub fn change_conditions(change: impl FnOnce(&mut LinkConditions)) {
+    with_network(|network| change(&mut network.conditions));
 }
 
 /// Cuts the link from one machine to another.
 pub fn cut(from: Place, to: Place) {
-    with(|network| network.cut.insert((from, to)));
+    with_network(|network| network.cut.insert((from, to)));
 }
 
 /// Restores a cut link.
-pub fn mend(from: Place, to: Place) {
-    with(|network| network.cut.remove(&(from, to)));
+pub fn restore_link(from: Place, to: Place) {
+    with_network(|network| network.cut.remove(&(from, to)));
 }
 
 /// Adds faults to the link from one machine to another. `None` removes them.
-pub fn worsen(from: Place, to: Place, how: Option<Poor>) {
-    with(|network| match how {
-        Some(how) => network.poor.insert((from, to), how),
-        None => network.poor.remove(&(from, to)),
+pub fn set_link_faults(from: Place, to: Place, how: Option<LinkFaults>) {
+    with_network(|network| match how {
+        Some(how) => network.faults.insert((from, to), how),
+        None => network.faults.remove(&(from, to)),
     });
 }
 
-/// Puts a machine in a far region. A message between two regions takes longer by the greater of
+/// Puts a machine in a remote region. A message between two regions takes longer by the greater of
 /// their latencies.
-pub fn move_away(place: Place, region: usize, latency: Duration) {
-    with(|network| network.far.insert(place, (region, latency)));
+pub fn set_region(place: Place, region: usize, latency: Duration) {
+    with_network(|network| network.far.insert(place, (region, latency)));
 }
 
 /// Calls `listener` for each message from now on. The listener must not send messages itself.
-pub fn overhear(listener: impl FnMut(Overheard) + 'static) {
+pub fn set_listener(listener: impl FnMut(SentMessage) + 'static) {
     LISTENER.set(Some(Box::new(listener)));
 }
 
 /// Reports a message to the listener.
-pub(crate) fn say(from: Place, to: Place, path: &PathAndQuery, said: Said) {
+pub(crate) fn notify_listener(from: Place, to: Place, path: &PathAndQuery, said: MessageKind) {
     LISTENER.with_borrow_mut(|listener| {
         if let Some(listener) = listener {
-            listener(Overheard {
+            listener(SentMessage {
                 from,
                 to,
                 path: path.clone(),
@@ -178,8 +178,8 @@ pub(crate) fn say(from: Place, to: Place, path: &PathAndQuery, said: Said) {
 /// Cuts a machine's power. Data on its connections that has met a cut link is lost, because it is
 /// not sent again.
 pub fn power_off(place: Place) {
-    let connections = with(|network| {
-        network.dark.insert(place);
+    let connections = with_network(|network| {
+        network.powered_off.insert(place);
         network.connections_of(place)
     });
     for connection in connections {
@@ -189,22 +189,22 @@ pub fn power_off(place: Place) {
 
 /// Restores a machine's power. It has forgotten all its connections.
 pub fn power_on(place: Place) {
-    with(|network| network.dark.remove(&place));
+    with_network(|network| network.powered_off.remove(&place));
 }
 
 /// Pauses a machine's processes. Its kernel keeps running.
 pub fn freeze(place: Place) {
-    with(|network| network.frozen.insert(place));
+    with_network(|network| network.frozen.insert(place));
 }
 
 /// Resumes a machine's processes.
 pub fn thaw(place: Place) {
-    with(|network| network.frozen.remove(&place));
+    with_network(|network| network.frozen.remove(&place));
 }
 
 /// Resets all connections of a machine, at both ends.
 pub fn reset(place: Place) {
-    let connections = with(|network| network.connections_of(place));
+    let connections = with_network(|network| network.connections_of(place));
     for connection in connections {
         connection.reset();
     }
@@ -212,39 +212,41 @@ pub fn reset(place: Place) {
 
 /// Number of messages sent so far.
 pub fn messages() -> u64 {
-    with(|network| network.messages)
+    with_network(|network| network.messages)
 }
 
 impl Network {
-    fn open(&self, from: Place, to: Place) -> bool {
-        !self.cut.contains(&(from, to)) && !self.dark.contains(&from) && !self.dark.contains(&to)
+    fn is_open(&self, from: Place, to: Place) -> bool {
+        !self.cut.contains(&(from, to))
+            && !self.powered_off.contains(&from)
+            && !self.powered_off.contains(&to)
     }
 
     /// Latency of a message sent now, or `None` if it does not get through.
-    fn passage(&mut self, from: Place, to: Place) -> Option<Duration> {
-        if !self.open(from, to) {
+    fn sample_latency(&mut self, from: Place, to: Place) -> Option<Duration> {
+        if !self.is_open(from, to) {
             return None;
         }
         self.messages += 1;
         if from == to {
-            return Some(LOOPBACK);
+            return Some(LOOPBACK_LATENCY);
         }
         let mut random = madsim::rand::thread_rng();
-        let mut takes = random.gen_range(self.weather.latency_min..=self.weather.latency_max);
+        let mut takes = random.gen_range(self.conditions.latency_min..=self.conditions.latency_max);
         let (here, there) = (self.far.get(&from), self.far.get(&to));
         if here != there {
             let latencies = here.into_iter().chain(there).map(|(_, latency)| *latency);
             takes += latencies.max().unwrap_or_default();
         }
-        let mut loss = self.weather.loss;
-        if let Some(poor) = self.poor.get(&(from, to)) {
-            takes += poor.latency;
-            loss += poor.loss;
+        let mut loss = self.conditions.loss;
+        if let Some(faults) = self.faults.get(&(from, to)) {
+            takes += faults.latency;
+            loss += faults.loss;
         }
-        let mut again = RETRANSMISSION;
+        let mut again = RETRANSMIT_DELAY;
         while random.gen_bool(loss.clamp(0.0, 0.9)) {
             takes += again;
-            again = (again * 2).min(RETRANSMISSION_MAX);
+            again = (again * 2).min(RETRANSMIT_DELAY_MAX);
         }
         Some(takes)
     }
@@ -253,66 +255,68 @@ impl Network {
         self.connections
             .retain(|connection| connection.strong_count() > 0);
         let all = self.connections.iter().filter_map(Weak::upgrade);
-        all.filter(|connection| connection.touches(place)).collect()
+        all.filter(|connection| connection.involves(place)).collect()
     }
 }
 
 /// Latency of a message sent now, or `None` if it does not get through.
-pub(crate) fn passage(from: Place, to: Place) -> Option<Duration> {
-    with(|network| network.passage(from, to))
+pub(crate) fn sample_latency(from: Place, to: Place) -> Option<Duration> {
+    with_network(|network| network.sample_latency(from, to))
 }
 
 /// Waits until a message has arrived, however often it has to be sent.
-pub(crate) async fn travel(from: Place, to: Place) {
-    let mut again = RETRANSMISSION;
+pub(crate) async fn await_delivery(from: Place, to: Place) {
+    let mut again = RETRANSMIT_DELAY;
     loop {
-        if let Some(takes) = passage(from, to) {
+        if let Some(takes) = sample_latency(from, to) {
             tokio::time::sleep(takes).await;
             return;
         }
         tokio::time::sleep(again).await;
-        again = (again * 2).min(RETRANSMISSION_MAX);
+        again = (again * 2).min(RETRANSMIT_DELAY_MAX);
     }
 }
 
 /// Whether data gets from one machine to another now.
 pub(crate) fn is_open(from: Place, to: Place) -> bool {
-    with(|network| network.open(from, to))
+    with_network(|network| network.is_open(from, to))
 }
 
 /// Whether the process at `to` would answer a ping from `from`.
-pub(crate) fn answers(from: Place, to: Place) -> bool {
-    with(|network| network.open(from, to) && network.open(to, from) && !network.frozen.contains(&to))
+pub(crate) fn answers_ping(from: Place, to: Place) -> bool {
+    with_network(|network| {
+        network.is_open(from, to) && network.is_open(to, from) && !network.frozen.contains(&to)
+    })
 }
 
 /// Whether a connection attempt is refused at once, because it cannot get through. Other attempts
 /// that cannot get through time out.
-pub(crate) fn refuses(from: Place, to: Place) -> bool {
-    let (open, silent) = with(|network| (network.open(from, to), network.weather.silent));
+pub(crate) fn refuses_connection(from: Place, to: Place) -> bool {
+    let (open, silent) = with_network(|network| (network.is_open(from, to), network.conditions.silent));
     !open && !madsim::rand::thread_rng().gen_bool(silent.clamp(0.0, 1.0))
 }
 
 /// How much later a duplicate of this request arrives, or `None` if there is no duplicate. TCP
 /// never duplicates data, but clients may send any request again. So only calls of the services for
 /// clients are duplicated.
-pub(crate) fn twin(path: &PathAndQuery) -> Option<Duration> {
-    if !path.path().starts_with(PUBLIC) {
+pub(crate) fn duplicate_delay(path: &PathAndQuery) -> Option<Duration> {
+    if !path.path().starts_with(PUBLIC_PREFIX) {
         return None;
     }
-    let share = with(|network| network.weather.duplicates).clamp(0.0, 1.0);
+    let share = with_network(|network| network.conditions.duplicates).clamp(0.0, 1.0);
     let mut random = madsim::rand::thread_rng();
-    (share > 0.0 && random.gen_bool(share)).then(|| random.gen_range(Duration::ZERO..TWIN))
+    (share > 0.0 && random.gen_bool(share)).then(|| random.gen_range(Duration::ZERO..DUPLICATE_DELAY_MAX))
 }
 
 /// The machine with this IP address.
-pub(crate) fn place_of(address: IpAddr) -> Option<Place> {
-    with(|network| network.places.get(&address).copied())
+pub(crate) fn machine_at(address: IpAddr) -> Option<Place> {
+    with_network(|network| network.places.get(&address).copied())
 }
 
 /// Opens a port on this machine and takes it from its previous owner, if any.
 pub(crate) fn listen(address: SocketAddr, here: Place) -> mpsc::UnboundedReceiver<Accepted> {
     let (accept, accepted) = mpsc::unbounded_channel();
-    with(|network| {
+    with_network(|network| {
         network.places.insert(address.ip(), here);
         network.ports.insert(address, accept);
     });
@@ -320,9 +324,9 @@ pub(crate) fn listen(address: SocketAddr, here: Place) -> mpsc::UnboundedReceive
 }
 
 /// Hands a connection to the process that listens on the port. Returns `false` if there is none.
-pub(crate) fn accept(address: SocketAddr, kept: Kept, calls: mpsc::UnboundedReceiver<Call>) -> bool {
+pub(crate) fn accept(address: SocketAddr, kept: EndGuard, calls: mpsc::UnboundedReceiver<Call>) -> bool {
     let connection = Arc::downgrade(kept.connection());
-    with(|network| {
+    with_network(|network| {
         let Some(port) = network.ports.get(&address) else {
             return false;
         };

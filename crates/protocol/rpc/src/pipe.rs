@@ -2,40 +2,40 @@
 
 use std::any::Any;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use prost::bytes::Bytes;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use crate::codegen::BoxMessage;
 use crate::codegen::http::uri::PathAndQuery;
-use crate::connection::{Connection, Side, broken};
+use crate::connection::{CloseFlag, Connection, Side, reset_error};
 use crate::{Code, Extensions, Request, Response, Status};
 use crate::{metadata::MetadataMap, network};
 
 /// How many messages a writer may be ahead of the reader.
-const WINDOW: usize = 32;
+const WINDOW_MESSAGES: usize = 32;
 
 /// A call as the server receives it.
 pub(crate) struct Call {
     pub(crate) path: PathAndQuery,
     pub(crate) metadata: MetadataMap,
-    pub(crate) asked: Asked,
-    pub(crate) answers: Sender<Answer>,
-    pub(crate) caller: Arc<Caller>,
+    pub(crate) asked: RequestBody,
+    pub(crate) answers: Sender<ResponseFrame>,
+    /// Set once the caller has stopped waiting for a response.
+    pub(crate) caller: Arc<CloseFlag>,
     /// Time of arrival, or `None` if the call met a cut link and has to be sent again.
     pub(crate) arrives: Option<Instant>,
 }
 
 /// The request or requests of a call.
-pub(crate) enum Asked {
+pub(crate) enum RequestBody {
     One(BoxMessage),
     Many(Receiver<Option<BoxMessage>>),
 }
 
 /// The parts of a server's response.
-pub(crate) enum Answer {
+pub(crate) enum ResponseFrame {
     /// The headers, or the error if the call was refused.
     Head(Result<MetadataMap, Status>),
     /// A message, or the error that ends the stream.
@@ -44,33 +44,12 @@ pub(crate) enum Answer {
     End,
 }
 
-/// Whether the caller is still waiting for a response.
-#[derive(Default)]
-pub(crate) struct Caller {
-    gone: AtomicBool,
-    changed: Notify,
-}
-
-impl Caller {
-    /// Waits until the caller has gone away.
-    pub(crate) async fn gone(&self) {
-        loop {
-            let changed = self.changed.notified();
-            if self.gone.load(Ordering::SeqCst) {
-                return;
-            }
-            changed.await;
-        }
-    }
-}
-
 /// The caller's side of an open call. Dropping it means that the caller has gone away.
-pub(crate) struct Waiting(pub(crate) Arc<Caller>);
+pub(crate) struct CallerGuard(pub(crate) Arc<CloseFlag>);
 
-impl Drop for Waiting {
+impl Drop for CallerGuard {
     fn drop(&mut self) {
-        self.0.gone.store(true, Ordering::SeqCst);
-        self.0.changed.notify_waiters();
+        self.0.finish();
     }
 }
 
@@ -93,7 +72,7 @@ pub(crate) struct Receiver<T> {
 
 /// Creates a pipe that `side` sends into.
 pub(crate) fn pipe<T>(connection: &Arc<Connection>, side: Side) -> (Sender<T>, Receiver<T>) {
-    let (into, out) = mpsc::channel(WINDOW);
+    let (into, out) = mpsc::channel(WINDOW_MESSAGES);
     let sender = Sender {
         connection: Arc::clone(connection),
         side,
@@ -109,19 +88,19 @@ pub(crate) fn pipe<T>(connection: &Arc<Connection>, side: Side) -> (Sender<T>, R
 }
 
 /// Time of arrival of a message sent now, or `None` if it does not get through.
-pub(crate) fn arrival(connection: &Connection, side: Side) -> Option<Instant> {
-    let takes = network::passage(connection.place(side), connection.place(side.other()));
+pub(crate) fn arrival_time(connection: &Connection, side: Side) -> Option<Instant> {
+    let takes = network::sample_latency(connection.place(side), connection.place(side.other()));
     takes.map(|takes| Instant::now() + takes)
 }
 
 /// Waits until a message from `side` has arrived. If the message met a cut link (`at` is `None`)
 /// and one of the machines has lost power since, the message is lost and this never completes.
-pub(crate) async fn arrive(connection: &Connection, side: Side, at: Option<Instant>) {
+pub(crate) async fn await_arrival(connection: &Connection, side: Side, at: Option<Instant>) {
     match at {
         Some(at) => sleep_until(at).await,
         None if connection.is_severed() => std::future::pending().await,
         None => {
-            network::travel(connection.place(side), connection.place(side.other())).await;
+            network::await_delivery(connection.place(side), connection.place(side.other())).await;
             if connection.is_severed() {
                 std::future::pending().await
             }
@@ -134,10 +113,10 @@ impl<T> Sender<T> {
     pub(crate) async fn send(&mut self, message: T) -> Result<(), Status> {
         let room = tokio::select! {
             biased;
-            () = self.connection.over(self.side) => return Err(broken()),
-            room = self.into.reserve() => room.map_err(|_| broken())?,
+            () = self.connection.closed(self.side) => return Err(reset_error()),
+            room = self.into.reserve() => room.map_err(|_| reset_error())?,
         };
-        let arrives = arrival(&self.connection, self.side).map(|at| at.max(self.latest));
+        let arrives = arrival_time(&self.connection, self.side).map(|at| at.max(self.latest));
         self.latest = arrives.unwrap_or(self.latest);
         room.send((message, arrives));
         Ok(())
@@ -151,32 +130,34 @@ impl<T> Receiver<T> {
         let next = async {
             match self.out.recv().await {
                 Some((message, at)) => {
-                    arrive(connection, self.side, at).await;
+                    await_arrival(connection, self.side, at).await;
                     Ok(message)
                 }
-                // The writer went away mid-stream. That news takes as long as a message.
+                // The writer went away mid-stream. The reader learns of that after the latency of a
+                // message.
                 None => {
-                    network::travel(connection.place(self.side), connection.place(self.side.other())).await;
-                    Err(broken())
+                    network::await_delivery(connection.place(self.side), connection.place(self.side.other()))
+                        .await;
+                    Err(reset_error())
                 }
             }
         };
         tokio::select! {
             biased;
-            () = connection.over(self.side.other()) => Err(broken()),
+            () = connection.closed(self.side.other()) => Err(reset_error()),
             result = next => result,
         }
     }
 }
 
 /// Encodes and decodes a message, as if it had crossed the network.
-pub(crate) fn across<M: prost::Message + Default>(message: &M) -> M {
+pub(crate) fn reencode<M: prost::Message + Default>(message: &M) -> M {
     let bytes = Bytes::from(message.encode_to_vec());
     M::decode(bytes).expect("a message that was just encoded can be decoded")
 }
 
 /// The parts of a response that cross the network.
-pub(crate) fn strip<T>(response: Response<T>) -> (MetadataMap, T) {
+pub(crate) fn strip_response<T>(response: Response<T>) -> (MetadataMap, T) {
     let (metadata, message, _) = response.into_parts();
     (metadata, message)
 }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::Status;
 use crate::codegen::StdError;
-use crate::connection::{Connection, Held, KeepAlive};
+use crate::connection::{ClientHandle, Connection, KeepAlive};
 
 pub use crate::codegen::http::Uri;
 pub use madsim_tonic::transport::NamedService;
@@ -122,7 +122,7 @@ impl Endpoint {
         self
     }
 
-    /// Ignored.
+    /// Ignored in a simulation.
     #[must_use]
     pub fn tcp_nodelay(self, _enabled: bool) -> Self {
         self
@@ -201,11 +201,11 @@ pub fn connect_lazy(endpoint: &Endpoint) -> Channel {
 #[derive(Clone)]
 pub struct Channel {
     endpoint: Endpoint,
-    connections: Arc<Mutex<BTreeMap<Place, Opening>>>,
+    connections: Arc<Mutex<BTreeMap<Place, ConnectAttempt>>>,
 }
 
 /// The result of opening a connection, which may still be pending.
-type Opening = Shared<BoxFuture<'static, Result<Arc<Held>, Status>>>;
+type ConnectAttempt = Shared<BoxFuture<'static, Result<Arc<ClientHandle>, Status>>>;
 
 impl fmt::Debug for Channel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -223,14 +223,14 @@ impl Channel {
     /// Returns the connection, and opens it if necessary. Concurrent callers wait for the same
     /// attempt. It runs in its own task, so it continues even if the caller that started it gives
     /// up or is not polled.
-    pub(crate) async fn connection(&self) -> Result<Arc<Held>, Status> {
+    pub(crate) async fn connection(&self) -> Result<Arc<ClientHandle>, Status> {
         let here = madsim::plugin::node();
         let opening = {
             let mut connections = self.connections.lock();
             match connections.get(&here) {
-                Some(opening) if may_serve(opening) => opening.clone(),
+                Some(opening) if is_usable_or_pending(opening) => opening.clone(),
                 _ => {
-                    let opening = open(self.endpoint.clone());
+                    let opening = start_connecting(self.endpoint.clone());
                     connections.insert(here, opening.clone());
                     opening
                 }
@@ -243,7 +243,7 @@ impl Channel {
 /// Whether the connection is usable or still being opened. This polls the attempt to open it,
 /// because all callers that waited for the attempt may have given up, and its result is known only
 /// after a poll.
-fn may_serve(opening: &Opening) -> bool {
+fn is_usable_or_pending(opening: &ConnectAttempt) -> bool {
     match opening.clone().now_or_never() {
         None => true,
         Some(Ok(connection)) => connection.0.is_usable(),
@@ -251,7 +251,7 @@ fn may_serve(opening: &Opening) -> bool {
     }
 }
 
-fn open(endpoint: Endpoint) -> Opening {
+fn start_connecting(endpoint: Endpoint) -> ConnectAttempt {
     let opening = madsim::task::spawn(async move {
         let keep_alive = endpoint.keep_alive();
         Connection::open(endpoint.address()?, endpoint.connect_timeout, keep_alive).await

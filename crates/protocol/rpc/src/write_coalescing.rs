@@ -32,20 +32,20 @@ pub const GATHERED_MAX: usize = 64 * 1024;
 pub struct Gathered<Io> {
     io: Io,
     written: BytesMut,
-    turn: Arc<Turn>,
-    /// Whether the runtime has been asked for a turn.
+    turn: Arc<FlushSignal>,
+    /// Whether a flush has been scheduled with the runtime.
     waiting: bool,
 }
 
-/// A connection's turn to send. It comes once all tasks that were ready when the connection asked
-/// for it have run.
+/// Signals that a connection should flush. That happens once all tasks have run that were ready
+/// when the flush was scheduled.
 #[derive(Debug, Default)]
-struct Turn {
+struct FlushSignal {
     come: AtomicBool,
     connection: AtomicWaker,
 }
 
-impl Wake for Turn {
+impl Wake for FlushSignal {
     fn wake(self: Arc<Self>) {
         self.come.store(true, Ordering::Release);
         self.connection.wake();
@@ -68,8 +68,9 @@ impl<Io> Gathered<Io> {
         &self.io
     }
 
-    /// Asks to be polled again after the other ready tasks have run.
-    fn wait_for_turn(&mut self, context: &Context<'_>) {
+    /// Schedules a flush: the runtime polls this connection again after the other ready tasks have
+    /// run.
+    fn schedule_flush(&mut self, context: &Context<'_>) {
         self.turn.connection.register(context.waker());
         if self.waiting {
             return;
@@ -85,14 +86,14 @@ impl<Io> Gathered<Io> {
 }
 
 impl<Io: AsyncWrite + Unpin> Gathered<Io> {
-    /// Sends the buffered data if its turn has come.
-    fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    /// Sends the buffered data if the scheduled flush is due.
+    fn poll_flush_if_due(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.written.is_empty() {
             return Poll::Ready(Ok(()));
         }
         if self.waiting && !self.turn.come.load(Ordering::Acquire) {
             self.turn.connection.register(context.waker());
-            // The turn may have come between the check and the registration.
+            // The flush may have become due between the check and the registration.
             if !self.turn.come.load(Ordering::Acquire) {
                 return Poll::Ready(Ok(()));
             }
@@ -113,8 +114,8 @@ impl<Io: AsyncWrite + Unpin> Gathered<Io> {
         Poll::Ready(Ok(()))
     }
 
-    /// Makes space in the buffer.
-    fn poll_room(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    /// Makes space in the buffer by sending it, if it is full.
+    fn poll_capacity(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.written.len() < GATHERED_MAX {
             return Poll::Ready(Ok(()));
         }
@@ -123,7 +124,7 @@ impl<Io: AsyncWrite + Unpin> Gathered<Io> {
 }
 
 impl<Io: AsyncRead + AsyncWrite + Unpin> AsyncRead for Gathered<Io> {
-    /// Sends buffered data first, because a connection's task that is woken for its turn starts by
+    /// Sends buffered data first, because a connection's task that is woken for a flush starts by
     /// reading.
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -131,7 +132,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> AsyncRead for Gathered<Io> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        if let Poll::Ready(sent) = this.poll_turn(context) {
+        if let Poll::Ready(sent) = this.poll_flush_if_due(context) {
             sent?;
         }
         Pin::new(&mut this.io).poll_read(context, buffer)
@@ -149,13 +150,13 @@ impl<Io: AsyncWrite + Unpin> AsyncWrite for Gathered<Io> {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = &mut *self;
-        ready!(this.poll_room(context))?;
+        ready!(this.poll_capacity(context))?;
         let before = this.written.len();
         for slice in slices {
             let room = GATHERED_MAX - this.written.len();
             this.written.extend_from_slice(&slice[..room.min(slice.len())]);
         }
-        this.wait_for_turn(context);
+        this.schedule_flush(context);
         Poll::Ready(Ok(this.written.len() - before))
     }
 
@@ -166,7 +167,7 @@ impl<Io: AsyncWrite + Unpin> AsyncWrite for Gathered<Io> {
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         // If the socket is full, the rest is sent later: the socket wakes the last task that polled
         // it.
-        match self.poll_turn(context) {
+        match self.poll_flush_if_due(context) {
             Poll::Ready(sent) => Poll::Ready(sent),
             Poll::Pending => Poll::Ready(Ok(())),
         }
@@ -185,10 +186,10 @@ mod tests {
 
     use super::*;
 
-    /// Counts the writes.
-    struct Counting(DuplexStream, Arc<std::sync::atomic::AtomicUsize>);
+    /// A stream that counts its write calls.
+    struct WriteCounter(DuplexStream, Arc<std::sync::atomic::AtomicUsize>);
 
-    impl AsyncRead for Counting {
+    impl AsyncRead for WriteCounter {
         fn poll_read(
             mut self: Pin<&mut Self>,
             context: &mut Context<'_>,
@@ -198,7 +199,7 @@ mod tests {
         }
     }
 
-    impl AsyncWrite for Counting {
+    impl AsyncWrite for WriteCounter {
         fn poll_write(
             mut self: Pin<&mut Self>,
             context: &mut Context<'_>,
@@ -220,13 +221,13 @@ mod tests {
     fn connection(
         room: usize,
     ) -> (
-        Gathered<Counting>,
+        Gathered<WriteCounter>,
         DuplexStream,
         Arc<std::sync::atomic::AtomicUsize>,
     ) {
         let (near, far) = tokio::io::duplex(room);
         let count = Arc::default();
-        (Gathered::new(Counting(near, Arc::clone(&count))), far, count)
+        (Gathered::new(WriteCounter(near, Arc::clone(&count))), far, count)
     }
 
     #[tokio::test]

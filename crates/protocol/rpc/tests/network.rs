@@ -19,13 +19,13 @@ use madsim::runtime::{Handle, NodeHandle, Runtime};
 use tokio::time::{Instant, sleep};
 
 const PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1)), 1);
-const CONNECT: Duration = Duration::from_secs(1);
-const PING: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const PING_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A service with two methods. `Add` returns the request's number plus one, after a delay. `Count`
 /// streams all numbers from the request's number on.
 #[derive(Clone, Default)]
-struct Counting(Arc<Counts>);
+struct CountingService(Arc<Counts>);
 
 #[derive(Default)]
 struct Counts {
@@ -34,11 +34,11 @@ struct Counts {
     told: AtomicU64,
 }
 
-impl NamedService for Counting {
+impl NamedService for CountingService {
     const NAME: &'static str = "holdfast.v1.Counting";
 }
 
-impl Service<(PathAndQuery, Request<BoxMessageStream>)> for Counting {
+impl Service<(PathAndQuery, Request<BoxMessageStream>)> for CountingService {
     type Response = Response<BoxMessageStream>;
     type Error = Status;
     type Future = BoxFuture<Self::Response, Status>;
@@ -69,17 +69,17 @@ impl Service<(PathAndQuery, Request<BoxMessageStream>)> for Counting {
 }
 
 /// A server, a client's machine, and a channel between them.
-struct Scene {
+struct Fixture {
     server: NodeHandle,
     client: NodeHandle,
     counts: Arc<Counts>,
     channel: Channel,
 }
 
-fn play<T: 'static, F: Future<Output = T> + 'static>(act: impl FnOnce(Scene) -> F + 'static) -> T {
+fn simulate<T: 'static, F: Future<Output = T> + 'static>(act: impl FnOnce(Fixture) -> F + 'static) -> T {
     Runtime::with_seed_and_config(1, madsim::Config::default()).block_on(async {
         let handle = Handle::current();
-        let service = Counting::default();
+        let service = CountingService::default();
         let counts = Arc::clone(&service.0);
         let server = handle
             .create_node()
@@ -92,12 +92,12 @@ fn play<T: 'static, F: Future<Output = T> + 'static>(act: impl FnOnce(Scene) -> 
         let client = handle.create_node().ip(Ipv4Addr::new(10, 0, 1, 1).into()).build();
         let endpoint = Endpoint::from_shared(format!("http://{PORT}")).unwrap();
         let channel = endpoint
-            .connect_timeout(CONNECT)
-            .http2_keep_alive_interval(PING)
-            .keep_alive_timeout(PING)
+            .connect_timeout(CONNECT_TIMEOUT)
+            .http2_keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(PING_INTERVAL)
             .connect_lazy();
         sleep(Duration::from_millis(1)).await;
-        act(Scene {
+        act(Fixture {
             server,
             client,
             counts,
@@ -107,7 +107,7 @@ fn play<T: 'static, F: Future<Output = T> + 'static>(act: impl FnOnce(Scene) -> 
     })
 }
 
-impl Scene {
+impl Fixture {
     /// Makes one call from the client's machine and measures how long it takes.
     async fn add(&self, number: u64) -> (Result<u64, Status>, Duration) {
         let mut calls = Grpc::new(self.channel.clone());
@@ -135,22 +135,22 @@ impl Scene {
         network::cut(self.client.id(), self.server.id());
     }
 
-    fn mend_requests(&self) {
-        network::mend(self.client.id(), self.server.id());
+    fn restore_requests(&self) {
+        network::restore_link(self.client.id(), self.server.id());
     }
 
-    fn cut_answers(&self) {
+    fn cut_responses(&self) {
         network::cut(self.server.id(), self.client.id());
     }
 
-    fn done(&self) -> u64 {
+    fn completed_calls(&self) -> u64 {
         self.counts.done.load(Ordering::SeqCst)
     }
 }
 
 #[test]
 fn a_call_is_answered() {
-    play(async |scene: Scene| {
+    simulate(async |scene: Fixture| {
         let (answer, took) = scene.add(1).await;
         assert_eq!(answer.unwrap(), 2);
         // The handler's 100 ms, one round trip to connect and one for the call.
@@ -164,28 +164,28 @@ fn a_call_is_answered() {
 
 #[test]
 fn a_cut_link_is_silent_or_refuses() {
-    play(async |scene: Scene| {
+    simulate(async |scene: Fixture| {
         scene.cut_requests();
         let (answer, took) = scene.add(1).await;
         assert_eq!(answer.unwrap_err().code(), Code::Unavailable);
-        assert_eq!(took.as_secs(), CONNECT.as_secs());
-        network::change_weather(|weather| weather.silent = 0.0);
+        assert_eq!(took.as_secs(), CONNECT_TIMEOUT.as_secs());
+        network::change_conditions(|conditions| conditions.silent = 0.0);
         let (answer, took) = scene.add(1).await;
         assert_eq!(answer.unwrap_err().code(), Code::Unavailable);
-        assert!(took < CONNECT / 10, "{took:?}");
+        assert!(took < CONNECT_TIMEOUT / 10, "{took:?}");
         assert_eq!(scene.counts.begun.load(Ordering::SeqCst), 0);
     });
 }
 
 #[test]
 fn a_request_waits_in_a_cut_link_until_it_is_mended() {
-    play(async |scene: Scene| {
+    simulate(async |scene: Fixture| {
         scene.add(1).await.0.unwrap();
         scene.cut_requests();
         let (answer, ()) = tokio::join!(scene.add(2), async {
             sleep(Duration::from_millis(1_500)).await;
-            assert_eq!(scene.done(), 1);
-            scene.mend_requests();
+            assert_eq!(scene.completed_calls(), 1);
+            scene.restore_requests();
         });
         assert_eq!(answer.0.unwrap(), 3);
     });
@@ -193,21 +193,21 @@ fn a_request_waits_in_a_cut_link_until_it_is_mended() {
 
 #[test]
 fn an_answer_may_be_lost_after_the_request_was_carried_out() {
-    play(async |scene: Scene| {
+    simulate(async |scene: Fixture| {
         scene.add(1).await.0.unwrap();
-        scene.cut_answers();
+        scene.cut_responses();
         let (answer, took) = scene.add(2).await;
         assert_eq!(answer.unwrap_err().code(), Code::Unavailable);
-        assert_eq!(scene.done(), 2);
+        assert_eq!(scene.completed_calls(), 2);
         // Pings are not answered either, so the connection is closed.
-        assert!(took <= PING * 3, "{took:?}");
+        assert!(took <= PING_INTERVAL * 3, "{took:?}");
     });
 }
 
 #[test]
 fn a_killed_process_is_noticed_at_once_and_a_dark_machine_is_not() {
     let kill = |power_cut: bool| {
-        play(async move |scene: Scene| {
+        simulate(async move |scene: Fixture| {
             scene.add(1).await.0.unwrap();
             let (answer, ()) = tokio::join!(scene.add(2), async {
                 sleep(Duration::from_millis(50)).await;
@@ -221,12 +221,12 @@ fn a_killed_process_is_noticed_at_once_and_a_dark_machine_is_not() {
         })
     };
     assert!(kill(false) < Duration::from_millis(100));
-    assert!(kill(true) > PING);
+    assert!(kill(true) > PING_INTERVAL);
 }
 
 #[test]
 fn a_reset_breaks_what_is_under_way_and_no_more() {
-    play(async |scene: Scene| {
+    simulate(async |scene: Fixture| {
         let mut numbers = scene.count().await.unwrap();
         assert_eq!(numbers.message().await.unwrap(), Some(1));
         network::reset(scene.server.id());
@@ -237,15 +237,19 @@ fn a_reset_breaks_what_is_under_way_and_no_more() {
 
 #[test]
 fn a_client_that_was_told_of_the_end_of_a_connection_opens_another() {
-    play(async |scene: Scene| {
+    simulate(async |scene: Fixture| {
         scene.add(1).await.0.unwrap();
-        // The news of the server's death is sent now, and takes an hour to arrive.
+        // The server's close is sent now, and takes an hour to arrive.
         let hour = Duration::from_secs(3600);
-        network::change_weather(|weather| (weather.latency_min, weather.latency_max) = (hour, hour));
+        network::change_conditions(|conditions| {
+            (conditions.latency_min, conditions.latency_max) = (hour, hour)
+        });
         Handle::current().restart(scene.server.id());
         sleep(Duration::from_millis(1)).await;
         let swift = Duration::from_millis(1);
-        network::change_weather(|weather| (weather.latency_min, weather.latency_max) = (swift, swift));
+        network::change_conditions(|conditions| {
+            (conditions.latency_min, conditions.latency_max) = (swift, swift)
+        });
         assert_eq!(scene.add(1).await.0.unwrap_err().code(), Code::Unavailable);
         assert_eq!(scene.add(1).await.0.unwrap(), 2);
     });
@@ -253,7 +257,7 @@ fn a_client_that_was_told_of_the_end_of_a_connection_opens_another() {
 
 #[test]
 fn a_handler_is_dropped_when_its_caller_has_gone() {
-    play(async |scene: Scene| {
+    simulate(async |scene: Fixture| {
         scene.add(1).await.0.unwrap();
         let gave_up = tokio::time::timeout(Duration::from_millis(90), async {
             let mut calls = Grpc::new(scene.channel.clone());
@@ -263,13 +267,13 @@ fn a_handler_is_dropped_when_its_caller_has_gone() {
         assert!(gave_up.await.is_err());
         sleep(Duration::from_secs(1)).await;
         assert_eq!(scene.counts.begun.load(Ordering::SeqCst), 2);
-        assert_eq!(scene.done(), 1);
+        assert_eq!(scene.completed_calls(), 1);
     });
 }
 
 #[test]
 fn a_slow_reader_holds_the_writer_up() {
-    play(async |scene: Scene| {
+    simulate(async |scene: Fixture| {
         let mut numbers = scene.count().await.unwrap();
         sleep(Duration::from_secs(1)).await;
         let ahead = scene.counts.told.load(Ordering::SeqCst);
@@ -282,23 +286,23 @@ fn a_slow_reader_holds_the_writer_up() {
 
 #[test]
 fn requests_of_clients_may_arrive_twice() {
-    play(async |scene: Scene| {
-        network::change_weather(|weather| weather.duplicates = 1.0);
+    simulate(async |scene: Fixture| {
+        network::change_conditions(|conditions| conditions.duplicates = 1.0);
         assert_eq!(scene.add(1).await.0.unwrap(), 2);
         sleep(Duration::from_secs(5)).await;
-        assert_eq!(scene.done(), 2);
+        assert_eq!(scene.completed_calls(), 2);
     });
 }
 
 #[test]
 fn a_connection_whose_opener_gave_up_ends() {
-    play(async |scene: Scene| {
+    simulate(async |scene: Fixture| {
         let tasks = || Handle::current().metrics().num_tasks();
         let idle = tasks();
-        scene.cut_answers();
+        scene.cut_responses();
         // The server accepts the connection, but the client never learns of it.
         assert!(scene.add(1).await.0.is_err());
-        network::mend(scene.server.id(), scene.client.id());
+        network::restore_link(scene.server.id(), scene.client.id());
         sleep(Duration::from_secs(5)).await;
         assert_eq!(tasks(), idle);
     });
@@ -306,7 +310,7 @@ fn a_connection_whose_opener_gave_up_ends() {
 
 #[test]
 fn a_caller_who_is_not_polled_while_the_connection_is_opened_keeps_nobody_waiting() {
-    play(async |scene: Scene| {
+    simulate(async |scene: Fixture| {
         let call = || {
             let mut calls = Grpc::new(scene.channel.clone());
             let path = PathAndQuery::from_static("/holdfast.v1.Counting/Add");
@@ -322,7 +326,7 @@ fn a_caller_who_is_not_polled_while_the_connection_is_opened_keeps_nobody_waitin
 
 #[test]
 fn a_connection_that_a_dying_process_had_not_taken_up_ends_with_it() {
-    play(async |scene: Scene| {
+    simulate(async |scene: Fixture| {
         let (handle, server) = (Handle::current(), scene.server.id());
         handle.pause(server);
         network::freeze(server);
@@ -343,7 +347,7 @@ fn a_connection_that_a_dying_process_had_not_taken_up_ends_with_it() {
 
 #[test]
 fn calls_share_the_bandwidth_of_each_direction() {
-    play(async |scene: Scene| {
+    simulate(async |scene: Fixture| {
         // Such a request and its answer have 10 bytes each, which take 80 ms at 1 kbit/s.
         let call = async || scene.add(1 << 60).await.1.as_millis();
         call().await;

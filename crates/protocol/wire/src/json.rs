@@ -22,7 +22,7 @@ use serde_path_to_error::{Path, Track};
 use tonic::{Code, Status};
 
 pub use self::described::Described;
-use self::unique::Unique;
+use self::unique::UniqueKeys;
 use crate::status::{OutcomeView, Problem, Reason, code_name};
 
 /// A method of the public API.
@@ -53,12 +53,12 @@ impl Method {
         let request = self.0.input();
         let message = read_message(json, &request);
         let message = message.and_then(|message| {
-            read(json, PhantomData::<Unique>)?;
+            parse_json(json, PhantomData::<UniqueKeys>)?;
             Ok(message)
         });
         match message {
             Ok(message) => Ok(message.encode_to_vec()),
-            Err((path, error)) => Err(violation::explained(&request, &path, &error)),
+            Err((path, error)) => Err(violation::to_problem(&request, &path, &error)),
         }
     }
 
@@ -89,12 +89,12 @@ fn read_message(
     json: &[u8],
     wanted: &MessageDescriptor,
 ) -> Result<DynamicMessage, (Path, serde_json::Error)> {
-    match read(json, wanted.clone()) {
+    match parse_json(json, wanted.clone()) {
         Err((_, error)) if error.to_string().starts_with("invalid field mask") => {
-            let mut value = read(json, PhantomData::<Value>)?;
-            masks::change_in_json(&mut value, wanted, masks::hide);
-            let mut message = read(value.to_string().as_bytes(), wanted.clone())?;
-            masks::change_in_message(&mut message, masks::reveal);
+            let mut value = parse_json(json, PhantomData::<Value>)?;
+            masks::rewrite_json(&mut value, wanted, masks::escape);
+            let mut message = parse_json(value.to_string().as_bytes(), wanted.clone())?;
+            masks::rewrite_message(&mut message, masks::unescape);
             Ok(message)
         }
         other => other,
@@ -102,7 +102,7 @@ fn read_message(
 }
 
 /// Parses a complete JSON document. An error includes the path at which parsing stopped.
-fn read<'de, T: DeserializeSeed<'de>>(
+fn parse_json<'de, T: DeserializeSeed<'de>>(
     json: &'de [u8],
     wanted: T,
 ) -> Result<T::Value, (Path, serde_json::Error)> {
@@ -124,7 +124,7 @@ pub fn error(status: &Status) -> Vec<u8> {
     let mut error = json!({ "code": code, "message": status.message() });
     let details = tonic_types::pb::Status::decode(status.details()).map_or_else(
         |_| Vec::new(),
-        |status| status.details.iter().map(detail).collect::<Vec<Value>>(),
+        |status| status.details.iter().map(detail_to_json).collect::<Vec<Value>>(),
     );
     if !details.is_empty() {
         error["details"] = details.into();
@@ -132,7 +132,7 @@ pub fn error(status: &Status) -> Vec<u8> {
     error.to_string().into_bytes()
 }
 
-fn detail(detail: &prost_types::Any) -> Value {
+fn detail_to_json(detail: &prost_types::Any) -> Value {
     let name = detail.type_url.rsplit('/').next().unwrap_or_default();
     let mut written = json!({ "type": name, "value": STANDARD_NO_PAD.encode(&detail.value) });
     let readable = TYPES

@@ -34,12 +34,12 @@ pub use mirror::differing_paths;
 pub use transport::MESSAGE;
 
 /// The trailer that tells gRPC libraries when to retry, in milliseconds (gRFC A6).
-const PUSHBACK: &str = "grpc-retry-pushback-ms";
+const PUSHBACK_TRAILER: &str = "grpc-retry-pushback-ms";
 
 /// Maximum size of the violations of a problem, bytes.
 pub const VIOLATIONS_BYTES_MAX: usize = 3 * 1024;
 
-/// A failure with its facts, before it becomes a status.
+/// A failure with its metadata, before it becomes a gRPC status.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Problem {
     /// The reason, which determines the code.
@@ -48,7 +48,7 @@ pub struct Problem {
     pub outcome: OutcomeView,
     /// A sentence for people. No personal data.
     pub message: String,
-    /// Further facts. The keys are documented with the reason.
+    /// Further facts for `ErrorInfo.metadata`. The keys are documented with the reason.
     pub metadata: BTreeMap<String, String>,
     /// The violations of the request.
     pub violations: Vec<FieldViolation>,
@@ -65,7 +65,7 @@ impl Problem {
             message: message.into(),
             metadata: BTreeMap::new(),
             violations: Vec::new(),
-            retry_after: usual_retry(reason),
+            retry_after: default_retry_delay(reason),
         }
     }
 
@@ -108,8 +108,8 @@ Rejection::ScanOutdated => Problem::new(
                 Reason::Contention,
                 "other requests kept changing the account's sessions; this request had no effect",
             ),
-Rejection::NotTheMirror => mirror::not_the_mirror(),
-Rejection::Differs(fields) => mirror::differs(fields),
+Rejection::NotTheMirror => mirror::mirror_mismatch(),
+Rejection::Differs(fields) => mirror::account_differs(fields),
             Rejection::RequestIdReused => Problem::new(
                 Reason::RequestIdReused,
                 "this request id was used before for a different request",
@@ -153,7 +153,7 @@ Rejection::Differs(fields) => mirror::differs(fields),
             Refusal::AccountNotFound => Problem::new(Reason::AccountNotFound, "the account does not exist"),
             Refusal::AccountPurged => Problem::new(Reason::AccountPurged, "this account was purged"),
             Refusal::StateForbids { state } => {
-                Problem::new(Reason::StateForbids, forbidden(operation, *state)).fact("state", state.name())
+                Problem::new(Reason::StateForbids, state_text(operation, *state)).fact("state", state.name())
             }
             Refusal::EtagAhead { current } => Problem::rejected(&Rejection::EtagMismatch {
                 current: current.to_string(),
@@ -186,10 +186,10 @@ Rejection::Differs(fields) => mirror::differs(fields),
             Refusal::RestrictionNotFound | Refusal::LegalHoldNotFound | Refusal::LegalHold => {
                 lifecycle::refused(refusal)
             }
-            Refusal::RealmMirrored => mirror::mirrored(),
-            Refusal::IdentifierUnavailable { kind, index } => unavailable(operation, *kind, *index),
+            Refusal::RealmMirrored => mirror::realm_is_mirrored(),
+            Refusal::IdentifierUnavailable { kind, index } => identifier_taken(operation, *kind, *index),
             Refusal::Item { index, obstacle } => items::refused(*obstacle, *index, operation),
-            Refusal::InPart { part, refusal } => items::in_part(*part, refusal, operation),
+            Refusal::InPart { part, refusal } => items::part_refused(*part, refusal, operation),
             Refusal::MergeForbidden(obstacle) => lifecycle::merge_forbidden(*obstacle),
             Refusal::LimitExceeded { what, limit, actual } => {
                 let description =
@@ -268,7 +268,7 @@ Rejection::Differs(fields) => mirror::differs(fields),
         self
     }
 
-    /// Adds a fact.
+    /// Adds a metadata entry.
     #[must_use]
     pub fn fact(mut self, key: &str, value: impl ToString) -> Self {
         self.metadata.insert(key.to_owned(), value.to_string());
@@ -306,9 +306,9 @@ Rejection::Differs(fields) => mirror::differs(fields),
             details.set_retry_info(self.retry_after);
         }
         let mut status = Status::with_error_details(self.code(), truncated(&self.message), details);
-        if let Some(delay) = self.retry_after.filter(|_| only_waiting_helps(self.reason)) {
+        if let Some(delay) = self.retry_after.filter(|_| needs_pushback(self.reason)) {
             let ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
-            status.metadata_mut().insert(PUSHBACK, ms.into());
+            status.metadata_mut().insert(PUSHBACK_TRAILER, ms.into());
         }
         status
     }
@@ -352,7 +352,7 @@ pub fn code_name(code: Code) -> &'static str {
 /// Whether the client has to wait because other nodes would respond in the same way. Libraries that
 /// retry by themselves wait for the pushback time *instead of* their own backoff. So the response
 /// gives no such time if another node can help, or if an election is in progress.
-fn only_waiting_helps(reason: Reason) -> bool {
+fn needs_pushback(reason: Reason) -> bool {
     matches!(
         reason,
         Reason::Contention
@@ -441,7 +441,7 @@ fn code_of(reason: Reason) -> Code {
 
 /// The usual time after which the same request may succeed, for reasons where waiting helps. A full
 /// disk needs an operator. Other problems are short-lived.
-fn usual_retry(reason: Reason) -> Option<Duration> {
+fn default_retry_delay(reason: Reason) -> Option<Duration> {
     let ms = match reason {
         Reason::Contention | Reason::NotLeader => 20,
         Reason::TokenNotReached | Reason::OutcomeUnknown | Reason::DeadlineExceeded | Reason::ItemsMoving => {
@@ -457,8 +457,8 @@ fn usual_retry(reason: Reason) -> Option<Duration> {
     Some(Duration::from_millis(ms))
 }
 
-/// Why the state of an account forbids an operation, and what helps.
-fn forbidden(operation: &Operation, state: AccountState) -> String {
+/// The message that says why an account's state forbids an operation, and what to do.
+fn state_text(operation: &Operation, state: AccountState) -> String {
     let way_out = match (operation, state) {
         // A pending deletion can be undone until the purge is due.
         (Operation::Undelete { .. }, AccountState::PendingDeletion) => {
@@ -483,9 +483,9 @@ fn forbidden(operation: &Operation, state: AccountState) -> String {
     )
 }
 
-/// The message contains position and kind, which the caller knows, but not the value, because
-/// messages end up in logs.
-fn unavailable(operation: &Operation, kind: IdentifierKind, index: u32) -> Problem {
+/// The problem for an identifier that is not available. The message contains its position and kind,
+/// which the caller knows, but not the value, because messages end up in logs.
+fn identifier_taken(operation: &Operation, kind: IdentifierKind, index: u32) -> Problem {
     let message = format!("identifier {index} ({}) is not available", kind.name());
     let problem = Problem::new(Reason::IdentifierUnavailable, message)
         .fact("kind", kind.name())
@@ -493,13 +493,13 @@ fn unavailable(operation: &Operation, kind: IdentifierKind, index: u32) -> Probl
     match operation {
         Operation::Mirror(_) => problem.violation(
             format!("account.identifiers[{index}]"),
-            "belongs to another account; this one has all else",
+            "belongs to another account; all other fields match the item",
         ),
         _ => problem,
     }
 }
 
-/// An account does not have an identifier that the request needs.
+/// The problem for an identifier that the request needs and the account lacks.
 fn missing_identifier(operation: &Operation, index: u32) -> Problem {
     let (kind, message) = match operation {
         Operation::Identifier(IdentifierOperation::Release(identifier)) => (
@@ -580,11 +580,11 @@ fn limited_field(what: &str, operation: &Operation) -> String {
 
 /// Truncates a message to fit into a header, at a character boundary.
 fn truncated(message: &str) -> String {
-    const MAX: usize = 512;
-    if message.len() <= MAX {
+    const MESSAGE_BYTES_MAX: usize = 512;
+    if message.len() <= MESSAGE_BYTES_MAX {
         return message.to_owned();
     }
-    format!("{}…", &message[..message.floor_char_boundary(MAX)])
+    format!("{}…", &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)])
 }
 
 #[cfg(test)]

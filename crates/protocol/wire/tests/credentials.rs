@@ -15,7 +15,7 @@ const SECRET: &str = "$argon2id$hunter2hunter2";
 const REQUEST_ID: &str = "01890a5d-ac96-774b-bcce-b302099a8057";
 
 /// A value of each kind that has a secret.
-fn values() -> [Value; 3] {
+fn secret_values() -> [Value; 3] {
     [
         Value::PasswordHash(v1::PasswordHash { hash: SECRET.into() }),
         Value::Totp(v1::Totp {
@@ -31,7 +31,7 @@ fn values() -> [Value; 3] {
     ]
 }
 
-fn add(value: Option<Value>) -> v1::AddCredentialRequest {
+fn add_request(value: Option<Value>) -> v1::AddCredentialRequest {
     v1::AddCredentialRequest {
         name: "realms/default/accounts/ann".into(),
         credential: Some(v1::Credential {
@@ -46,15 +46,15 @@ fn add(value: Option<Value>) -> v1::AddCredentialRequest {
     }
 }
 
-/// The secret as text, and the start of its bytes as a list of numbers.
+/// Whether a text contains the secret, as text or as a list of byte values.
 fn shows_secret(text: &str) -> bool {
     text.contains("hunter2") || text.contains("104, 117, 110, 116")
 }
 
 #[test]
 fn requests_do_not_show_their_secrets() {
-    for value in values() {
-        let request = add(Some(value));
+    for value in secret_values() {
+        let request = add_request(Some(value));
         let forwarded = internal::ForwardRequest {
             request: request.encode_to_vec().into(),
             ..internal::ForwardRequest::default()
@@ -72,8 +72,8 @@ fn requests_do_not_show_their_secrets() {
 
 #[test]
 fn only_login_records_have_secrets() {
-    for value in values() {
-        let mutation = credentials::add_credential(add(Some(value))).unwrap();
+    for value in secret_values() {
+        let mutation = credentials::add_credential(add_request(Some(value))).unwrap();
         let Operation::AddCredential { id, new, .. } = mutation.operation else {
             panic!("not an addition")
         };
@@ -99,7 +99,7 @@ fn only_login_records_have_secrets() {
 #[test]
 fn wrong_fields_are_named() {
     assert_eq!(
-        wrong_fields(credentials::add_credential(add(None))),
+        wrong_fields(credentials::add_credential(add_request(None))),
         ["credential"]
     );
     let odd_period = Value::Totp(v1::Totp {
@@ -107,7 +107,7 @@ fn wrong_fields_are_named() {
         ..v1::Totp::default()
     });
     assert_eq!(
-        wrong_fields(credentials::add_credential(add(Some(odd_period)))),
+        wrong_fields(credentials::add_credential(add_request(Some(odd_period)))),
         ["credential.totp.period"]
     );
     let empty = v1::RecordLoginRequest::default();

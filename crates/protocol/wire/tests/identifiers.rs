@@ -18,7 +18,7 @@ fn email() -> Option<v1::IdentifierReference> {
     })
 }
 
-fn create() -> v1::CreateVerificationCodeRequest {
+fn create_request() -> v1::CreateVerificationCodeRequest {
     v1::CreateVerificationCodeRequest {
         name: NAME.into(),
         identifier: email(),
@@ -47,12 +47,12 @@ fn codes_and_what_they_are_made_from_appear_in_no_text() {
     let text = format!(
         "{:?} {redeem:?} {created:?} {:?}",
         identifiers::redeem_verification_code(redeem.clone()).unwrap(),
-        identifiers::create_verification_code(create()).unwrap(),
+        identifiers::create_verification_code(create_request()).unwrap(),
     );
     assert!(!text.contains("hunter2"), "{text}");
     // The code is derived from the request id, so the id must not be shown either.
-    assert!(!format!("{:?}", create()).contains(REQUEST_ID));
-    let mutation = identifiers::create_verification_code(create()).unwrap();
+    assert!(!format!("{:?}", create_request()).contains(REQUEST_ID));
+    let mutation = identifiers::create_verification_code(create_request()).unwrap();
     assert_ne!(mutation.request_id.to_string(), REQUEST_ID);
     let Operation::Identifier(IdentifierOperation::CreateCode(new)) = mutation.operation else {
         panic!("not a code")
@@ -69,7 +69,7 @@ fn wrong_fields_are_named() {
             seconds: 59,
             nanos: 0,
         }),
-        ..create()
+        ..create_request()
     };
     assert_eq!(
         wrong_fields(identifiers::create_verification_code(short)),

@@ -9,8 +9,8 @@ use prost_reflect::{
 };
 use tonic::{Code, Status};
 
-/// A message with all its fields set, and one field of each choice.
-fn filled(message: &MessageDescriptor) -> DynamicMessage {
+/// A message with all its fields set, and one field of each oneof.
+fn filled_message(message: &MessageDescriptor) -> DynamicMessage {
     let mut filled = DynamicMessage::new(message.clone());
     for field in message.fields() {
         let chosen_otherwise = field
@@ -19,11 +19,11 @@ fn filled(message: &MessageDescriptor) -> DynamicMessage {
         if !chosen_otherwise {
             let value = match field.kind() {
                 Kind::Message(entry) if field.is_map() => {
-                    let value = single(&entry.map_entry_value_field());
+                    let value = sample_value(&entry.map_entry_value_field());
                     Value::Map([(MapKey::String("tier".into()), value)].into())
                 }
-                _ if field.is_list() => Value::List(vec![single(&field), single(&field)]),
-                _ => single(&field),
+                _ if field.is_list() => Value::List(vec![sample_value(&field), sample_value(&field)]),
+                _ => sample_value(&field),
             };
             filled.set_field(&field, value);
         }
@@ -31,7 +31,7 @@ fn filled(message: &MessageDescriptor) -> DynamicMessage {
     filled
 }
 
-fn single(field: &FieldDescriptor) -> Value {
+fn sample_value(field: &FieldDescriptor) -> Value {
     match field.kind() {
         Kind::Bool => Value::Bool(true),
         Kind::Int32 => Value::I32(-7),
@@ -60,7 +60,7 @@ fn single(field: &FieldDescriptor) -> Value {
             timestamp.set_field_by_name("nanos", Value::I32(1_000_000));
             Value::Message(timestamp)
         }
-        Kind::Message(message) => Value::Message(filled(&message)),
+        Kind::Message(message) => Value::Message(filled_message(&message)),
         other => panic!("{}: no value for {other:?}", field.full_name()),
     }
 }
@@ -81,12 +81,12 @@ fn every_message_survives_json() {
                 continue;
             }
             unary += 1;
-            let request = filled(&method.input());
+            let request = filled_message(&method.input());
             let json = serde_json::to_vec(&request).unwrap();
             let read = known.request_from_json(&json).unwrap();
             assert_eq!(read, request.encode_to_vec(), "{path}");
 
-            let response = filled(&method.output());
+            let response = filled_message(&method.output());
             let json = known.response_to_json(&response.encode_to_vec()).unwrap();
             let mut reader = serde_json::Deserializer::from_slice(&json);
             let read = DynamicMessage::deserialize(method.output(), &mut reader).unwrap();
@@ -172,7 +172,7 @@ fn mistakes_name_their_field_and_what_is_right() {
     assert!(mask.description.contains("displayName"), "{mask:?}");
 }
 
-/// Messages end up in logs.
+/// Error messages must not repeat values, because they end up in logs.
 #[test]
 fn values_are_not_repeated() {
     let secret = violation(

@@ -1,4 +1,4 @@
-//! Checks requests about restrictions, legal holds, purges at once and merges.
+//! Checks requests about restrictions, legal holds, immediate purges and merges.
 
 use holdfast_accounts::{Lifecycle, NewRestriction, Operation, RestrictionEnd, RestrictionTerms};
 use holdfast_types::{AccountId, Millis};

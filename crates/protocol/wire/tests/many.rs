@@ -10,7 +10,7 @@ use holdfast_wire::v1;
 
 use crate::support::wrong_fields;
 
-const ID: &str = "01890a5d-ac96-774b-bcce-b302099a8057";
+const REQUEST_ID: &str = "01890a5d-ac96-774b-bcce-b302099a8057";
 
 fn email(value: &str) -> v1::IdentifierReference {
     v1::IdentifierReference {
@@ -20,7 +20,7 @@ fn email(value: &str) -> v1::IdentifierReference {
     }
 }
 
-fn lookup(identifiers: Vec<v1::IdentifierReference>) -> v1::BatchLookupAccountsRequest {
+fn lookup_request(identifiers: Vec<v1::IdentifierReference>) -> v1::BatchLookupAccountsRequest {
     v1::BatchLookupAccountsRequest {
         parent: "realms/default".into(),
         identifiers,
@@ -31,7 +31,7 @@ fn lookup(identifiers: Vec<v1::IdentifierReference>) -> v1::BatchLookupAccountsR
 fn delete(name: &str) -> v1::BatchedChange {
     let delete = v1::DeleteAccountRequest {
         name: name.into(),
-        request_id: ID.into(),
+        request_id: REQUEST_ID.into(),
         ..v1::DeleteAccountRequest::default()
     };
     v1::BatchedChange {
@@ -39,7 +39,7 @@ fn delete(name: &str) -> v1::BatchedChange {
     }
 }
 
-fn change(changes: Vec<v1::BatchedChange>) -> v1::BatchChangeAccountsRequest {
+fn change_request(changes: Vec<v1::BatchedChange>) -> v1::BatchChangeAccountsRequest {
     v1::BatchChangeAccountsRequest {
         parent: "realms/default".into(),
         changes,
@@ -51,14 +51,14 @@ fn a_malformed_item_does_not_refuse_the_others() {
     let twice = vec![email("a@b.example"), email("a@b.example")];
     let mut identifiers = twice.clone();
     identifiers.push(v1::IdentifierReference::default());
-    let read = batch::look_up_accounts(lookup(identifiers)).unwrap();
+    let read = batch::look_up_accounts(lookup_request(identifiers)).unwrap();
     assert!(
         read.identifiers[..2].iter().all(Result::is_ok),
         "duplicates are kept"
     );
     assert_eq!(wrong_fields(read.identifiers[2].clone()), ["identifier.kind"]);
 
-    let changes = batch::changes(change(vec![
+    let changes = batch::changes(change_request(vec![
         delete("realms/default/accounts/ann"),
         delete("realms/other/accounts/ann"),
         delete("ann"),
@@ -73,10 +73,10 @@ fn a_malformed_item_does_not_refuse_the_others() {
 #[test]
 fn a_batch_is_refused_as_a_whole_if_it_is_empty_or_too_long() {
     for count in [0, BATCH_ITEMS_MAX + 1] {
-        let read = batch::look_up_accounts(lookup(vec![email("a@b.example"); count]));
+        let read = batch::look_up_accounts(lookup_request(vec![email("a@b.example"); count]));
         assert_eq!(wrong_fields(read), ["identifiers"]);
         let changes = vec![delete("realms/default/accounts/ann"); count];
-        let Err(Rejection::Invalid(wrong)) = batch::changes(change(changes)) else {
+        let Err(Rejection::Invalid(wrong)) = batch::changes(change_request(changes)) else {
             panic!("{count} changes")
         };
         assert_eq!(wrong[0].field, "changes");
@@ -120,7 +120,7 @@ fn the_error_of_an_item_has_its_facts_and_a_limited_size() {
 fn options(mode: v1::ImportMode, restore: bool) -> Result<import::ImportOptions, Rejection> {
     import::options(v1::ImportOptions {
         parent: "realms/default".into(),
-        import_id: ID.into(),
+        import_id: REQUEST_ID.into(),
         mode: mode.into(),
         restore,
         ..v1::ImportOptions::default()

@@ -22,7 +22,7 @@ fn options(mode: ImportMode, restore: bool) -> Result<import::ImportOptions, Rej
     })
 }
 
-fn read(restore: bool, account: v1::Account) -> Result<Operation, Rejection> {
+fn read_item(restore: bool, account: v1::Account) -> Result<Operation, Rejection> {
     let item = v1::ImportItem {
         index: 1,
         account_id: "ann".into(),
@@ -40,7 +40,7 @@ fn in_state(state: AccountState) -> v1::Account {
     }
 }
 
-fn fraud() -> Vec<v1::Restriction> {
+fn fraud_restrictions() -> Vec<v1::Restriction> {
     vec![v1::Restriction {
         code: "fraud".into(),
         ..v1::Restriction::default()
@@ -50,13 +50,16 @@ fn fraud() -> Vec<v1::Restriction> {
 #[test]
 fn an_ordinary_import_never_ends_a_suspension() {
     let suspended = in_state(AccountState::Suspended);
-    assert_eq!(wrong_fields(read(false, suspended)), ["account.state"]);
+    assert_eq!(wrong_fields(read_item(false, suspended)), ["account.state"]);
     for state in [AccountState::Active, AccountState::Suspended] {
         let restricted = v1::Account {
-            restrictions: fraud(),
+            restrictions: fraud_restrictions(),
             ..in_state(state)
         };
-        assert!(matches!(read(false, restricted), Ok(Operation::Import { .. })));
+        assert!(matches!(
+            read_item(false, restricted),
+            Ok(Operation::Import { .. })
+        ));
     }
 }
 
@@ -66,14 +69,14 @@ fn an_ordinary_import_never_ends_a_legal_hold() {
         legal_holds: vec![v1::LegalHold::default()],
         ..v1::Account::default()
     };
-    assert_eq!(wrong_fields(read(false, held)), ["account.legal_holds"]);
+    assert_eq!(wrong_fields(read_item(false, held)), ["account.legal_holds"]);
 }
 
 #[test]
 fn an_ordinary_import_never_undoes_a_deletion() {
     for state in [AccountState::Unspecified, AccountState::Active] {
         assert!(matches!(
-            read(false, in_state(state)),
+            read_item(false, in_state(state)),
             Ok(Operation::Import { .. })
         ));
     }
@@ -82,19 +85,19 @@ fn an_ordinary_import_never_undoes_a_deletion() {
         AccountState::Deleted,
         AccountState::Merged,
     ] {
-        assert_eq!(wrong_fields(read(false, in_state(state))), ["account.state"]);
+        assert_eq!(wrong_fields(read_item(false, in_state(state))), ["account.state"]);
     }
     // A state of a later release.
     let unknown = v1::Account {
         state: 99,
         ..v1::Account::default()
     };
-    assert_eq!(wrong_fields(read(false, unknown.clone())), ["account.state"]);
-    assert_eq!(wrong_fields(read(true, unknown)), ["account.state"]);
+    assert_eq!(wrong_fields(read_item(false, unknown.clone())), ["account.state"]);
+    assert_eq!(wrong_fields(read_item(true, unknown)), ["account.state"]);
 }
 
 /// An account whose deletion is pending, with everything that the service sets.
-fn deleted() -> v1::Account {
+fn deleted_account() -> v1::Account {
     let at = |ms| Some(timestamp(Millis(ms)));
     v1::Account {
         // Current time zone databases no longer contain this name.
@@ -145,7 +148,7 @@ fn a_restore_reads_what_other_requests_ignore() {
         skip_existing: true,
         account,
         past,
-    }) = read(true, deleted())
+    }) = read_item(true, deleted_account())
     else {
         panic!("it is a restore");
     };
@@ -187,7 +190,7 @@ fn a_merged_account_still_leads_to_its_survivor() {
             merged_into: name.into(),
             ..in_state(state)
         };
-        read(true, account)
+        read_item(true, account)
     };
     let survivor = "realms/default/accounts/bob";
     let Ok(Operation::Restore { past, .. }) = merged_into(survivor, AccountState::Merged) else {
@@ -201,12 +204,12 @@ fn a_merged_account_still_leads_to_its_survivor() {
 
 #[test]
 fn contradictions_are_refused_with_their_field() {
-    let restored = |account| wrong_fields(read(true, account));
+    let restored = |account| wrong_fields(read_item(true, account));
     let some = Some(timestamp(Millis(1)));
     assert_eq!(restored(in_state(AccountState::Suspended)), ["account.state"]);
     assert_eq!(
         restored(v1::Account {
-            restrictions: fraud(),
+            restrictions: fraud_restrictions(),
             ..in_state(AccountState::Active)
         }),
         ["account.state"]

@@ -15,7 +15,7 @@ use holdfast_wire::v1;
 
 use crate::support::wrong_fields;
 
-const ID: &str = "01890a5d-ac96-774b-bcce-b302099a8057";
+const REQUEST_ID: &str = "01890a5d-ac96-774b-bcce-b302099a8057";
 const NAME: &str = "realms/default/accounts/a";
 
 fn email(value: &str) -> v1::Identifier {
@@ -171,7 +171,7 @@ fn a_bad_account_is_described_in_full() {
         parent: "realms/default".into(),
         account_id: "a/b".into(),
         account: Some(account),
-        request_id: ID.into(),
+        request_id: REQUEST_ID.into(),
         context: Some(v1::RequestContext {
             actor: "x".repeat(257),
             reason: "y".repeat(1_025),
@@ -212,7 +212,7 @@ fn wrong_with_mask(paths: Vec<String>) -> Vec<String> {
             ..Default::default()
         }),
         update_mask: Some(prost_types::FieldMask { paths }),
-        request_id: ID.into(),
+        request_id: REQUEST_ID.into(),
         ..Default::default()
     }))
 }
@@ -240,7 +240,7 @@ fn unknown_mask_paths_are_named_and_known_ones_clear() {
             ..Default::default()
         }),
         update_mask: mask(&["display_name", "*", "identifiers", "account.locale"]),
-        request_id: ID.into(),
+        request_id: REQUEST_ID.into(),
         ..Default::default()
     };
     let paths = [
@@ -288,7 +288,7 @@ fn a_field_that_no_mask_names_is_refused() {
         account: Some(account),
         update_mask,
         remove_attributes: vec!["tier".into()],
-        request_id: ID.into(),
+        request_id: REQUEST_ID.into(),
         ..Default::default()
     };
     let fields = [
@@ -339,7 +339,7 @@ fn only_a_look_up_asks_for_identifiers_that_may_log_in() {
         changes: changes
             .map(|change| v1::IdentifierChange { change: Some(change) })
             .into(),
-        request_id: ID.into(),
+        request_id: REQUEST_ID.into(),
         ..Default::default()
     };
     assert_eq!(
@@ -363,7 +363,7 @@ fn identifier_changes_are_read_one_by_one() {
     let request = |changes| v1::ChangeIdentifiersRequest {
         name: NAME.into(),
         changes,
-        request_id: ID.into(),
+        request_id: REQUEST_ID.into(),
         ..Default::default()
     };
     let replace = |old, new| {
@@ -553,7 +553,7 @@ fn derived_ids_stay_the_same_whenever_an_item_is_sent() {
     let caller = Caller::new("importer");
     let options = import::options(v1::ImportOptions {
         parent: "realms/default".into(),
-        import_id: ID.into(),
+        import_id: REQUEST_ID.into(),
         mode: v1::ImportMode::Upsert.into(),
         ..v1::ImportOptions::default()
     })
@@ -589,13 +589,13 @@ fn derived_ids_stay_the_same_whenever_an_item_is_sent() {
     let created = mutations::create_account(v1::CreateAccountRequest {
         parent: "realms/default".into(),
         account: Some(v1::Account::default()),
-        request_id: ID.into(),
+        request_id: REQUEST_ID.into(),
         ..Default::default()
     })
     .unwrap();
     assert_eq!(
         created.account,
-        AccountChoice::Derived(RequestId::parse(ID).unwrap())
+        AccountChoice::Derived(RequestId::parse(REQUEST_ID).unwrap())
     );
     assert_eq!(
         created.account_in(&realm, &caller),

@@ -6,28 +6,29 @@ use std::fmt;
 
 use holdfast_types::{CredentialValue, FieldViolation, Passkey, PasskeyDetails, Secret, Totp};
 
-use super::{Check, NAME_RULE, hash, is_name, reorders};
+use super::{Check, NAME_RULE, hash, is_bidi_control, is_name};
 use crate::limits::*;
 use crate::{ImportedCredential, Login, NewCredential};
 
 impl Check<'_> {
     /// Checks a credential. `value` is `None` if only the name changes.
-    pub(crate) fn credential(&mut self, display_name: &str, value: Option<&CredentialValue>) {
-        self.violations.extend(faults("credential", display_name, value));
+    pub(crate) fn validate_credential(&mut self, display_name: &str, value: Option<&CredentialValue>) {
+        self.violations
+            .extend(field_violations("credential", display_name, value));
     }
 
     /// Checks the hash of a password that is set with a code.
-    pub(super) fn password(&mut self, password: &Secret<String>) {
-        let mut form = Form {
+    pub(super) fn check_password(&mut self, password: &Secret<String>) {
+        let mut form = CredentialCheck {
             path: "password_hash",
             faults: Vec::new(),
         };
-        form.hash("hash", &password.0);
+        form.check_hash("hash", &password.0);
         self.violations.extend(form.faults);
     }
 
     /// Checks the credentials of an imported account.
-    pub(super) fn imported_credentials(&mut self, credentials: &[ImportedCredential]) {
+    pub(super) fn check_credentials(&mut self, credentials: &[ImportedCredential]) {
         for (at, credential) in credentials.iter().enumerate() {
             let earlier = credentials[..at].iter().map(|earlier| &earlier.new);
             let faults = credential_faults(&format!("credentials[{at}]"), &credential.new, earlier);
@@ -36,7 +37,7 @@ impl Check<'_> {
     }
 
     /// Checks a login.
-    pub(crate) fn login(&mut self, login: &Login) {
+    pub(crate) fn validate_login(&mut self, login: &Login) {
         self.require(is_name(&login.method, "_"), "method", NAME_RULE);
         let latest = self.ctx.now.plus(CLOCK_SKEW_MS_MAX);
         self.require(
@@ -59,7 +60,7 @@ pub fn credential_faults<'c>(
     new: &NewCredential,
     earlier: impl IntoIterator<Item = &'c NewCredential>,
 ) -> Vec<FieldViolation> {
-    let mut faults = faults(path, &new.display_name, Some(&new.value));
+    let mut faults = field_violations(path, &new.display_name, Some(&new.value));
     let (mut count, mut is_excluded) = (0, false);
     for earlier in earlier {
         count += 1;
@@ -76,9 +77,9 @@ pub fn credential_faults<'c>(
     faults
 }
 
-/// The violations in a credential's fields.
-fn faults(path: &str, display_name: &str, value: Option<&CredentialValue>) -> Vec<FieldViolation> {
-    let mut form = Form {
+/// The violations in the fields of one credential.
+fn field_violations(path: &str, display_name: &str, value: Option<&CredentialValue>) -> Vec<FieldViolation> {
+    let mut form = CredentialCheck {
         path,
         faults: Vec::new(),
     };
@@ -89,15 +90,15 @@ fn faults(path: &str, display_name: &str, value: Option<&CredentialValue>) -> Ve
         "bytes",
     );
     form.require(
-        !display_name.chars().any(|c| c.is_control() || reorders(c)),
+        !display_name.chars().any(|c| c.is_control() || is_bidi_control(c)),
         "display_name",
         "must not contain control characters, nor characters that change the direction of text",
     );
     match value {
         None => {}
-        Some(CredentialValue::PasswordHash(hash)) => form.hash("password_hash.hash", &hash.0),
-        Some(CredentialValue::Passkey(passkey)) => form.passkey(passkey),
-        Some(CredentialValue::Totp(totp)) => form.totp(totp),
+        Some(CredentialValue::PasswordHash(hash)) => form.check_hash("password_hash.hash", &hash.0),
+        Some(CredentialValue::Passkey(passkey)) => form.check_passkey(passkey),
+        Some(CredentialValue::Totp(totp)) => form.check_totp(totp),
         Some(CredentialValue::RecoveryCodes(codes)) => {
             let field = "recovery_codes.codes";
             form.require(!codes.is_empty(), field, "must not be empty");
@@ -105,7 +106,7 @@ fn faults(path: &str, display_name: &str, value: Option<&CredentialValue>) -> Ve
             let mut seen = BTreeSet::new();
             for (at, code) in codes.iter().enumerate() {
                 let field = format!("{field}[{at}].hash");
-                form.hash(&field, &code.hash.0);
+                form.check_hash(&field, &code.hash.0);
                 // A duplicate recovery code could be used twice.
                 form.require(seen.insert(&code.hash.0), &field, "occurs twice");
             }
@@ -115,14 +116,14 @@ fn faults(path: &str, display_name: &str, value: Option<&CredentialValue>) -> Ve
 }
 
 /// Collects the violations in a credential.
-struct Form<'p> {
+struct CredentialCheck<'p> {
     /// The path of the credential in the request.
     path: &'p str,
     faults: Vec<FieldViolation>,
 }
 
-impl Form<'_> {
-    /// `field` is the path within the credential.
+impl CredentialCheck<'_> {
+    /// Adds a violation if `ok` is false. `field` is the path within the credential.
     fn require(&mut self, ok: bool, field: &str, otherwise: impl fmt::Display) {
         if !ok {
             let field = format!("{}.{field}", self.path);
@@ -140,14 +141,14 @@ impl Form<'_> {
     }
 
     /// Checks that a text is a complete hash, and not a password that was passed by mistake.
-    fn hash(&mut self, field: &str, hash: &str) {
+    fn check_hash(&mut self, field: &str, hash: &str) {
         self.at_most(field, hash.len(), HASH_BYTES_MAX, "bytes");
         if let Some(fault) = hash::fault(hash) {
             self.require(false, field, fault);
         }
     }
 
-    fn passkey(&mut self, passkey: &Passkey) {
+    fn check_passkey(&mut self, passkey: &Passkey) {
         let Passkey {
             raw_id,
             public_key,
@@ -155,7 +156,7 @@ impl Form<'_> {
             transports,
             details,
         } = passkey;
-        self.passkey_details(details);
+        self.check_passkey_details(details);
         let field = "passkey.raw_id";
         self.require(!raw_id.is_empty(), field, "must not be empty");
         self.at_most(field, raw_id.len(), PASSKEY_ID_BYTES_MAX, "bytes");
@@ -178,7 +179,7 @@ impl Form<'_> {
         );
     }
 
-    fn passkey_details(&mut self, details: &PasskeyDetails) {
+    fn check_passkey_details(&mut self, details: &PasskeyDetails) {
         self.require(
             matches!(details.aaguid.len(), 0 | 16),
             "passkey.aaguid",
@@ -211,7 +212,7 @@ impl Form<'_> {
         }
     }
 
-    fn totp(&mut self, totp: &Totp) {
+    fn check_totp(&mut self, totp: &Totp) {
         let length = totp.secret.0.len();
         self.require(
             TOTP_SECRET_BYTES.contains(&length),

@@ -15,34 +15,34 @@ use std::sync::LazyLock;
 
 use regex::bytes::{Regex, RegexBuilder};
 
-use self::forms::{FORMS, LABELS, Rest};
+use self::forms::{HASH_FORMATS, LABELS, SuffixRule};
 
-const PART: &str = "is not a whole hash: it begins like one, but the rest is missing or damaged";
+const TRUNCATED_HASH: &str = "is not a whole hash: it begins like one, but the rest is missing or damaged";
 
 /// A known hash format with its compiled patterns.
-struct Form {
+struct HashFormat {
     name: &'static str,
     start: Regex,
     /// The pattern of a complete hash. `None`: the rules of the modular crypt format apply.
     whole: Option<Regex>,
 }
 
-static LISTED: LazyLock<Vec<Form>> = LazyLock::new(|| {
-    let form = |(name, start, rest): &(&'static str, &str, Rest)| Form {
+static KNOWN_FORMATS: LazyLock<Vec<HashFormat>> = LazyLock::new(|| {
+    let form = |(name, start, rest): &(&'static str, &str, SuffixRule)| HashFormat {
         name,
-        start: pattern(&format!("^(?:{start})")),
+        start: compile_pattern(&format!("^(?:{start})")),
         whole: match rest {
-            Rest::Crypt => None,
-            Rest::Is(rest) => Some(pattern(&format!("^(?:{start})(?:{rest})$"))),
+            SuffixRule::Crypt => None,
+            SuffixRule::Is(rest) => Some(compile_pattern(&format!("^(?:{start})(?:{rest})$"))),
         },
     };
-    FORMS.iter().map(form).collect()
+    HASH_FORMATS.iter().map(form).collect()
 });
 
-static LABEL: LazyLock<Regex> = LazyLock::new(|| pattern(&format!("^(?:{LABELS})")));
+static LABEL_PATTERN: LazyLock<Regex> = LazyLock::new(|| compile_pattern(&format!("^(?:{LABELS})")));
 
-fn pattern(text: &str) -> Regex {
-    let mut builder = RegexBuilder::new(&forms::expanded(text));
+fn compile_pattern(text: &str) -> Regex {
+    let mut builder = RegexBuilder::new(&forms::expand_pattern(text));
     let built = builder.unicode(false).build();
     built.expect("the patterns are constants, and a test compiles them")
 }
@@ -64,10 +64,13 @@ pub enum Reading {
 pub fn read(text: &str) -> Reading {
     let text = unlabelled(text);
     let mut found = Reading::Other;
-    for form in LISTED.iter().filter(|form| form.start.is_match(text.as_bytes())) {
+    for form in KNOWN_FORMATS
+        .iter()
+        .filter(|form| form.start.is_match(text.as_bytes()))
+    {
         let is_whole = match &form.whole {
             Some(whole) => whole.is_match(text.as_bytes()),
-            None => crypt::fault(text).is_none(),
+            None => crypt::violation(text).is_none(),
         };
         if is_whole {
             return Reading::Whole(form.name);
@@ -77,24 +80,26 @@ pub fn read(text: &str) -> Reading {
         }
     }
     match found {
-        Reading::Other if crypt::fault(text).is_none() => Reading::Unlisted,
+        Reading::Other if crypt::violation(text).is_none() => Reading::Unlisted,
         found => found,
     }
 }
 
 /// Why a text is not a complete hash, as the description of a violation. `None` if it is valid.
 pub fn fault(text: &str) -> Option<&'static str> {
-    let otherwise = crypt::fault(text)?;
+    let otherwise = crypt::violation(text)?;
     match read(text) {
         Reading::Whole(_) | Reading::Unlisted => None,
-        Reading::Part(_) if !text.starts_with('$') => Some(PART),
+        Reading::Part(_) if !text.starts_with('$') => Some(TRUNCATED_HASH),
         Reading::Part(_) | Reading::Other => Some(otherwise),
     }
 }
 
 /// Strips a label such as `{bcrypt}` if the hash names its scheme itself.
 pub fn unlabelled(text: &str) -> &str {
-    let rest = LABEL.find(text.as_bytes()).map(|label| &text[label.end()..]);
+    let rest = LABEL_PATTERN
+        .find(text.as_bytes())
+        .map(|label| &text[label.end()..]);
     rest.filter(|rest| rest.starts_with(['$', '{'])).unwrap_or(text)
 }
 
@@ -106,14 +111,14 @@ mod tests {
     const ARGON2: &str =
         "$argon2id$v=19$m=64,t=2,p=1$c2FsdHNhbHQ$c3RhbmRzIGZvciBhIGRpZ2VzdCBvZiAzMiBieXRlcyE";
 
-    /// Base64 of so many bytes.
+    /// A padded Base64 text that decodes to this many bytes.
     fn base64(bytes: usize) -> String {
         let padding = ["", "==", "="][bytes % 3];
         format!("{}{padding}", "Q".repeat((bytes * 4).div_ceil(3)))
     }
 
     /// Hashes as libraries spell them, with the names of their forms.
-    fn spellings() -> Vec<(String, &'static str)> {
+    fn sample_hashes() -> Vec<(String, &'static str)> {
         let hex = |bytes: usize| "5e".repeat(bytes);
         vec![
             (format!("{{bcrypt}}{BCRYPT}"), "bcrypt"),
@@ -158,7 +163,7 @@ mod tests {
             (format!("{{argon2@SpringSecurity_v5_8}}{ARGON2}"), "argon2id"),
             (format!("$wp{BCRYPT}"), "WordPress"),
         ];
-        for (hash, name) in spellings().into_iter().chain(others) {
+        for (hash, name) in sample_hashes().into_iter().chain(others) {
             assert_eq!(
                 (read(&hash), fault(&hash)),
                 (Reading::Whole(name), None),
@@ -169,7 +174,7 @@ mod tests {
 
     #[test]
     fn a_spelling_that_was_cut_off_is_refused() {
-        for (hash, _) in spellings() {
+        for (hash, _) in sample_hashes() {
             for lost in [1, 3, 10, 13] {
                 let rest = &hash[..hash.len() - lost];
                 assert!(fault(rest).is_some(), "{rest}");
@@ -192,7 +197,7 @@ mod tests {
         ] {
             assert_eq!(
                 (read(text), fault(text)),
-                (Reading::Other, Some(crypt::NO_HASH)),
+                (Reading::Other, Some(crypt::NOT_A_HASH)),
                 "{text}"
             );
         }
@@ -202,7 +207,8 @@ mod tests {
     fn the_modular_crypt_format_is_accepted_with_any_scheme() {
         let yescrypt = "$y$j9T$c2FsdA$qqR3Y7gaCeuBSh399Hfr15IPd3b9.bbYrBEAV8iG6EB";
         assert_eq!((read(yescrypt), fault(yescrypt)), (Reading::Unlisted, None));
-        // Nodes have always accepted this, but an import knows that a part is missing.
+        // Nodes have always accepted this truncated hash, but an import can tell that a part is
+        // missing.
         let cut = format!("$wp{}", &BCRYPT[..50]);
         assert_eq!((read(&cut), fault(&cut)), (Reading::Part("WordPress"), None));
     }

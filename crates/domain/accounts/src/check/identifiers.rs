@@ -2,33 +2,33 @@
 
 use holdfast_types::{CodePurpose, Rejection};
 
-use super::{Check, NAME_RULE, Named, Seen, Wanted, is_name};
+use super::{Check, Duplicates, IdentifierArg, IdentifierToAdd, NAME_RULE, is_name};
 use crate::limits::VERIFICATION_CODE_MS;
 use crate::{IdentifierRef, NewIdentifier, NewVerificationCode, Redemption};
 
 impl<'a> Check<'a> {
     /// Validates the identifier to release. A release shortens a quarantine that protects the
     /// former owner, so it needs a reason.
-    pub(crate) fn release(
+    pub(crate) fn validate_release(
         &mut self,
         identifier: &'a IdentifierRef,
         reason: &str,
-    ) -> Result<Named<'a>, Rejection> {
+    ) -> Result<IdentifierArg<'a>, Rejection> {
         let has_reason = !reason.trim().is_empty();
         self.require(
             has_reason,
             "context.reason",
             "is required: why the identifier is released early",
         );
-        self.the_identifier(identifier)
+        self.finish_identifier(identifier)
     }
 
     /// Validates the identifier for which a verification code is created, and the one that it
     /// replaces.
-    pub(crate) fn verification_code(
+    pub(crate) fn validate_new_code(
         &mut self,
         new: &'a NewVerificationCode,
-    ) -> Result<(Named<'a>, Option<Named<'a>>), Rejection> {
+    ) -> Result<(IdentifierArg<'a>, Option<IdentifierArg<'a>>), Rejection> {
         self.require(is_name(&new.method, "_"), "method", NAME_RULE);
         self.require(
             VERIFICATION_CODE_MS.contains(&new.lifetime_ms),
@@ -48,16 +48,16 @@ impl<'a> Check<'a> {
                 field,
                 "must have the kind of the new identifier",
             );
-            self.reference(&field, old)
+            self.check_reference(&field, old)
         });
-        Ok((self.the_identifier(&new.identifier)?, replaced))
+        Ok((self.finish_identifier(&new.identifier)?, replaced))
     }
 
     /// Checks the password that comes with a code.
-    pub(crate) fn redemption(&mut self, redemption: &Redemption) {
+    pub(crate) fn validate_redemption(&mut self, redemption: &Redemption) {
         let field = "password_hash";
         match (&redemption.password, redemption.purpose) {
-            (Some((_, hash)), CodePurpose::SetPassword | CodePurpose::Return) => self.password(hash),
+            (Some((_, hash)), CodePurpose::SetPassword | CodePurpose::Return) => self.check_password(hash),
             (Some(_), _) => self.require(
                 false,
                 field,
@@ -73,21 +73,25 @@ impl<'a> Check<'a> {
 
     /// Validates an identifier that a code adds. The rules for new identifiers are stricter than
     /// those for stored ones.
-    pub(crate) fn pending<'n>(&self, new: &'n NewIdentifier) -> Result<Wanted<'n>, Rejection>
+    pub(crate) fn validate_pending<'n>(
+        &self,
+        new: &'n NewIdentifier,
+    ) -> Result<IdentifierToAdd<'n>, Rejection>
     where
         'a: 'n,
     {
         let mut check = Check::new(self.ctx);
-        let wanted = check.identifier(&"identifier", new, 0, &mut Seen::default());
+        let wanted = check.check_identifier(&"identifier", new, 0, &mut Duplicates::default());
         check.finish()?;
         wanted.ok_or_else(|| Rejection::Invalid(Vec::new()))
     }
 
     /// The identifier of a request that has only one. Fails if there are any violations.
-    fn the_identifier(&mut self, identifier: &'a IdentifierRef) -> Result<Named<'a>, Rejection> {
-        let named = self.reference(&"identifier", identifier);
+    fn finish_identifier(&mut self, identifier: &'a IdentifierRef) -> Result<IdentifierArg<'a>, Rejection> {
+        let named = self.check_reference(&"identifier", identifier);
         self.finish()?;
-        // `reference` adds a violation if it returns `None`, so `finish` has failed in that case.
+        // `check_reference` adds a violation if it returns `None`, so `finish` has failed in that
+        // case.
         named.ok_or_else(|| Rejection::Invalid(Vec::new()))
     }
 }

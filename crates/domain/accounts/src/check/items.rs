@@ -3,41 +3,41 @@
 
 use holdfast_types::{AccountId, Collection, ItemPlace, ItemValue};
 
-use super::{Check, WantedChange};
+use super::{Check, CheckedChange};
 use crate::limits::{CLOCK_SKEW_MS_MAX, ITEM_TTL_MS_MAX, ITEM_VALUE_BYTES_MAX};
 use crate::{Expiry, ItemAction, ItemCondition, ItemStep, SessionAction, StepPath, Transaction};
 
 /// The clock skew allowed for a caller that computes the maximum expiry from its own clock.
-const CALLER_AHEAD_MS: u64 = 1_000;
+const CALLER_SKEW_MS: u64 = 1_000;
 
 impl<'a> Check<'a> {
     /// Returns the transaction's identifier changes, if any. `is_realm`: the transaction targets
     /// the realm instead of an account.
-    pub(crate) fn transaction(
+    pub(crate) fn validate_transaction(
         &mut self,
         transaction: &'a Transaction,
         is_realm: bool,
-    ) -> Option<Vec<WantedChange<'a>>> {
+    ) -> Option<Vec<CheckedChange<'a>>> {
         let first = self.violations.len();
         let changes = transaction
             .identifiers
             .as_ref()
-            .map(|change| self.changes(change));
+            .map(|change| self.validate_changes(change));
         self.prefix_fields(first, format_args!("identifier_"));
         if let Some(new) = &transaction.create {
             let first = self.violations.len();
-            self.account(new);
+            self.validate_account(new);
             self.prefix_fields(first, format_args!("new_account."));
         }
         if let Some(update) = &transaction.update {
-            self.update(update);
+            self.validate_update(update);
         }
         for step in &transaction.steps {
             let name = &step.place.collection;
             match self.ctx.realm.config.collections.get(name) {
                 Some(collection) => {
-                    self.owner(step, collection, transaction.by_key, is_realm);
-                    self.step(step, collection);
+                    self.check_owner(step, collection, transaction.by_key, is_realm);
+                    self.check_step(step, collection);
                 }
                 None => {
                     let why = format_args!("the realm has not declared the collection \"{name}\"");
@@ -47,7 +47,7 @@ impl<'a> Check<'a> {
         }
         for (at, part) in transaction.parts.iter().enumerate() {
             let first = self.violations.len();
-            self.transaction(
+            self.validate_transaction(
                 &part.transaction,
                 part.account.as_ref().is_some_and(AccountId::is_realm),
             );
@@ -56,15 +56,15 @@ impl<'a> Check<'a> {
         changes
     }
 
-    pub(crate) fn kept_session(&mut self, place: Option<&ItemPlace>) {
+    pub(crate) fn validate_kept_session(&mut self, place: Option<&ItemPlace>) {
         if let Some(place) = place {
-            self.of_sessions(place, "kept_session.collection".to_owned());
+            self.require_sessions(place, "kept_session.collection".to_owned());
         }
     }
 
     /// Requires a collection of sessions. Otherwise a caller would wrongly expect Holdfast to end
     /// this item like a session.
-    fn of_sessions(&mut self, place: &ItemPlace, field: String) {
+    fn require_sessions(&mut self, place: &ItemPlace, field: String) {
         let name = &place.collection;
         let why = format_args!(
             "is only for sessions, and the collection \"{name}\" is not declared with `sessions`"
@@ -80,7 +80,7 @@ impl<'a> Check<'a> {
     }
 
     /// Checks that the request names the kind of owner that the collection has.
-    fn owner(&mut self, step: &ItemStep, collection: &Collection, by_key: bool, is_realm: bool) {
+    fn check_owner(&mut self, step: &ItemStep, collection: &Collection, by_key: bool, is_realm: bool) {
         let (is_dash, name) = (by_key || is_realm, &step.place.collection);
         let (field, why) = match (&step.action, &step.condition) {
             _ if is_dash == collection.of_realm.is_some() => return,
@@ -110,7 +110,7 @@ impl<'a> Check<'a> {
         );
     }
 
-    fn step(&mut self, step: &ItemStep, collection: &Collection) {
+    fn check_step(&mut self, step: &ItemStep, collection: &Collection) {
         match &step.action {
             ItemAction::Put {
                 value,
@@ -120,50 +120,50 @@ impl<'a> Check<'a> {
                 ..
             } => {
                 if stamp.is_some() {
-                    self.of_sessions(&step.place, step.path.field("session_stamp"));
+                    self.require_sessions(&step.place, step.path.field("session_stamp"));
                 }
                 let limit = restored.map_or(collection.value_bytes_max, |_| ITEM_VALUE_BYTES_MAX);
-                self.item_value(step, value, limit);
+                self.check_value(step, value, limit);
                 // An operator may restore an expiry from before the limit was lowered.
                 let ttl_max_ms = collection
                     .ttl_max_ms()
                     .filter(|_| restored.is_none() || !matches!(expiry, Expiry::At(_)));
-                self.expiry(step.path, expiry.of_put(*restored), ttl_max_ms);
+                self.check_expiry(step.path, expiry.of_put(*restored), ttl_max_ms);
                 let is_past = restored.is_none_or(|time| time <= self.ctx.now.plus(CLOCK_SKEW_MS_MAX));
                 self.require(is_past, "restored_update_time", "is in the future");
             }
             ItemAction::Update { value, expiry } => {
                 if let Some(value) = value {
-                    self.item_value(step, value, collection.value_bytes_max);
+                    self.check_value(step, value, collection.value_bytes_max);
                 }
-                self.expiry(step.path, *expiry, collection.ttl_max_ms());
+                self.check_expiry(step.path, *expiry, collection.ttl_max_ms());
             }
-            ItemAction::Add { expiry, .. } => self.expiry(step.path, *expiry, collection.ttl_max_ms()),
+            ItemAction::Add { expiry, .. } => self.check_expiry(step.path, *expiry, collection.ttl_max_ms()),
             ItemAction::Session(action) => {
                 if !collection.sessions {
                     let is_end = matches!(action, SessionAction::End { .. });
-                    self.of_sessions(&step.place, if is_end { "parent" } else { "name" }.to_owned());
+                    self.require_sessions(&step.place, if is_end { "parent" } else { "name" }.to_owned());
                 }
                 if let Some(value) = step.value() {
-                    self.item_value(step, value, collection.value_bytes_max);
+                    self.check_value(step, value, collection.value_bytes_max);
                 }
             }
             ItemAction::Keep | ItemAction::Delete | ItemAction::Take | ItemAction::Clear => {}
         }
     }
 
-    fn item_value(&mut self, step: &ItemStep, value: &ItemValue, limit: u32) {
+    fn check_value(&mut self, step: &ItemStep, value: &ItemValue, limit: u32) {
         let (bytes, limit) = (value.as_bytes().len(), limit as usize);
         if bytes > limit {
             self.at_most(step.value_field(), bytes, limit, "bytes in this collection");
         }
     }
 
-    fn expiry(&mut self, path: StepPath, expiry: Expiry, ttl_max_ms: Option<u64>) {
+    fn check_expiry(&mut self, path: StepPath, expiry: Expiry, ttl_max_ms: Option<u64>) {
         let (field, ttl_ms) = match expiry {
             Expiry::Default => return,
             Expiry::After(ms) => ("ttl", ms),
-            Expiry::At(time) => ("expire_time", time.minus(self.ctx.now.0 + CALLER_AHEAD_MS).0),
+            Expiry::At(time) => ("expire_time", time.minus(self.ctx.now.0 + CALLER_SKEW_MS).0),
             Expiry::Never => ("expire_time", u64::MAX),
         };
         if let Some(max) = ttl_max_ms.filter(|max| ttl_ms > *max) {

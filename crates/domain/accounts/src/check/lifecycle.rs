@@ -11,9 +11,9 @@ use crate::{NewRestriction, RestrictionEnd, RestrictionTerms};
 
 impl Check<'_> {
     /// Checks a restriction to add.
-    pub(crate) fn new_restriction(&mut self, new: &NewRestriction) {
-        self.restriction_code(&new.code);
-        self.case_reference("case_reference", &new.case_reference);
+    pub(crate) fn validate_restriction(&mut self, new: &NewRestriction) {
+        self.validate_code(&new.code);
+        self.check_case_reference("case_reference", &new.case_reference);
         let now = self.ctx.now;
         match new.end {
             Some(RestrictionEnd::At(time)) => self.require(
@@ -35,34 +35,34 @@ impl Check<'_> {
     }
 
     /// Checks the code of a single restriction.
-    pub(crate) fn restriction_code(&mut self, code: &str) {
+    pub(crate) fn validate_code(&mut self, code: &str) {
         self.require(is_name(code, "_"), "code", NAME_RULE);
     }
 
     /// Checks the terms of restrictions that are set with other fields of an account. Their end may
     /// have passed since they were exported.
-    pub(super) fn restriction_terms(&mut self, terms: &BTreeMap<String, RestrictionTerms>) {
+    pub(super) fn check_terms(&mut self, terms: &BTreeMap<String, RestrictionTerms>) {
         for terms in terms.values() {
-            self.case_reference("account.restrictions.case_reference", &terms.case_reference);
+            self.check_case_reference("account.restrictions.case_reference", &terms.case_reference);
         }
     }
 
     /// Checks the case reference of a legal hold.
-    pub(crate) fn held_case(&mut self, field: &str, reference: &str) {
+    pub(crate) fn validate_case(&mut self, field: &str, reference: &str) {
         self.require(!reference.trim().is_empty(), field, "must name the case");
-        self.case_reference(field, reference);
+        self.check_case_reference(field, reference);
     }
 
     /// Checks the case reference of a new legal hold. Surrounding white space is rejected: it is
     /// hard to see, and would make the hold hard to lift.
-    pub(crate) fn new_held_case(&mut self, field: &str, reference: &str) {
-        self.held_case(field, reference);
+    pub(crate) fn validate_new_case(&mut self, field: &str, reference: &str) {
+        self.validate_case(field, reference);
         let is_trimmed = reference.trim() == reference;
         self.require(is_trimmed, field, "must not begin or end with white space");
     }
 
     /// Checks that the request says why it deletes data permanently.
-    pub(crate) fn reason_given(&mut self, reason: &str) {
+    pub(crate) fn require_reason(&mut self, reason: &str) {
         self.require(
             !reason.trim().is_empty(),
             "context.reason",
@@ -71,7 +71,7 @@ impl Check<'_> {
     }
 
     /// Checks the legal holds of an account to restore. `holds` is sorted by case.
-    pub(crate) fn restored_holds(&mut self, holds: &[LegalHold]) {
+    pub(crate) fn validate_holds(&mut self, holds: &[LegalHold]) {
         let field = "account.legal_holds";
         self.at_most(field, holds.len(), LEGAL_HOLDS_MAX, "legal holds");
         let is_once = holds
@@ -79,21 +79,21 @@ impl Check<'_> {
             .all(|pair| pair[0].case_reference < pair[1].case_reference);
         self.require(is_once, field, "has two holds for the same case");
         for hold in holds {
-            self.held_case("account.legal_holds.case_reference", &hold.case_reference);
+            self.validate_case("account.legal_holds.case_reference", &hold.case_reference);
             let field = "account.legal_holds.actor";
             self.at_most(field, hold.actor.len(), ACTOR_BYTES_MAX, "bytes");
         }
     }
 
     /// Checks who set the restrictions of an account to restore. `actors` has them by code.
-    pub(crate) fn restored_actors(&mut self, actors: &BTreeMap<String, String>) {
+    pub(crate) fn validate_actors(&mut self, actors: &BTreeMap<String, String>) {
         let field = "account.restrictions.actor";
         for actor in actors.values() {
             self.at_most(field, actor.len(), ACTOR_BYTES_MAX, "bytes");
         }
     }
 
-    fn case_reference(&mut self, field: &str, reference: &str) {
+    fn check_case_reference(&mut self, field: &str, reference: &str) {
         self.at_most(field, reference.len(), CASE_REFERENCE_BYTES_MAX, "bytes");
         self.require(
             !reference.chars().any(char::is_control),

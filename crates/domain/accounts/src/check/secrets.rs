@@ -7,8 +7,8 @@ use crate::NewAccount;
 use crate::limits::{CLOCK_SKEW_MS_MAX, CONSENT_TEXT_BYTES_MAX, DECISIONS_MAX};
 
 impl Check<'_> {
-    pub(super) fn secrets(&mut self, new: &NewAccount) {
-        const FUTURE: &str = "is in the future";
+    pub(super) fn check_secrets(&mut self, new: &NewAccount) {
+        const IN_THE_FUTURE: &str = "is in the future";
         let Some(secrets) = &new.secrets else {
             return;
         };
@@ -34,7 +34,7 @@ impl Check<'_> {
             self.require(
                 attempt.time <= latest,
                 format_args!("secrets.activity.{name}.time"),
-                FUTURE,
+                IN_THE_FUTURE,
             );
         }
         let is_count = u32::try_from(activity.failures).is_ok();
@@ -52,7 +52,7 @@ impl Check<'_> {
                 field("purpose"),
                 "must match [a-z][a-z0-9_-]{0,62}",
             );
-            self.require(one.time <= latest, field("time"), FUTURE);
+            self.require(one.time <= latest, field("time"), IN_THE_FUTURE);
             for (name, text) in [("text_version", &one.text_version), ("source", &one.source)] {
                 self.at_most(field(name), text.len(), CONSENT_TEXT_BYTES_MAX, "bytes");
             }

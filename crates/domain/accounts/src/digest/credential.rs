@@ -2,32 +2,33 @@
 
 use holdfast_types::{CredentialValue, Millis, Passkey, PasskeyDetails, RecoveryCode, Totp, TotpAlgorithm};
 
-use super::Hash;
+use super::DigestInput;
 use crate::{ImportedCredential, Login, NewCredential, ReplaceCredential, Use, UsedCredential};
 
-/// No other data after an account can begin with this tag, so digests stay unambiguous.
-const IMPORTED: u8 = 0xfa;
+/// Marks imported credentials. No other data after an account can begin with this tag, so digests
+/// stay unambiguous.
+const CREDENTIALS_TAG: u8 = 0xfa;
 
-impl Hash {
+impl DigestInput {
     /// Credentials are hashed only if there are any, because the requests of release 0.1.0 had
     /// none, and must keep their digests. The ids of the credentials follow from that of the
     /// request, which the digest leaves out.
-    pub(super) fn imported_credentials(&mut self, credentials: &[ImportedCredential]) {
+    pub(super) fn put_imported_credentials(&mut self, credentials: &[ImportedCredential]) {
         if credentials.is_empty() {
             return;
         }
-        self.tag(IMPORTED);
-        self.list(credentials, |hash, credential| {
-            hash.new_credential(&credential.new)
+        self.put_tag(CREDENTIALS_TAG);
+        self.put_list(credentials, |hash, credential| {
+            hash.put_new_credential(&credential.new)
         });
     }
 
-    pub(super) fn new_credential(&mut self, new: &NewCredential) {
-        self.text(&new.display_name);
-        self.credential_value(&new.value);
+    pub(super) fn put_new_credential(&mut self, new: &NewCredential) {
+        self.put_text(&new.display_name);
+        self.put_credential_value(&new.value);
     }
 
-    pub(super) fn replacement(&mut self, replacement: &ReplaceCredential) {
+    pub(super) fn put_replacement(&mut self, replacement: &ReplaceCredential) {
         let ReplaceCredential {
             id,
             etag,
@@ -36,16 +37,16 @@ impl Hash {
             same_password,
             kept_session: _,
         } = replacement;
-        self.bytes(id.as_bytes());
-        self.option(etag.as_deref(), Self::text);
-        self.text(display_name);
-        self.option(value.as_ref(), Self::credential_value);
+        self.put_bytes(id.as_bytes());
+        self.put_option(etag.as_deref(), Self::put_text);
+        self.put_text(display_name);
+        self.put_option(value.as_ref(), Self::put_credential_value);
         if *same_password {
-            self.tag(1);
+            self.put_tag(1);
         }
     }
 
-    pub(super) fn login(&mut self, login: &Login) {
+    pub(super) fn put_login(&mut self, login: &Login) {
         let Login {
             succeeded,
             method,
@@ -54,18 +55,19 @@ impl Hash {
             password,
             session,
         } = login;
-        // First and only if they are used, so that the digests of earlier releases stay the same.
-        self.added(password.is_some() || session.is_some(), |hash| {
-            hash.option(password.as_ref(), Self::used);
-            hash.option(session.as_deref(), Self::transaction);
+        // These fields are hashed first, and only if they are set, so that the digests of earlier
+        // releases stay the same.
+        self.put_extension(password.is_some() || session.is_some(), |hash| {
+            hash.put_option(password.as_ref(), Self::put_use);
+            hash.put_option(session.as_deref(), Self::put_transaction);
         });
-        self.flag(*succeeded);
-        self.text(method);
-        self.option(*time, |hash, Millis(time)| hash.number(time));
-        self.option(used.as_ref(), Self::used);
+        self.put_flag(*succeeded);
+        self.put_text(method);
+        self.put_option(*time, |hash, Millis(time)| hash.put_number(time));
+        self.put_option(used.as_ref(), Self::put_use);
     }
 
-    fn used(&mut self, used: &UsedCredential) {
+    fn put_use(&mut self, used: &UsedCredential) {
         let (tag, number, flags) = match used.what {
             Use::Passkey {
                 sign_count,
@@ -76,17 +78,17 @@ impl Hash {
             Use::Totp { time_step } => (3, time_step, (None, false)),
             Use::Password => (4, 0, (None, false)),
         };
-        self.tag(tag);
-        self.bytes(used.id.as_bytes());
-        self.number(number);
-        self.added(used.etag.is_some() || flags != (None, false), |hash| {
-            hash.option(used.etag.as_deref(), Self::text);
-            hash.option(flags.0, Self::flag);
-            hash.flag(flags.1);
+        self.put_tag(tag);
+        self.put_bytes(used.id.as_bytes());
+        self.put_number(number);
+        self.put_extension(used.etag.is_some() || flags != (None, false), |hash| {
+            hash.put_option(used.etag.as_deref(), Self::put_text);
+            hash.put_option(flags.0, Self::put_flag);
+            hash.put_flag(flags.1);
         });
     }
 
-    fn passkey_details(&mut self, details: &PasskeyDetails) {
+    fn put_passkey_details(&mut self, details: &PasskeyDetails) {
         let PasskeyDetails {
             backup_eligible,
             backup_state,
@@ -98,24 +100,24 @@ impl Hash {
             attestation_client_data_json,
         } = details;
         for flag in [backup_eligible, backup_state, user_verified] {
-            self.option(*flag, Self::flag);
+            self.put_option(*flag, Self::put_flag);
         }
-        self.text(rp_id);
+        self.put_text(rp_id);
         for part in [
             aaguid,
             user_handle,
             attestation_object,
             attestation_client_data_json,
         ] {
-            self.bytes(part);
+            self.put_bytes(part);
         }
     }
 
-    fn credential_value(&mut self, value: &CredentialValue) {
+    fn put_credential_value(&mut self, value: &CredentialValue) {
         match value {
             CredentialValue::PasswordHash(secret) => {
-                self.tag(1);
-                self.text(&secret.0);
+                self.put_tag(1);
+                self.put_text(&secret.0);
             }
             CredentialValue::Passkey(Passkey {
                 raw_id,
@@ -124,13 +126,13 @@ impl Hash {
                 transports,
                 details,
             }) => {
-                self.tag(2);
-                self.bytes(raw_id);
-                self.bytes(public_key);
-                self.number(u64::from(*sign_count));
-                self.list(transports, |hash, transport| hash.text(transport));
-                self.added(**details != PasskeyDetails::default(), |hash| {
-                    hash.passkey_details(details)
+                self.put_tag(2);
+                self.put_bytes(raw_id);
+                self.put_bytes(public_key);
+                self.put_number(u64::from(*sign_count));
+                self.put_list(transports, |hash, transport| hash.put_text(transport));
+                self.put_extension(**details != PasskeyDetails::default(), |hash| {
+                    hash.put_passkey_details(details)
                 });
             }
             CredentialValue::Totp(Totp {
@@ -140,28 +142,28 @@ impl Hash {
                 period_seconds,
                 used_until_s: _,
             }) => {
-                self.tag(3);
-                self.bytes(&secret.0);
-                self.tag(match algorithm {
+                self.put_tag(3);
+                self.put_bytes(&secret.0);
+                self.put_tag(match algorithm {
                     TotpAlgorithm::Sha1 => 1,
                     TotpAlgorithm::Sha256 => 2,
                     TotpAlgorithm::Sha512 => 3,
                 });
-                self.number(u64::from(*digits));
-                self.number(u64::from(*period_seconds));
+                self.put_number(u64::from(*digits));
+                self.put_number(u64::from(*period_seconds));
             }
             CredentialValue::RecoveryCodes(codes) => {
-                self.tag(4);
-                // Only an export with secrets has used recovery codes, and `secrets` hashes their
-                // use.
-                self.list(
+                self.put_tag(4);
+                // Only an export with secrets has used recovery codes, and `put_secrets` hashes
+                // their use.
+                self.put_list(
                     codes,
                     |hash,
                      RecoveryCode {
                          hash: code,
                          use_time: _,
                      }| {
-                        hash.text(&code.0);
+                        hash.put_text(&code.0);
                     },
                 );
             }
@@ -193,7 +195,7 @@ pub(super) mod tests {
         }
     }
 
-    /// An account with a credential.
+    /// A request that creates an account with this credential.
     fn import(value: CredentialValue) -> Operation {
         let credential = ImportedCredential {
             id: CredentialId::from_bytes([1; 16]),
@@ -205,7 +207,7 @@ pub(super) mod tests {
         })
     }
 
-    fn uses(id: CredentialId) -> impl Iterator<Item = UsedCredential> {
+    fn sample_uses(id: CredentialId) -> impl Iterator<Item = UsedCredential> {
         let passkey = |backup_state, user_verified| Use::Passkey {
             sign_count: 1,
             backup_state,
@@ -223,7 +225,7 @@ pub(super) mod tests {
             .flat_map(move |what| [None, Some("1".into())].map(|etag| UsedCredential { id, etag, what }))
     }
 
-    fn details() -> [PasskeyDetails; 4] {
+    fn sample_details() -> [PasskeyDetails; 4] {
         let none = PasskeyDetails::default;
         [
             none(),
@@ -246,7 +248,7 @@ pub(super) mod tests {
         CredentialValue::PasswordHash(Secret(text.into()))
     }
 
-    fn values() -> [CredentialValue; 7] {
+    fn sample_values() -> [CredentialValue; 7] {
         let passkey = |sign_count| {
             CredentialValue::Passkey(Passkey {
                 raw_id: vec![1],
@@ -301,7 +303,7 @@ pub(super) mod tests {
                 ..Login::default()
             })
         };
-        let mut all: Vec<Operation> = values().into_iter().map(add).collect();
+        let mut all: Vec<Operation> = sample_values().into_iter().map(add).collect();
         all.extend([
             import(hash("a")),
             import(hash("b")),
@@ -316,8 +318,8 @@ pub(super) mod tests {
             login(true, None),
             login(false, None),
         ]);
-        all.extend(uses(id).map(|used| login(true, Some(used))));
-        all.extend(details().map(|details| {
+        all.extend(sample_uses(id).map(|used| login(true, Some(used))));
+        all.extend(sample_details().map(|details| {
             add(CredentialValue::Passkey(Passkey {
                 details: Box::new(details),
                 ..Passkey::default()

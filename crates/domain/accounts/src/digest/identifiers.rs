@@ -2,38 +2,40 @@
 
 use holdfast_types::CodePurpose;
 
-use super::Hash;
+use super::DigestInput;
 use crate::{IdentifierOperation, NewVerificationCode, Redemption};
 
-impl Hash {
-    pub(super) fn identifier_operation(&mut self, operation: &IdentifierOperation) {
+impl DigestInput {
+    pub(super) fn put_identifier_operation(&mut self, operation: &IdentifierOperation) {
         match operation {
             IdentifierOperation::Release(identifier) => {
-                self.tag(1);
-                self.reference(identifier);
+                self.put_tag(1);
+                self.put_reference(identifier);
             }
             IdentifierOperation::CreateCode(new) => {
-                self.tag(2);
-                self.new_code(new);
+                self.put_tag(2);
+                self.put_new_code(new);
             }
             IdentifierOperation::RedeemCode(Redemption {
                 code,
                 purpose,
                 password,
             }) => {
-                self.tag(3);
-                self.text(&code.0);
-                self.added(*purpose != CodePurpose::Verify || password.is_some(), |hash| {
-                    hash.purpose(*purpose);
+                self.put_tag(3);
+                self.put_text(&code.0);
+                self.put_extension(*purpose != CodePurpose::Verify || password.is_some(), |hash| {
+                    hash.put_purpose(*purpose);
                     // The password's id is derived from the request id, which the digest leaves
                     // out.
-                    hash.option(password.as_ref(), |hash, (_, password)| hash.text(&password.0));
+                    hash.put_option(password.as_ref(), |hash, (_, password)| {
+                        hash.put_text(&password.0)
+                    });
                 });
             }
         }
     }
 
-    fn new_code(&mut self, new: &NewVerificationCode) {
+    fn put_new_code(&mut self, new: &NewVerificationCode) {
         let NewVerificationCode {
             // The seed is the caller's request id, which the digest leaves out.
             seed: _,
@@ -43,17 +45,17 @@ impl Hash {
             purpose,
             replaced,
         } = new;
-        self.reference(identifier);
-        self.text(method);
-        self.number(*lifetime_ms);
-        self.added(*purpose != CodePurpose::Verify || replaced.is_some(), |hash| {
-            hash.purpose(*purpose);
-            hash.option(replaced.as_ref(), Self::reference);
+        self.put_reference(identifier);
+        self.put_text(method);
+        self.put_number(*lifetime_ms);
+        self.put_extension(*purpose != CodePurpose::Verify || replaced.is_some(), |hash| {
+            hash.put_purpose(*purpose);
+            hash.put_option(replaced.as_ref(), Self::put_reference);
         });
     }
 
-    fn purpose(&mut self, purpose: CodePurpose) {
-        self.tag(match purpose {
+    fn put_purpose(&mut self, purpose: CodePurpose) {
+        self.put_tag(match purpose {
             CodePurpose::Verify => 1,
             CodePurpose::LogIn => 2,
             CodePurpose::SetPassword => 3,

@@ -3,122 +3,122 @@
 //!
 //! Release 0.1.0 had none of these, and its requests must keep their digests. So if such a part
 //! belongs to an older operation, it is hashed only if the request has it. It begins with a tag of
-//! its own that no other data at that place can begin with. So two different requests still never
-//! have the same bytes.
+//! its own that no other data at that position can begin with. So two different requests still
+//! never have the same bytes.
 
 use std::collections::BTreeMap;
 
 use holdfast_types::Millis;
 
-use super::Hash;
+use super::DigestInput;
 use crate::{Lifecycle, NewRestriction, Past, Privacy, RestrictionEnd, RestrictionTerms};
 
-const TERMS: u8 = 0xfe;
-const ACTORS: u8 = 0xfd;
-const LEGAL_HOLDS: u8 = 0xfc;
-const MERGED: u8 = 0xfb;
+const TERMS_TAG: u8 = 0xfe;
+const ACTORS_TAG: u8 = 0xfd;
+const LEGAL_HOLDS_TAG: u8 = 0xfc;
+const MERGED_TAG: u8 = 0xfb;
 
-impl Hash {
-    pub(super) fn lifecycle(&mut self, change: &Lifecycle) {
+impl DigestInput {
+    pub(super) fn put_lifecycle(&mut self, change: &Lifecycle) {
         match change {
-            Lifecycle::EndSessions { .. } => self.tag(20),
+            Lifecycle::EndSessions { .. } => self.put_tag(20),
             Lifecycle::AddRestriction(NewRestriction {
                 code,
                 end,
                 case_reference,
                 etag,
             }) => {
-                self.condition(etag.as_deref());
-                self.tag(1);
-                self.text(code);
-                self.option(*end, |hash, end| match end {
+                self.put_optional_etag(etag.as_deref());
+                self.put_tag(1);
+                self.put_text(code);
+                self.put_option(*end, |hash, end| match end {
                     RestrictionEnd::At(Millis(time)) => {
-                        hash.tag(1);
-                        hash.number(time);
+                        hash.put_tag(1);
+                        hash.put_number(time);
                     }
                     RestrictionEnd::After(ms) => {
-                        hash.tag(2);
-                        hash.number(ms);
+                        hash.put_tag(2);
+                        hash.put_number(ms);
                     }
                 });
-                self.text(case_reference);
+                self.put_text(case_reference);
             }
             Lifecycle::RemoveRestriction { code, etag } => {
-                self.condition(etag.as_deref());
-                self.tag(2);
-                self.text(code);
+                self.put_optional_etag(etag.as_deref());
+                self.put_tag(2);
+                self.put_text(code);
             }
             Lifecycle::EndRestrictions { deadline } => {
-                self.tag(3);
-                self.number(deadline.0);
+                self.put_tag(3);
+                self.put_number(deadline.0);
             }
             Lifecycle::PlaceLegalHold { case_reference } => {
-                self.tag(4);
-                self.text(case_reference);
+                self.put_tag(4);
+                self.put_text(case_reference);
             }
             Lifecycle::LiftLegalHold { case_reference } => {
-                self.tag(5);
-                self.text(case_reference);
+                self.put_tag(5);
+                self.put_text(case_reference);
             }
             Lifecycle::PurgeNow { etag } => {
-                self.tag(6);
-                self.option(etag.as_deref(), Self::text);
+                self.put_tag(6);
+                self.put_option(etag.as_deref(), Self::put_text);
             }
             Lifecycle::MergeAccount { merged, .. } => {
-                self.tag(7);
-                self.text(merged.as_str());
+                self.put_tag(7);
+                self.put_text(merged.as_str());
             }
-            Lifecycle::UndoMerge => self.tag(8),
+            Lifecycle::UndoMerge => self.put_tag(8),
             Lifecycle::EndMerge { deadline } => {
-                self.tag(9);
-                self.number(deadline.0);
+                self.put_tag(9);
+                self.put_number(deadline.0);
             }
         }
     }
 
-    pub(super) fn privacy(&mut self, change: &Privacy) {
-        self.tag(60);
+    pub(super) fn put_privacy(&mut self, change: &Privacy) {
+        self.put_tag(60);
         // The other changes have no request id, so their digests are never stored.
         if let Privacy::Consent(new) = change {
-            self.text(&new.purpose);
-            self.flag(new.key.is_some());
-            self.text(&new.text_version);
-            self.text(&new.source);
+            self.put_text(&new.purpose);
+            self.put_flag(new.key.is_some());
+            self.put_text(&new.text_version);
+            self.put_text(&new.source);
         }
     }
 
-    pub(super) fn restriction_terms(&mut self, terms: &BTreeMap<String, RestrictionTerms>) {
+    pub(super) fn put_restriction_terms(&mut self, terms: &BTreeMap<String, RestrictionTerms>) {
         if terms.is_empty() {
             return;
         }
-        self.tag(TERMS);
-        self.list(terms, |hash, (code, terms)| {
-            hash.text(code);
-            hash.option(terms.expire_time, |hash, Millis(time)| hash.number(time));
-            hash.text(&terms.case_reference);
+        self.put_tag(TERMS_TAG);
+        self.put_list(terms, |hash, (code, terms)| {
+            hash.put_text(code);
+            hash.put_option(terms.expire_time, |hash, Millis(time)| hash.put_number(time));
+            hash.put_text(&terms.case_reference);
         });
     }
 
-    pub(super) fn past_of_lifecycle(&mut self, past: &Past) {
+    pub(super) fn put_lifecycle_past(&mut self, past: &Past) {
         let (actors, holds) = (&past.restriction_actors, &past.legal_holds);
         if !actors.is_empty() {
-            self.tag(ACTORS);
-            self.list(actors, |hash, (code, actor)| {
-                hash.text(code);
-                hash.text(actor);
+            self.put_tag(ACTORS_TAG);
+            self.put_list(actors, |hash, (code, actor)| {
+                hash.put_text(code);
+                hash.put_text(actor);
             });
         }
         if !holds.is_empty() {
-            self.tag(LEGAL_HOLDS);
-            self.list(holds, |hash, hold| {
-                hash.text(&hold.case_reference);
-                hash.text(&hold.actor);
-                hash.number(hold.create_time.0);
+            self.put_tag(LEGAL_HOLDS_TAG);
+            self.put_list(holds, |hash, hold| {
+                hash.put_text(&hold.case_reference);
+                hash.put_text(&hold.actor);
+                hash.put_number(hold.create_time.0);
             });
         }
         if let Some(survivor) = &past.merged_into {
-            self.tag(MERGED);
-            self.text(survivor.as_str());
+            self.put_tag(MERGED_TAG);
+            self.put_text(survivor.as_str());
         }
     }
 }

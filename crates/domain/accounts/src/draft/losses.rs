@@ -12,26 +12,27 @@ use std::collections::BTreeSet;
 
 use holdfast_types::{Account, AccountId, CanonicalIdentifier, Identifier};
 
-use super::{Draft, Stop};
-use crate::check::Named;
+use super::{Draft, OpResult, Stop};
+use crate::check::IdentifierArg;
 use crate::identifiers::List;
 use crate::lookup::stored_id;
 use crate::{ChangeKind, View};
 
 /// An account that loses identifiers.
-pub(super) struct Loss {
+pub(super) struct IdentifierLoss {
     before: Account,
-    /// The account after the change. Its identifiers are ignored, because `kept` has them.
+    /// The account after the change. Its identifiers are ignored, because the field `kept` has
+    /// them.
     rest: Account,
-    /// The identifiers that it keeps.
+    /// The identifiers that the account keeps.
     kept: List,
-    /// The identifiers that it loses, as `claim_bytes`.
+    /// The identifiers that the account loses, as `claim_bytes`.
     lost: Vec<Vec<u8>>,
     kind: ChangeKind,
 }
 
-/// An account that has lost identifiers.
-pub(crate) struct Loser {
+/// Another account that the request changes, before and after the change.
+pub(crate) struct OtherAccount {
     pub(crate) kind: ChangeKind,
     pub(crate) before: Account,
     pub(crate) after: Account,
@@ -39,7 +40,7 @@ pub(crate) struct Loser {
 
 impl<V: View> Draft<'_, V> {
     /// The stored spelling of another account's id. The request may spell a UUID in another case.
-    pub(crate) fn stored(&self, id: &AccountId) -> Result<AccountId, Stop<V::Error>> {
+    pub(crate) fn stored_id(&self, id: &AccountId) -> OpResult<AccountId, V> {
         let stored = stored_id(self.view, id).map_err(Stop::View)?;
         Ok(stored.unwrap_or_else(|| id.clone()))
     }
@@ -49,9 +50,9 @@ impl<V: View> Draft<'_, V> {
     pub(crate) fn take_from(
         &mut self,
         owner: &AccountId,
-        named: &Named<'_>,
-    ) -> Result<Option<Identifier>, Stop<V::Error>> {
-        let Some(loss) = self.loss(owner)? else {
+        named: &IdentifierArg<'_>,
+    ) -> OpResult<Option<Identifier>, V> {
+        let Some(loss) = self.loss_entry(owner)? else {
             return Ok(None);
         };
         let taken = loss.kept.remove(named);
@@ -65,9 +66,9 @@ impl<V: View> Draft<'_, V> {
         &mut self,
         owner: &AccountId,
         identifier: &CanonicalIdentifier,
-    ) -> Result<(), Stop<V::Error>> {
+    ) -> OpResult<(), V> {
         let claim = identifier.claim_bytes();
-        if let Some(loss) = self.loss(owner)?
+        if let Some(loss) = self.loss_entry(owner)?
             && loss.kept.remove_claimed(&claim)
         {
             loss.lost.push(claim);
@@ -88,7 +89,7 @@ impl<V: View> Draft<'_, V> {
         let stays: BTreeSet<Vec<u8>> = after.identifiers.iter().map(claim).collect();
         let mut lost: Vec<Vec<u8>> = before.identifiers.iter().map(claim).collect();
         lost.retain(|claim| !stays.contains(claim));
-        self.losses.push(Loss {
+        self.losses.push(IdentifierLoss {
             before,
             rest: after,
             kept,
@@ -104,31 +105,32 @@ impl<V: View> Draft<'_, V> {
         losses.any(|loss| loss.before.id == *owner && loss.lost.contains(&claim))
     }
 
-    /// The accounts that have lost identifiers, in the order in which the request took them.
-    pub(crate) fn losers(&mut self) -> Vec<Loser> {
+    /// Removes the other accounts that the request changes from the draft, and returns them in the
+    /// order of their first change.
+    pub(crate) fn take_other_accounts(&mut self) -> Vec<OtherAccount> {
         let losses = std::mem::take(&mut self.losses).into_iter();
-        let loser = |loss: Loss| Loser {
+        let other = |loss: IdentifierLoss| OtherAccount {
             kind: loss.kind,
             after: Account {
-                identifiers: loss.kept.into_kept(),
+                identifiers: loss.kept.into_remaining(),
                 ..loss.rest
             },
             before: loss.before,
         };
-        losses.map(loser).collect()
+        losses.map(other).collect()
     }
 
     /// The entry of an account in the list of losses. The first call for an account reads it and
     /// adds the entry. `None`: there is no such account.
-    fn loss(&mut self, owner: &AccountId) -> Result<Option<&mut Loss>, Stop<V::Error>> {
+    fn loss_entry(&mut self, owner: &AccountId) -> OpResult<Option<&mut IdentifierLoss>, V> {
         let known = self.losses.iter().position(|loss| loss.before.id == *owner);
         let at = match known {
             Some(at) => at,
             None => {
-                let Some(before) = self.account_named(owner)? else {
+                let Some(before) = self.account_by_id(owner)? else {
                     return Ok(None);
                 };
-                self.losses.push(Loss {
+                self.losses.push(IdentifierLoss {
                     kept: List::of(&before.identifiers),
                     rest: before.clone(),
                     before,

@@ -13,7 +13,7 @@ use crate::{ItemKey, SessionDueKey, View};
 
 impl<V: View> Draft<'_, V> {
     /// Updates the deadline index for an item that is about to change.
-    pub(super) fn settle_deadline(&mut self, key: &ItemKey, old: Option<&Item>, new: Option<&mut Item>) {
+    pub(super) fn update_deadline(&mut self, key: &ItemKey, old: Option<&Item>, new: Option<&mut Item>) {
         let before = old.and_then(Item::due);
         let after = new.and_then(|new| {
             let due = earliest(before, self.deadline_for(key, new));
@@ -23,12 +23,12 @@ impl<V: View> Draft<'_, V> {
         self.move_session_deadline(key, [before, after]);
     }
 
-    /// Sets a new deadline for a session that is still live at its current one.
+    /// Sets a new deadline for a session that is still live at its current deadline.
     pub(crate) fn postpone_session(&mut self, key: &ItemKey, mut item: Item) {
         let (before, after) = (item.due(), self.deadline_for(key, &item));
         item.session.iter_mut().for_each(|session| session.due = after);
         self.move_session_deadline(key, [before, after]);
-        self.keep_written(key, Some(item));
+        self.write_item_row(key, Some(item));
     }
 
     /// The time at which to check a session for expiry, unless it is used again.

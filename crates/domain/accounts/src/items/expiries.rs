@@ -13,7 +13,7 @@ use crate::{ExpiryKey, View};
 
 impl<V: View> Draft<'_, V> {
     /// Updates the expiry index for a change of an item that the realm owns.
-    pub(crate) fn settle_expiry(&mut self, place: &ItemPlace, old: Option<&Item>, new: Option<&Item>) {
+    pub(crate) fn index_expiry(&mut self, place: &ItemPlace, old: Option<&Item>, new: Option<&Item>) {
         let era = self.ctx.doubt.era;
         let [old, new] = [old, new].map(|item| {
             let end = era.at(item?.expire_time?.min(Stamp::TIME_MAX));
@@ -42,9 +42,9 @@ impl<V: View> Draft<'_, V> {
         self.working_set.expiries.insert(key, None);
     }
 
-    /// Records that `first` was the first index entry at this revision, and schedules the next scan
-    /// accordingly.
-    pub(crate) fn note_first_expiry(&mut self, revision: u64, first: Option<Stamp>) {
+    /// Records that `first` was the earliest entry of the expiry index at this revision of the
+    /// inventory, and schedules the next scan accordingly.
+    pub(crate) fn set_first_expiry(&mut self, revision: u64, first: Option<Stamp>) {
         let (era, now) = (self.ctx.doubt.era, self.ctx.sure_time());
         let due = |end: Stamp| -> Millis { if end.era() < era { now } else { end.millis() } };
         let inventory = self.inventory_mut(&AccountId::realm());

@@ -12,7 +12,7 @@ use holdfast_types::{
     AccountId, AccountState, CanonicalIdentifier, IdentifierKind, Item, ItemPlace, Millis, Realm,
 };
 
-use crate::draft::{Draft, Stop};
+use crate::draft::{Draft, OpResult};
 use crate::normalize::NORMALIZER_VERSION;
 use crate::{Claim, ClaimState, ItemKey, Row, RowKey, View, kind};
 
@@ -67,7 +67,7 @@ pub fn look_up_item<V: View>(
     let key = ItemKey::new(&claim.value.owner, place);
     let inventory = view.get::<kind::Inventory>(&key.account)?.map(|row| row.value);
     let item = view.get::<kind::Item>(&key)?.map(|row| row.value);
-    let account = view.standing(&key.account)?.map(|row| row.value);
+    let account = view.account_header(&key.account)?.map(|row| row.value);
     let (Some(mut inventory), Some(item), Some(account)) = (inventory, item, account) else {
         return Ok(Keyed::Nothing);
     };
@@ -84,8 +84,8 @@ pub fn look_up_item<V: View>(
 impl<V: View> Draft<'_, V> {
     /// The account that owns a unique key, including the plan's pending writes. Its item may have
     /// been set aside by a merge.
-    pub(crate) fn key_owner(&mut self, place: &ItemPlace) -> Result<Option<AccountId>, Stop<V::Error>> {
-        let Some(owner) = self.claimant(place)? else {
+    pub(crate) fn key_owner(&mut self, place: &ItemPlace) -> OpResult<Option<AccountId>, V> {
+        let Some(owner) = self.claim_owner(place)? else {
             return Ok(None);
         };
         self.open_items(&owner)?;
@@ -97,7 +97,7 @@ impl<V: View> Draft<'_, V> {
     }
 
     /// The account that the claim names, whether its item exists or not.
-    fn claimant(&mut self, place: &ItemPlace) -> Result<Option<AccountId>, Stop<V::Error>> {
+    fn claim_owner(&mut self, place: &ItemPlace) -> OpResult<Option<AccountId>, V> {
         let name = key_claim(place);
         Ok(match self.written(&RowKey::Claim(name.clone())) {
             Some(Some(Row::Claim(claim))) => Some(claim.owner.clone()),
@@ -107,19 +107,19 @@ impl<V: View> Draft<'_, V> {
     }
 
     /// Updates the claim for an item that is about to change. A new item's key must be free.
-    pub(super) fn settle_claim(
+    pub(super) fn update_key_claim(
         &mut self,
         key: &ItemKey,
         old: Option<&Item>,
         new: Option<&Item>,
-    ) -> Result<(), Stop<V::Error>> {
+    ) -> OpResult<(), V> {
         let [had, has] = [old, new].map(|item| item.is_some_and(|item| item.is_claimed));
         let name = || RowKey::Claim(key_claim(&key.place));
         // Once an item has expired or been deleted, another account may have taken its claim.
         if has && !(had && self.item(key)?.is_some()) {
             let (owner, state) = (key.account.clone(), ClaimState::Held { verified: false });
             self.put(name(), Row::Claim(Claim { owner, state }));
-        } else if had && !has && self.claimant(&key.place)?.as_ref() == Some(&key.account) {
+        } else if had && !has && self.claim_owner(&key.place)?.as_ref() == Some(&key.account) {
             let is_forgotten = planted!("key-outlives-its-purge")
                 && self
                     .open_items(&key.account)?

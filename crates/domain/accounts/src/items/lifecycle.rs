@@ -4,7 +4,7 @@ use holdfast_markers::planted;
 use holdfast_types::{Account, AccountId, AccountState, Feature, HELD_ITEMS, ItemPlace, Moving, OnMerge};
 
 use super::on_merge;
-use crate::draft::{Draft, Stop};
+use crate::draft::{Draft, OpResult};
 use crate::{Right, View, kind};
 
 /// Applies the effects of an account change to the account's items.
@@ -12,7 +12,7 @@ pub(crate) fn after_change<V: View>(
     draft: &mut Draft<'_, V>,
     before: &Account,
     after: &Account,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     if !draft.has(Feature::Items) {
         return Ok(());
     }
@@ -27,7 +27,7 @@ pub(crate) fn after_change<V: View>(
             .map(|remains| &remains.account.id)
             .chain([&after.id])
         {
-            open_at_rest(draft, id)?;
+            open_unless_moving(draft, id)?;
             draft.clear_items(id, |_| true);
         }
         // Mark an existing inventory as changed, so that it is deleted with its account if it has
@@ -47,7 +47,7 @@ pub(crate) fn merge<V: View>(
     draft: &mut Draft<'_, V>,
     merged: &AccountId,
     survivor: &AccountId,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     if !has_had_items(draft, merged)? {
         return Ok(());
     }
@@ -57,7 +57,7 @@ pub(crate) fn merge<V: View>(
         // Like a restriction, a merge ends sessions without needing the right to write them.
         let is_data = !is_internal && tally.stamp.is_none();
         if tally.items > 0 && is_data && on_merge(config, &name) != OnMerge::SetAside {
-            draft.need(Right::MergeItems(name));
+            draft.need_right(Right::MergeItems(name));
         }
     }
     draft.clear_items(merged, |collection| {
@@ -77,7 +77,7 @@ pub(crate) fn undo_merge<V: View>(
     draft: &mut Draft<'_, V>,
     merged: &AccountId,
     survivor: &AccountId,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     if !has_had_items(draft, merged)? {
         return Ok(());
     }
@@ -91,11 +91,11 @@ pub(crate) fn revoke_set_aside<V: View>(
     draft: &mut Draft<'_, V>,
     survivor: &AccountId,
     name: &str,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     let rules = draft.ctx.realm.config.collections.get(name);
     if rules.is_some_and(holdfast_types::Collection::may_have_tokens) {
         for remains in draft.as_stored::<kind::Remains>(survivor)? {
-            open_at_rest(draft, &remains.account.id)?;
+            open_unless_moving(draft, &remains.account.id)?;
             draft.clear_items(&remains.account.id, |collection| collection == name);
         }
     }
@@ -103,35 +103,36 @@ pub(crate) fn revoke_set_aside<V: View>(
 }
 
 /// Deletes the items that a merged account still has.
-pub(crate) fn end_merge<V: View>(draft: &mut Draft<'_, V>, merged: &AccountId) -> Result<(), Stop<V::Error>> {
+pub(crate) fn end_merge<V: View>(draft: &mut Draft<'_, V>, merged: &AccountId) -> OpResult<(), V> {
     if has_had_items(draft, merged)? {
         draft.clear_items(merged, |_| true);
     }
     Ok(())
 }
 
-fn has_had_items<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> Result<bool, Stop<V::Error>> {
+fn has_had_items<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> OpResult<bool, V> {
     if !draft.has(Feature::Items) {
         return Ok(false);
     }
-    open_at_rest(draft, id)?;
+    open_unless_moving(draft, id)?;
     Ok(draft.inventory(id).revision > 1)
 }
 
-fn open_at_rest<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> Result<(), Stop<V::Error>> {
+fn open_unless_moving<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> OpResult<(), V> {
     draft.open_items(id)?;
-    Ok(draft.require_items_at_rest(id)?)
+    Ok(draft.require_not_moving(id)?)
 }
 
-/// Starts a new cleanup of the items of `from` immediately, which moves them.
+/// Starts moving items to another account, by scheduling an immediate cleanup of the items of
+/// `from`.
 fn begin_move<V: View>(
     draft: &mut Draft<'_, V>,
     from: &AccountId,
     to: &AccountId,
     moving: Moving,
-) -> Result<(), Stop<V::Error>> {
-    open_at_rest(draft, from)?;
-    open_at_rest(draft, to)?;
+) -> OpResult<(), V> {
+    open_unless_moving(draft, from)?;
+    open_unless_moving(draft, to)?;
     draft.inventory_mut(to).moving = Some(Moving::ArrivingFrom(from.clone()));
     let now = draft.ctx.now;
     let inventory = draft.inventory_mut(from);

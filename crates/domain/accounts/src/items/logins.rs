@@ -6,35 +6,35 @@
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Collection, Item, ItemPlace, SessionRules, Tally};
 
-use crate::draft::{Draft, Stop};
+use crate::draft::{Draft, OpResult};
 use crate::{ItemKey, View};
 
 /// Maximum number of keys in [`Tally::logins`]. An account may have more sessions than this if the
 /// limit was lowered. Those are added when the list has room.
 const LISTED_MAX: usize = 2 * SessionRules::LISTED_MAX as usize;
 
-/// Whether this session belongs in its tally's list, and the list has room for it.
-pub(super) fn is_missing(tally: &Tally, rules: &Collection, key: &String, item: &Item) -> bool {
-    belongs(rules, item) && tally.logins.len() < LISTED_MAX && !tally.logins.contains(key)
+/// Whether this login session is missing from [`Tally::logins`], and that list has room for it.
+pub(super) fn needs_listing(tally: &Tally, rules: &Collection, key: &String, item: &Item) -> bool {
+    is_login_session(rules, item) && tally.logins.len() < LISTED_MAX && !tally.logins.contains(key)
 }
 
-fn belongs(rules: &Collection, item: &Item) -> bool {
+fn is_login_session(rules: &Collection, item: &Item) -> bool {
     rules.lists_logins() && item.session.is_some_and(|session| session.is_login)
 }
 
 /// Updates the list of login sessions for an item that is written or removed.
-pub(super) fn settle(tally: &mut Tally, rules: Option<&Collection>, key: &String, new: Option<&Item>) {
-    match rules.zip(new).filter(|(rules, new)| belongs(rules, new)) {
-        Some((rules, new)) if is_missing(tally, rules, key, new) => tally.logins.push(key.clone()),
+pub(super) fn update_list(tally: &mut Tally, rules: Option<&Collection>, key: &String, new: Option<&Item>) {
+    match rules.zip(new).filter(|(rules, new)| is_login_session(rules, new)) {
+        Some((rules, new)) if needs_listing(tally, rules, key, new) => tally.logins.push(key.clone()),
         Some(_) => {}
         None => tally.logins.retain(|listed| listed != key),
     }
 }
 
 impl<V: View> Draft<'_, V> {
-    /// Removes sessions to offset the new one at `key` if the limit is exceeded. Expired sessions
-    /// go first, then the oldest if the collection evicts.
-    pub(crate) fn make_room_for(&mut self, key: &ItemKey) -> Result<(), Stop<V::Error>> {
+    /// If the new session at `key` exceeds the collection's limit, removes other sessions. Expired
+    /// sessions go first, then the oldest if the collection evicts.
+    pub(crate) fn make_room_for(&mut self, key: &ItemKey) -> OpResult<(), V> {
         let ItemKey { account, place } = key;
         let rules = self.ctx.realm.config.collections.get(&place.collection);
         let tally = self.inventory(account).collections.get(&place.collection);
@@ -55,7 +55,7 @@ impl<V: View> Draft<'_, V> {
         let mut candidates = Vec::new();
         for other in others.collect::<Vec<_>>() {
             let live = self.item_or_hidden(&other)?;
-            // `None` sorts first.
+            // An expired session has `None` as its start, so it sorts first.
             candidates.push((
                 live.and_then(|item| item.session).map(|session| session.start),
                 other,

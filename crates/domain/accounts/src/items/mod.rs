@@ -3,9 +3,9 @@
 //! An item exists if its account's [`Inventory`] has not deleted its collection since it was
 //! written, and the log clock has not reached its expiry. So a purge, the deletion of a collection
 //! and an expiry take effect at once, whatever the number of items. The rows are removed later, by
-//! a *cleanup* (`pass` in names) that scans the account's items in small steps (`operation::tidy`).
-//! An account has one deadline, for its next cleanup. Sessions expire far more often, so each has
-//! its own (`deadlines`).
+//! a *cleanup* (`Operation::Tidy`) that scans the account's items in small steps
+//! (`operation::cleanup`). An account has one deadline, for its next cleanup. Sessions expire far more
+//! often, so each has its own (`deadlines`).
 //!
 //! The same cleanup moves items after a merge, and moves them back if the merge is undone. Requests
 //! for the items of either account wait until it has finished, so no reader sees a partial move.
@@ -33,7 +33,7 @@ use holdfast_types::{
 
 pub use self::keys::{Keyed, key_claim, key_home, look_up_item};
 pub(crate) use self::lifecycle::{after_change, end_merge, merge, revoke_set_aside, undo_merge};
-pub use self::sessions::settled;
+pub use self::sessions::end_stale_sessions;
 pub(crate) use self::sessions::{keep as keep_session, require as require_session};
 pub use self::taken::taken_by;
 pub(crate) use self::working_set::{WorkingSet, earliest};
@@ -41,7 +41,7 @@ use crate::lookup::stored_id;
 use crate::size::OVERHEAD_BYTES;
 use crate::{ItemKey, View, kind};
 
-/// What a read finds.
+/// The result of reading an account's items.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Found<T> {
     /// The account's stored id, and the value that was read.
@@ -71,7 +71,7 @@ pub fn find_item<V: View>(
     inventory
         .collections
         .retain(|name, _| *name == key.place.collection);
-    if let Some(item) = read(&settled(view, realm, &key.account, inventory)?, key)? {
+    if let Some(item) = read(&end_stale_sessions(view, realm, &key.account, inventory)?, key)? {
         return Ok(Found::In(key.account.clone(), Some(item)));
     }
     Ok(match find_inventory(view, realm, &key.account)? {
@@ -96,15 +96,17 @@ pub fn find_inventory<V: View>(
 ) -> Result<Found<Inventory>, V::Error> {
     let id = stored_id(view, id)?.unwrap_or_else(|| id.clone());
     if !id.is_realm()
-        && let Err(refusal) = require_usable(view.standing(&id)?.map(|account| account.value.state()))
+        && let Err(refusal) = require_usable(view.account_header(&id)?.map(|account| account.value.state()))
     {
         return Ok(Found::Refused(refusal));
     }
     let inventory = view.get::<kind::Inventory>(&id)?.map(|row| row.value);
-    Ok(match settled(view, realm, &id, inventory.unwrap_or_default())? {
-        inventory if inventory.moving.is_some() => Found::Moving,
-        inventory => Found::In(id, inventory),
-    })
+    Ok(
+        match end_stale_sessions(view, realm, &id, inventory.unwrap_or_default())? {
+            inventory if inventory.moving.is_some() => Found::Moving,
+            inventory => Found::In(id, inventory),
+        },
+    )
 }
 
 /// Refuses an account that is absent, purged or merged.
@@ -133,7 +135,7 @@ pub fn is_listed(inventory: &Inventory, place: &ItemPlace, item: &Item, log_cloc
 /// The copy that a legal hold keeps of an item.
 pub fn held_copy(place: &ItemPlace, item: Item) -> (ItemPlace, Item) {
     let key = format!("{}/{}/{}", place.collection, place.key, item.revision);
-    // The writer has removed the item, so the copy does not count against the writer's quota.
+    // The caller has removed the item, so the copy does not count against the writer's quota.
     let copy = Item {
         expire_time: None,
         payer: None,
@@ -143,7 +145,7 @@ pub fn held_copy(place: &ItemPlace, item: Item) -> (ItemPlace, Item) {
 }
 
 /// Whether cleanup must remove or move a stored item.
-pub fn needs_tidying(
+pub fn needs_cleanup(
     inventory: &Inventory,
     config: &RealmConfig,
     place: &ItemPlace,
@@ -164,7 +166,7 @@ fn on_merge(config: &RealmConfig, collection: &str) -> OnMerge {
     rules.map_or(OnMerge::Move, |rules| rules.on_merge)
 }
 
-/// The size of an item, as the usage of a realm counts it.
+/// The size of an item, as it counts towards a realm's storage usage.
 pub fn item_bytes(place: &ItemPlace, item: &Item) -> u64 {
     OVERHEAD_BYTES + (place.key.len() + item.value.as_bytes().len()) as u64
 }

@@ -1,4 +1,5 @@
-//! Sessions: items that exist only while their tally has the account's [`SessionStamp`].
+//! Sessions: items that exist only while their collection's entry in the inventory has the
+//! account's [`SessionStamp`].
 //!
 //! Every reader of an inventory first calls [`Inventory::end_sessions`]. Ended sessions then look
 //! like the items of a deleted collection, so other code needs no special case.
@@ -8,7 +9,7 @@ use holdfast_types::{
     Account, AccountId, Inventory, ItemObstacle, KeptSession, Realm, Refusal, SessionStamp,
 };
 
-use crate::draft::{Draft, Stop};
+use crate::draft::{Draft, OpResult};
 use crate::{ItemKey, View};
 
 /// Returns the inventory with ended sessions marked as deleted. Reads the account only if there are
@@ -16,21 +17,21 @@ use crate::{ItemKey, View};
 ///
 /// # Errors
 /// If a row cannot be read.
-pub fn settled<V: View>(
+pub fn end_stale_sessions<V: View>(
     view: &V,
     realm: &Realm,
     id: &AccountId,
     mut inventory: Inventory,
 ) -> Result<Inventory, V::Error> {
     if inventory.has_sessions() {
-        let account = view.standing(id)?.map(|row| row.value);
+        let account = view.account_header(id)?.map(|row| row.value);
         inventory.end_sessions(realm, account.as_ref());
     }
     Ok(inventory)
 }
 
 /// Refuses the request if the session that it requires is no longer valid.
-pub(crate) fn require<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> Result<(), Stop<V::Error>> {
+pub(crate) fn require<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> OpResult<(), V> {
     let Some(place) = draft.request.operation.required_session() else {
         return Ok(());
     };
@@ -44,7 +45,7 @@ pub(crate) fn require<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> Resu
 }
 
 /// Keeps the request's `kept_session` valid across the account change that produced `after`.
-pub(crate) fn keep<V: View>(draft: &mut Draft<'_, V>, after: &Account) -> Result<(), Stop<V::Error>> {
+pub(crate) fn keep<V: View>(draft: &mut Draft<'_, V>, after: &Account) -> OpResult<(), V> {
     let Some(KeptSession { place, .. }) = draft.request.operation.kept_session() else {
         return Ok(());
     };
@@ -57,7 +58,7 @@ pub(crate) fn keep<V: View>(draft: &mut Draft<'_, V>, after: &Account) -> Result
     }
     if let Some(session) = draft.item(&key)? {
         reached!("sessions.kept");
-        draft.require_items_at_rest(&after.id)?;
+        draft.require_not_moving(&after.id)?;
         draft.reopen_items(after);
         draft.replace_item(&key, Some(session))?;
     }

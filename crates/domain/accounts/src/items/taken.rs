@@ -6,7 +6,7 @@ use crate::lookup::stored_id;
 use crate::{ItemAction, ItemKey, ItemsDone, StepPath, Transaction, View, kind};
 
 /// The items that a transaction has taken. `None`: one of the copies is gone.
-type Taken = Option<Vec<(ItemKey, Item)>>;
+type TakenItems = Option<Vec<(ItemKey, Item)>>;
 
 /// The items that a transaction has taken. `account` and `done` come from its request record. The
 /// original etag and expiry are returned only if the take was the whole request.
@@ -18,7 +18,7 @@ pub fn taken_by<V: View>(
     transaction: &Transaction,
     account: &AccountId,
     done: &ItemsDone,
-) -> Result<Taken, V::Error> {
+) -> Result<TakenItems, V::Error> {
     let parts = transaction.parts.iter().zip(&done.parts);
     let parts = parts.map(|(part, done)| {
         (

@@ -10,7 +10,7 @@ use holdfast_types::{
 };
 
 use super::{held_copy, item_bytes, logins};
-use crate::draft::{Draft, Stop};
+use crate::draft::{Draft, OpResult};
 use crate::{
     ChangeEvent, ChangeKind, DueAction, DueKey, ExpiryKey, ItemChange, ItemKey, Row, RowKey, SessionDueKey,
     View, kind,
@@ -18,13 +18,13 @@ use crate::{
 
 /// The delay between two cleanups, per item of the account. A cleanup reads all items, so this
 /// keeps the cost of an expiry independent of the account's size.
-const REST_MS_PER_ITEM: u64 = 10;
+const CLEANUP_DELAY_MS_PER_ITEM: u64 = 10;
 
-/// The item rows that a plan has read, including its pending writes.
+/// The items and inventories that a plan has read, with its pending writes.
 #[derive(Default)]
 pub(crate) struct WorkingSet {
     /// Boxed, because a `BTreeMap` node allocates eleven values, and most plans need only one.
-    accounts: BTreeMap<AccountId, Box<Opened>>,
+    accounts: BTreeMap<AccountId, Box<OpenInventory>>,
     items: BTreeMap<ItemKey, Option<Item>>,
     written: BTreeSet<ItemKey>,
     held_bytes: u64,
@@ -34,8 +34,8 @@ pub(crate) struct WorkingSet {
     pub(super) deadlines: BTreeMap<SessionDueKey, Option<()>>,
 }
 
-/// An account whose inventory was read.
-struct Opened {
+/// An inventory that the plan has read, with its account and its pending changes.
+struct OpenInventory {
     /// The account before the plan, perhaps without its personal data.
     account: Option<Account>,
     stored: Option<Inventory>,
@@ -50,19 +50,19 @@ struct Opened {
 impl<V: View> Draft<'_, V> {
     /// Reads an account's inventory, and returns the stored account. Must be called before the
     /// other methods.
-    pub(crate) fn open_items(&mut self, id: &AccountId) -> Result<Option<&Account>, Stop<V::Error>> {
+    pub(crate) fn open_items(&mut self, id: &AccountId) -> OpResult<Option<&Account>, V> {
         if !self.working_set.accounts.contains_key(id) {
             let mut stored = self.find::<kind::Inventory>(id)?;
             let account = match id.is_realm() {
                 true => Some(Account::of_realm()),
-                false => self.standing(id)?,
+                false => self.account_header(id)?,
             };
             let is_blind = planted!("extension-revives-a-session");
             let has_ended_sessions = (stored.as_mut().filter(|_| !is_blind))
                 .is_some_and(|stored| stored.end_sessions(self.ctx.realm, account.as_ref()));
             let mut inventory = stored.clone().unwrap_or_default();
             inventory.revision += 1;
-            let opened = Opened {
+            let opened = OpenInventory {
                 account,
                 stored,
                 inventory,
@@ -77,7 +77,7 @@ impl<V: View> Draft<'_, V> {
 
     /// Reopens the inventory for the updated account. The plan must not have written its items yet.
     pub(super) fn reopen_items(&mut self, after: &Account) {
-        let (realm, opened) = (self.ctx.realm, self.opened(&after.id));
+        let (realm, opened) = (self.ctx.realm, self.open_entry(&after.id));
         opened.inventory.revision -= 1;
         opened.has_ended_sessions |= opened.inventory.end_sessions(realm, Some(after));
         opened.inventory.revision += 1;
@@ -92,12 +92,12 @@ impl<V: View> Draft<'_, V> {
 
     /// The inventory for modification. The plan will write it.
     pub(crate) fn inventory_mut(&mut self, id: &AccountId) -> &mut Inventory {
-        let opened = self.opened(id);
+        let opened = self.open_entry(id);
         opened.is_changed = true;
         &mut opened.inventory
     }
 
-    fn opened(&mut self, id: &AccountId) -> &mut Opened {
+    fn open_entry(&mut self, id: &AccountId) -> &mut OpenInventory {
         let opened = self.working_set.accounts.get_mut(id);
         opened.expect("an inventory is opened before it is used")
     }
@@ -105,7 +105,7 @@ impl<V: View> Draft<'_, V> {
     /// The number of items that count against a collection's limit, before the plan and now. If the
     /// collection evicts, login sessions are not counted.
     pub(crate) fn item_counts(&self, id: &AccountId, collection: &str) -> (u64, u64) {
-        let Opened {
+        let OpenInventory {
             stored, inventory, ..
         } = &*self.working_set.accounts[id];
         let rules = self.ctx.realm.config.collections.get(collection);
@@ -118,7 +118,7 @@ impl<V: View> Draft<'_, V> {
     }
 
     /// Rejects the request with a retryable error while this account's items are being moved.
-    pub(crate) fn require_items_at_rest(&self, id: &AccountId) -> Result<(), Rejection> {
+    pub(crate) fn require_not_moving(&self, id: &AccountId) -> Result<(), Rejection> {
         match self.inventory(id).moving {
             Some(_) => Err(Rejection::ItemsMoving),
             None => Ok(()),
@@ -126,7 +126,7 @@ impl<V: View> Draft<'_, V> {
     }
 
     /// The row of an item, even if the item has expired or was deleted with its collection.
-    pub(crate) fn item_row(&mut self, key: &ItemKey) -> Result<Option<Item>, Stop<V::Error>> {
+    pub(crate) fn item_row(&mut self, key: &ItemKey) -> OpResult<Option<Item>, V> {
         if let Some(known) = self.working_set.items.get(key) {
             return Ok(known.clone());
         }
@@ -136,17 +136,17 @@ impl<V: View> Draft<'_, V> {
     }
 
     /// An item, if it exists.
-    pub(crate) fn item(&mut self, key: &ItemKey) -> Result<Option<Item>, Stop<V::Error>> {
-        self.item_before(key, 0)
+    pub(crate) fn item(&mut self, key: &ItemKey) -> OpResult<Option<Item>, V> {
+        self.item_with_grace(key, 0)
     }
 
     /// An item, if it exists or would reappear if the log clock were set back.
-    pub(crate) fn item_or_hidden(&mut self, key: &ItemKey) -> Result<Option<Item>, Stop<V::Error>> {
-        self.item_before(key, self.ctx.doubt.unconfirmed_ms)
+    pub(crate) fn item_or_hidden(&mut self, key: &ItemKey) -> OpResult<Option<Item>, V> {
+        self.item_with_grace(key, self.ctx.doubt.unconfirmed_ms)
     }
 
     /// An item, if it had not yet expired `ms` milliseconds before the log clock.
-    fn item_before(&mut self, key: &ItemKey, ms: u64) -> Result<Option<Item>, Stop<V::Error>> {
+    fn item_with_grace(&mut self, key: &ItemKey, ms: u64) -> OpResult<Option<Item>, V> {
         let row = self.item_row(key)?;
         let inventory = self.inventory(&key.account);
         let item =
@@ -157,7 +157,7 @@ impl<V: View> Draft<'_, V> {
     }
 
     /// Writes or removes an item. Under a legal hold, a copy of the previous row is kept.
-    pub(crate) fn set_item(&mut self, key: &ItemKey, new: Option<Item>) -> Result<(), Stop<V::Error>> {
+    pub(crate) fn set_item(&mut self, key: &ItemKey, new: Option<Item>) -> OpResult<(), V> {
         if let Some(old) = self.replace_item(key, new)?
             && !key.place.is_internal()
             && self.is_held(key, &old)?
@@ -171,9 +171,9 @@ impl<V: View> Draft<'_, V> {
 
     /// Whether a legal hold covers an item. A survivor's holds also cover the items that its merges
     /// have set aside.
-    fn is_held(&mut self, key: &ItemKey, item: &Item) -> Result<bool, Stop<V::Error>> {
+    fn is_held(&mut self, key: &ItemKey, item: &Item) -> OpResult<bool, V> {
         let has_holds = |account: Option<&Account>| account.is_some_and(|one| !one.legal_holds.is_empty());
-        let Opened {
+        let OpenInventory {
             account, inventory, ..
         } = &*self.working_set.accounts[&key.account];
         let merge = account.as_ref().and_then(|account| account.merge.as_ref());
@@ -209,14 +209,10 @@ impl<V: View> Draft<'_, V> {
     }
 
     /// Writes or removes an item, and returns the previous row.
-    pub(crate) fn replace_item(
-        &mut self,
-        key: &ItemKey,
-        new: Option<Item>,
-    ) -> Result<Option<Item>, Stop<V::Error>> {
+    pub(crate) fn replace_item(&mut self, key: &ItemKey, new: Option<Item>) -> OpResult<Option<Item>, V> {
         let old = self.item_row(key)?;
         if old.is_some() || new.is_some() {
-            self.settle_claim(key, old.as_ref(), new.as_ref())?;
+            self.update_key_claim(key, old.as_ref(), new.as_ref())?;
             self.write_item(key, old.as_ref(), new);
         }
         Ok(old)
@@ -234,11 +230,11 @@ impl<V: View> Draft<'_, V> {
         {
             new.session = None;
         }
-        self.settle_deadline(key, old, new.as_mut());
+        self.update_deadline(key, old, new.as_mut());
         let inventory = self.inventory_mut(account);
         let tally = inventory.collections.entry(place.collection.clone()).or_default();
         let rules = realm.config.collections.get(&place.collection);
-        logins::settle(tally, rules, &place.key, new.as_ref());
+        logins::update_list(tally, rules, &place.key, new.as_ref());
         match old {
             Some(old) if old.revision <= tally.floor => tally.deleted = tally.deleted.saturating_sub(1),
             Some(old) => {
@@ -254,19 +250,19 @@ impl<V: View> Draft<'_, V> {
             tally.claimed += u64::from(new.is_claimed);
         }
         if account.is_realm() {
-            self.settle_expiry(place, old, new.as_ref());
+            self.index_expiry(place, old, new.as_ref());
         } else if let Some(new) = &new
-            // A full collection cannot rely on session deadlines, which may come from a wrong
-            // clock.
-            && let Some(time) = new.expire_time.filter(|_| new.due().is_none() || self.needs_room(account))
+            // In a full collection, sessions get a cleanup too, because their own deadlines may
+            // come from a wrong clock.
+            && let Some(time) = new.expire_time.filter(|_| new.due().is_none() || self.is_at_limit(account))
         {
             // The cleanup for the earliest item may have been delayed, or scheduled by a wrong
             // clock.
             let soonest = self
                 .inventory(account)
                 .soonest
-                .filter(|_| self.needs_room(account));
-            self.want_pass(account, soonest.map_or(time, |soonest| soonest.min(time)));
+                .filter(|_| self.is_at_limit(account));
+            self.schedule_cleanup(account, soonest.map_or(time, |soonest| soonest.min(time)));
         }
         for (item, sign) in [(old, -1), (new.as_ref(), 1)] {
             let Some(item) = item else { continue };
@@ -275,19 +271,19 @@ impl<V: View> Draft<'_, V> {
                 item_bytes: sign * item_bytes(place, item).cast_signed(),
                 ..Usage::default()
             };
-            self.grow(Payer::Realm, usage);
+            self.add_usage(Payer::Realm, usage);
             if let Some(payer) = &item.payer {
-                self.grow(Payer::Caller(payer.clone()), usage);
+                self.add_usage(Payer::Caller(payer.clone()), usage);
             }
         }
-        self.keep_written(key, new);
+        self.write_item_row(key, new);
     }
 
     /// Updates a session's times without changing its etag. Usually the plan writes no other row.
     pub(crate) fn slide_item(&mut self, key: &ItemKey, old: &Item, mut new: Item) {
         let ItemKey { account, place } = key;
         new.session = new.session.filter(|_| self.has(Feature::WholeSessions));
-        self.settle_deadline(key, Some(old), Some(&mut new));
+        self.update_deadline(key, Some(old), Some(&mut new));
         let rules = &self.ctx.realm.config.collections[&place.collection];
         let inventory = self.inventory(account);
         let stamp = self.stamp_as_read(&RowKey::Inventory(account.clone()));
@@ -296,19 +292,19 @@ impl<V: View> Draft<'_, V> {
         let is_unused = last_use.plus(ACCOUNT_USE_RESOLUTION_MS) <= new.update_time
             && !planted!("slide-hides-from-retention");
         let tally = inventory.collections.get(&place.collection);
-        if is_unused || tally.is_some_and(|tally| logins::is_missing(tally, rules, &place.key, &new)) {
+        if is_unused || tally.is_some_and(|tally| logins::needs_listing(tally, rules, &place.key, &new)) {
             let tallies = &mut self.inventory_mut(account).collections;
             let tally = tallies.entry(place.collection.clone()).or_default();
-            logins::settle(tally, Some(rules), &place.key, Some(&new));
+            logins::update_list(tally, Some(rules), &place.key, Some(&new));
         }
         if planted!("slide-outlives-a-ban") {
             new.revision = u64::MAX;
         }
-        self.keep_written(key, Some(new));
+        self.write_item_row(key, Some(new));
     }
 
     /// Writes an item's row and nothing else.
-    pub(super) fn keep_written(&mut self, key: &ItemKey, new: Option<Item>) {
+    pub(super) fn write_item_row(&mut self, key: &ItemKey, new: Option<Item>) {
         self.working_set.items.insert(key.clone(), new);
         self.working_set.written.insert(key.clone());
     }
@@ -327,13 +323,13 @@ impl<V: View> Draft<'_, V> {
                 tally.clear(inventory.revision);
             }
         }
-        self.want_pass(id, now);
+        self.schedule_cleanup(id, now);
         true
     }
 
-    /// Whether a collection is full. Expired items count until cleanup, so cleanup must not be
-    /// delayed.
-    pub(crate) fn needs_room(&self, id: &AccountId) -> bool {
+    /// Whether one of the account's collections is at its item limit. Expired items count until
+    /// cleanup, so cleanup must not be delayed.
+    pub(crate) fn is_at_limit(&self, id: &AccountId) -> bool {
         self.inventory(id).collections.iter().any(|(name, tally)| {
             let rules = self.ctx.realm.config.collections.get(name);
             // A login evicts listed sessions itself, and needs no cleanup.
@@ -345,7 +341,7 @@ impl<V: View> Draft<'_, V> {
     }
 
     /// Whether the cleanup of expired items is delayed because the log clock is unconfirmed.
-    pub(crate) fn is_pass_delayed(&self, id: &AccountId) -> bool {
+    pub(crate) fn is_cleanup_late(&self, id: &AccountId) -> bool {
         let (doubt, now) = (self.ctx.doubt, self.ctx.log_clock);
         let is_late =
             |stored: &Inventory| stored.soonest.is_some_and(|time| time <= now) && stored.due > Some(now);
@@ -354,18 +350,18 @@ impl<V: View> Draft<'_, V> {
     }
 
     /// Schedules a cleanup of the account's items at `time` or later.
-    pub(crate) fn want_pass(&mut self, id: &AccountId, time: Millis) {
+    pub(crate) fn schedule_cleanup(&mut self, id: &AccountId, time: Millis) {
         // A cleanup that is due now must still be due if the log clock is set back.
         let now = self.ctx.now.minus(self.ctx.doubt.unconfirmed_ms);
         let time = if time <= self.ctx.now { time.min(now) } else { time };
-        let needs_room = self.needs_room(id);
+        let needs_room = self.is_at_limit(id);
         let inventory = self.inventory_mut(id);
         let items: u64 = inventory.collections.values().map(|tally| tally.items).sum();
         // The realm's cleanup reads only deleted collections.
         let rest_ms = if needs_room || id.is_realm() {
             0
         } else {
-            items.saturating_mul(REST_MS_PER_ITEM)
+            items.saturating_mul(CLEANUP_DELAY_MS_PER_ITEM)
         };
         let rested = now.plus(rest_ms);
         inventory.due = earliest(inventory.due, Some(time.max(rested)));
@@ -373,14 +369,14 @@ impl<V: View> Draft<'_, V> {
     }
 
     /// Adds the change of an item to the change log, if its collection has `feed` set.
-    pub(crate) fn announce(&mut self, key: &ItemKey, deleted: bool) {
+    pub(crate) fn add_item_event(&mut self, key: &ItemKey, deleted: bool) {
         let collections = &self.ctx.realm.config.collections;
         if collections
             .get(&key.place.collection)
             .is_some_and(|rules| rules.feed)
         {
             let place = key.place.clone();
-            self.opened(&key.account)
+            self.open_entry(&key.account)
                 .changes
                 .push(ItemChange { place, deleted });
         }
@@ -390,10 +386,11 @@ impl<V: View> Draft<'_, V> {
     /// is the request's account after the plan.
     pub(crate) fn close_items(&mut self, after: &Account) -> Vec<ChangeEvent> {
         let mut opened = Vec::from_iter(&self.working_set.accounts);
-        let has_deleted = |one: &Opened| one.inventory.collections.values().any(|tally| tally.deleted > 0);
+        let has_deleted =
+            |one: &OpenInventory| one.inventory.collections.values().any(|tally| tally.deleted > 0);
         opened.retain(|(_, one)| one.is_changed && one.has_ended_sessions && has_deleted(one));
         for id in Vec::from_iter(opened.into_iter().map(|(id, _)| id.clone())) {
-            self.want_pass(&id, self.ctx.now);
+            self.schedule_cleanup(&id, self.ctx.now);
         }
         let WorkingSet {
             accounts,
@@ -415,12 +412,17 @@ impl<V: View> Draft<'_, V> {
         }
         let changed = accounts.into_iter().filter(|(_, opened)| opened.is_changed);
         changed
-            .filter_map(|(id, opened)| self.close(id, *opened, after))
+            .filter_map(|(id, opened)| self.close_inventory(id, *opened, after))
             .collect()
     }
 
-    fn close(&mut self, id: AccountId, opened: Opened, after: &Account) -> Option<ChangeEvent> {
-        let Opened {
+    fn close_inventory(
+        &mut self,
+        id: AccountId,
+        opened: OpenInventory,
+        after: &Account,
+    ) -> Option<ChangeEvent> {
+        let OpenInventory {
             account,
             stored,
             mut inventory,
@@ -439,7 +441,7 @@ impl<V: View> Draft<'_, V> {
         inventory.last_event = self
             .stamp_as_read(&key)
             .and_then(|stamp| inventory.newest_event(stamp));
-        let is_upkeep = self.has(Feature::IdleTime) && self.request.operation.is_upkeep();
+        let is_upkeep = self.has(Feature::IdleTime) && self.request.operation.is_maintenance();
         let stamp = self.stamp_as_read(&key).unwrap_or_default();
         inventory.idle_since = is_upkeep.then(|| inventory.last_use(stamp));
         inventory.has_event = !changes.is_empty();
@@ -473,8 +475,8 @@ impl<V: View> Draft<'_, V> {
         })
     }
 
-    /// Purges do not redact the events of realm items, so these omit any reason that may be about
-    /// an account.
+    /// Purges do not redact the events of realm items, so these events omit any reason that may be
+    /// about an account.
     fn actor_for(&self, owner: &AccountId) -> Actor {
         let mut actor = self.request.actor.clone();
         if owner.is_realm()

@@ -10,7 +10,7 @@ use unicode_normalization::UnicodeNormalization;
 
 use super::text;
 
-/// RFC 5321, 4.5.3.1.1.
+/// Maximum length of the part before the @ (RFC 5321, 4.5.3.1.1).
 const LOCAL_BYTES_MAX: usize = 64;
 /// The longest address that fits into the path of a mail transaction (RFC 5321, 4.5.3.1.3).
 const ADDRESS_BYTES_MAX: usize = 254;
@@ -47,7 +47,7 @@ fn local_part(local: &str, case_insensitive: bool) -> Result<String, String> {
     let local = match case_insensitive {
         true if local.is_ascii() => local.to_ascii_lowercase(),
         false if local.is_ascii() => local.to_owned(),
-        _ => text::fold(local, case_insensitive).ok_or(NOT_ALLOWED)?,
+        _ => text::fold(local, case_insensitive).ok_or(BAD_CHARACTERS)?,
     };
     if local.is_empty() || local.len() > LOCAL_BYTES_MAX {
         return Err(format!(
@@ -58,24 +58,24 @@ fn local_part(local: &str, case_insensitive: bool) -> Result<String, String> {
         return Err("the part before the @ must not start or end with a dot, or have two in a row".into());
     }
     if !local.chars().all(is_local_char) {
-        return Err(NOT_ALLOWED.into());
+        return Err(BAD_CHARACTERS.into());
     }
     if local.is_ascii() {
         return Ok(local);
     }
     let mut readable = String::with_capacity(local.len());
-    for word in local.split_inclusive(|c| !text::is_of_a_name(c)) {
+    for word in local.split_inclusive(|c| !text::is_name_char(c)) {
         if text::mixes_scripts(word) {
-            return Err(MIXED.into());
+            return Err(MIXED_SCRIPTS.into());
         }
         readable.push_str(&text::in_latin_letters(word.to_owned()));
     }
     Ok(readable)
 }
 
-const NOT_ALLOWED: &str =
+const BAD_CHARACTERS: &str =
     "the part before the @ may contain only letters, digits, dots and any of !#$%&'*+-/=?^_`{|}~";
-const MIXED: &str = "a word of an email address must not mix look-alike letters of different alphabets, such as Latin and Cyrillic";
+const MIXED_SCRIPTS: &str = "a word of an email address must not mix look-alike letters of different alphabets, such as Latin and Cyrillic";
 
 /// Whether the part before the @ may contain the character: `atext` of RFC 5322, or a dot. Outside
 /// ASCII, only characters of names are allowed, although RFC 6531 would allow any.
@@ -83,7 +83,7 @@ fn is_local_char(c: char) -> bool {
     match c {
         'a'..='z' | 'A'..='Z' | '0'..='9' | '.' => true,
         _ if c.is_ascii() => "!#$%&'*+-/=?^_`{|}~".contains(c),
-        _ => text::is_of_a_name(c),
+        _ => text::is_name_char(c),
     }
 }
 
@@ -99,7 +99,7 @@ fn domain_part(domain: &str) -> Result<String, String> {
         let (readable, _) =
             Uts46::new().to_unicode(name.as_bytes(), AsciiDenyList::STD3, Hyphens::CheckFirstLast);
         if readable.split(['.', '-']).any(text::mixes_scripts) {
-            return Err(MIXED.into());
+            return Err(MIXED_SCRIPTS.into());
         }
     }
     Ok(name)

@@ -61,7 +61,7 @@ pub fn canonicalize(
         IdentifierKind::Email => email::canonicalize(trimmed, config.email_local_part_case_insensitive)?,
         IdentifierKind::Phone => phone::canonicalize(trimmed, &config.default_phone_region)?,
         IdentifierKind::Username => username::canonicalize(value)?,
-        IdentifierKind::External => external(value)?,
+        IdentifierKind::External => external_subject(value)?,
     };
     // The canonical text can be longer than the value. It must also fit, because it is accepted as
     // a value, too.
@@ -81,8 +81,8 @@ fn check_length(text: &str) -> Result<(), String> {
     }
 }
 
-/// A problem with an identifier, and the field that has it.
-pub(crate) struct Wrong {
+/// An invalid field of an identifier, and the reason.
+pub(crate) struct InvalidField {
     pub(crate) field: &'static str,
     pub(crate) why: String,
 }
@@ -92,8 +92,8 @@ pub(crate) struct Wrong {
 pub(crate) fn canonicalize_restored(
     new: &NewIdentifier,
     config: &RealmConfig,
-) -> Result<CanonicalIdentifier, Wrong> {
-    exported_before(new, config).map_or_else(|| canonicalize_new(new, config), Ok)
+) -> Result<CanonicalIdentifier, InvalidField> {
+    legacy_form(new, config).map_or_else(|| canonicalize_new(new, config), Ok)
 }
 
 /// The canonical form of an identifier to add. An exported canonical form in the request helps to
@@ -101,9 +101,9 @@ pub(crate) fn canonicalize_restored(
 pub(crate) fn canonicalize_new(
     new: &NewIdentifier,
     config: &RealmConfig,
-) -> Result<CanonicalIdentifier, Wrong> {
+) -> Result<CanonicalIdentifier, InvalidField> {
     let today = canonicalize(new.kind, &new.value, &new.issuer, config);
-    let read = today.map_err(|why| Wrong { field: "value", why });
+    let read = today.map_err(|why| InvalidField { field: "value", why });
     let Some(exported) = &new.canonical else {
         return read;
     };
@@ -120,9 +120,9 @@ pub(crate) fn canonicalize_new(
                 Ok(number)
             }
             // Older rules may have misread the spelling as this number.
-            _ => exported_before(new, config)
+            _ => legacy_form(new, config)
                 .map(|before| read.unwrap_or(before))
-                .ok_or_else(|| Wrong {
+                .ok_or_else(|| InvalidField {
                     field: "canonical_value",
                     why: "does not match `value` in any region; leave it out, and the realm's rules decide how `value` is read"
                         .into(),
@@ -131,11 +131,11 @@ pub(crate) fn canonicalize_new(
     }
     // Today's rules decide. If they reject an identifier that older rules accepted, it keeps its
     // exported form, so that the account can be imported again.
-    read.or_else(|wrong| exported_before(new, config).ok_or(wrong))
+    read.or_else(|wrong| legacy_form(new, config).ok_or(wrong))
 }
 
 /// The exported canonical form, if older rules produce it from the spelling.
-fn exported_before(new: &NewIdentifier, config: &RealmConfig) -> Option<CanonicalIdentifier> {
+fn legacy_form(new: &NewIdentifier, config: &RealmConfig) -> Option<CanonicalIdentifier> {
     let exported = new.canonical.as_ref()?;
     version1::canonicalize(new.kind, &new.value, config)
         .filter(|before| (&before.text, before.normalizer) == (&exported.text, exported.normalizer))
@@ -156,18 +156,18 @@ pub(crate) fn is_same(stored: &Identifier, named: &CanonicalIdentifier, config: 
     if stored.canonical.kind != named.kind || stored.canonical.issuer != named.issuer {
         return false;
     }
-    today(stored, config).text == named.text
+    current_form(stored, config).text == named.text
 }
 
 /// Whether the canonical form was produced by older rules.
-pub(crate) fn is_old(canonical: &CanonicalIdentifier) -> bool {
+pub(crate) fn is_legacy(canonical: &CanonicalIdentifier) -> bool {
     canonical.normalizer < NORMALIZER_VERSION
 }
 
 /// The canonical form of a stored identifier under today's rules.
-pub(crate) fn today(stored: &Identifier, config: &RealmConfig) -> CanonicalIdentifier {
-    match is_old(&stored.canonical) {
-        true => version1::today(stored, config),
+pub(crate) fn current_form(stored: &Identifier, config: &RealmConfig) -> CanonicalIdentifier {
+    match is_legacy(&stored.canonical) {
+        true => version1::current_form(stored, config),
         false => stored.canonical.clone(),
     }
 }
@@ -194,8 +194,9 @@ pub fn check_issuer(kind: IdentifierKind, issuer: &str) -> Result<(), String> {
     }
 }
 
-/// The subject at an issuer. It is not changed, because OpenID Connect and SAML compare it exactly.
-fn external(value: &str) -> Result<String, String> {
+/// Validates the subject of an external identifier. It is not normalised, because OpenID Connect
+/// and SAML compare it exactly.
+fn external_subject(value: &str) -> Result<String, String> {
     if value.chars().any(char::is_control) {
         return Err("must not contain control characters".into());
     }

@@ -20,10 +20,10 @@ use super::text;
 const DIGITS_MAX: usize = 15;
 /// How many times a number may be parsed again until it no longer changes. Some numbers have more
 /// than one prefix to remove.
-const ROUNDS_MAX: usize = 3;
+const PARSE_ROUNDS_MAX: usize = 3;
 
 pub(super) fn canonicalize(value: &str, default_region: &str) -> Result<String, String> {
-    let dialled = dialled(value)?;
+    let dialled = dialled_digits(value)?;
     let region = region(default_region);
     if !dialled.starts_with('+') {
         if default_region.is_empty() {
@@ -34,7 +34,7 @@ pub(super) fn canonicalize(value: &str, default_region: &str) -> Result<String, 
         }
         region.ok_or("the realm's default phone region is unknown; use + and the country code")?;
     }
-    read(&dialled, region).ok_or_else(|| NOT_A_NUMBER.into())
+    parse_number(&dialled, region).ok_or_else(|| NOT_A_NUMBER.into())
 }
 
 const NOT_A_NUMBER: &str =
@@ -47,15 +47,15 @@ pub fn is_region(code: &str) -> bool {
 
 /// Whether the number includes its country code, so that it has the same meaning everywhere.
 pub(super) fn is_international(value: &str) -> bool {
-    dialled(value).is_ok_and(|dialled| dialled.starts_with('+'))
+    dialled_digits(value).is_ok_and(|dialled| dialled.starts_with('+'))
 }
 
 /// Whether this spelling means this number (E.164) in some region.
 pub(super) fn may_mean(value: &str, number: &str, default_region: &str) -> bool {
-    let Ok(dialled) = dialled(value) else {
+    let Ok(dialled) = dialled_digits(value) else {
         return false;
     };
-    let is_it = |region| read(&dialled, region).as_deref() == Some(number);
+    let is_it = |region| parse_number(&dialled, region).as_deref() == Some(number);
     if is_it(region(default_region)) {
         return true;
     }
@@ -66,17 +66,17 @@ pub(super) fn may_mean(value: &str, number: &str, default_region: &str) -> bool 
     // prefix. That fails if a trunk prefix follows the country code, as in `011 41 (0)44 …`. Such a
     // spelling must be parsed, and the parser needs a region to know the international prefix. Many
     // regions use the same prefix as Germany or the USA, so these two are tried.
-    const ABROAD: [Region; 2] = [Region::DE, Region::US];
+    const FALLBACK_REGIONS: [Region; 2] = [Region::DE, Region::US];
     let prefix = dialled.strip_suffix(number.trim_start_matches('+'));
     prefix.is_some_and(|prefix| !prefix.is_empty())
-        || ABROAD
+        || FALLBACK_REGIONS
             .into_iter()
-            .chain(homes(number))
+            .chain(home_regions(number))
             .any(|region| is_it(Some(region)))
 }
 
 /// The regions that share the number's country code.
-fn homes(number: &str) -> Vec<Region> {
+fn home_regions(number: &str) -> Vec<Region> {
     let Ok(parsed) = PHONE_NUMBER_UTIL.parse(number, None) else {
         return Vec::new();
     };
@@ -109,14 +109,14 @@ fn region(code: &str) -> Option<Region> {
     Some(region)
 }
 
-/// The number in E.164. `None` if it is not a valid number.
-fn read(dialled: &str, region: Option<Region>) -> Option<String> {
+/// Parses dialled digits into E.164. `None` if they are not a valid number.
+fn parse_number(dialled: &str, region: Option<Region>) -> Option<String> {
     let mut text = e164(dialled, region)?;
     // The region is ignored after a `+`, so another round would give the same result.
     if text == dialled {
         return Some(text);
     }
-    for _ in 0..ROUNDS_MAX {
+    for _ in 0..PARSE_ROUNDS_MAX {
         let again = e164(&text, None)?;
         if again == text {
             return Some(text);
@@ -148,7 +148,7 @@ fn has_surplus_digits(number: &PhoneNumber) -> bool {
 }
 
 /// The dialled digits, after a `+` if there is one.
-pub(super) fn dialled(value: &str) -> Result<String, String> {
+pub(super) fn dialled_digits(value: &str) -> Result<String, String> {
     let mut dialled = String::with_capacity(value.len());
     let mut characters = value.chars().filter(|c| !text::is_invisible(*c)).peekable();
     while let Some(c) = characters.next() {
@@ -162,7 +162,7 @@ pub(super) fn dialled(value: &str) -> Result<String, String> {
             // tone.
             '~' if dialled.len() == 1 => {}
             _ if c.is_whitespace() || is_punctuation(c) => {}
-            _ => match text::digit(c) {
+            _ => match text::ascii_digit(c) {
                 Some(digit) => dialled.push(digit),
                 None => {
                     return Err(

@@ -20,7 +20,7 @@ use super::{phone, text};
 pub(crate) fn searchable(value: &str) -> String {
     let folded = match value.is_ascii() {
         true => value.to_ascii_lowercase(),
-        false => plain_letters(&text::fold(value, true).unwrap_or_else(|| value.to_lowercase())),
+        false => strip_accents(&text::fold(value, true).unwrap_or_else(|| value.to_lowercase())),
     };
     let words = folded.split(|c: char| c.is_whitespace() || c.is_control());
     let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
@@ -59,7 +59,7 @@ pub(crate) fn is_unspaced(c: char) -> bool {
 }
 
 /// Removes accents, and replaces letters such as `æ` by what people type on keyboards without them.
-fn plain_letters(folded: &str) -> String {
+fn strip_accents(folded: &str) -> String {
     let mut plain = String::with_capacity(folded.len());
     for c in folded.nfd().filter(|c| !is_accent(*c)) {
         match c {
@@ -83,22 +83,22 @@ fn is_accent(c: char) -> bool {
     matches!(canonical_combining_class(c), 10..=36 | 200..)
 }
 
-/// The digits of a number (E.164) as people write it in its own country: `0446681800` for
-/// `+41446681800`.
+/// The digits of a number (E.164) in its national format: `0446681800` for `+41446681800`.
 pub(crate) fn national_digits(number: &str) -> Option<String> {
     let parsed = PHONE_NUMBER_UTIL.parse(number, None).ok()?;
     let written = PHONE_NUMBER_UTIL.format(&parsed, PhoneNumberFormat::National);
     Some(written.chars().filter(char::is_ascii_digit).collect())
 }
 
-/// The form of a phone number's beginning in which searches compare it: digits, after a `+` if they
-/// begin with the country code.
+/// Normalises a phone number prefix for a search: digits, after a `+` if they begin with the
+/// country code.
 ///
 /// # Errors
 /// What is wrong with it.
 pub(crate) fn phone_digits(typed: &str) -> Result<String, String> {
-    let dialled = phone::dialled(typed)?;
-    // No country's own numbers begin with two zeros, because most countries dial abroad with them.
+    let dialled = phone::dialled_digits(typed)?;
+    // No national number begins with two zeros, because most countries use them as the
+    // international prefix.
     if let Some(abroad) = dialled.strip_prefix("00") {
         return Ok(format!("+{abroad}"));
     }

@@ -22,7 +22,7 @@ use unicode_security::{MixedScript, RestrictionLevel, RestrictionLevelDetection}
 
 /// How many times a text may be folded again until it no longer changes. One Unicode mapping can
 /// produce characters that another one changes. Real names are stable after two rounds.
-const ROUNDS_MAX: usize = 6;
+const FOLD_ROUNDS_MAX: usize = 6;
 
 /// Displays all following text in reverse, so a reader sees another identifier than the stored one.
 /// Identifiers that contain it are rejected. Other invisible characters are ignored.
@@ -35,7 +35,7 @@ pub(super) fn trim(text: &str) -> &str {
 
 /// Letters that have two encodings which look the same. Each pair lists the unusual one first.
 /// Unicode normalisation does not unify them.
-const WRITTEN_TWICE: [(&str, &str); 10] = [
+const DUAL_ENCODINGS: [(&str, &str); 10] = [
     // Malayalam letters for final consonants, and the Bengali one. Older keyboards write the
     // consonant, a virama and an invisible joiner.
     ("\u{d15}\u{d4d}\u{200d}", "\u{d7f}"),
@@ -45,7 +45,7 @@ const WRITTEN_TWICE: [(&str, &str); 10] = [
     ("\u{d32}\u{d4d}\u{200d}", "\u{d7d}"),
     ("\u{d33}\u{d4d}\u{200d}", "\u{d7e}"),
     ("\u{9a4}\u{9cd}\u{200d}", "\u{9ce}"),
-    // The Marathi `r` before a consonant.
+    // The Marathi letter `r` before a consonant.
     ("\u{930}\u{94d}\u{200d}", "\u{931}\u{94d}"),
     // The Tamil `shri`.
     ("\u{bb6}\u{bcd}\u{bb0}\u{bc0}", "\u{bb8}\u{bcd}\u{bb0}\u{bc0}"),
@@ -53,10 +53,10 @@ const WRITTEN_TWICE: [(&str, &str); 10] = [
     ("\u{e40}\u{e40}", "\u{e41}"),
 ];
 
-/// Writes the letters of [`WRITTEN_TWICE`] in their usual way.
-pub(super) fn written_as_usual(text: &str) -> Cow<'_, str> {
+/// Converts the letters of [`DUAL_ENCODINGS`] to their usual encoding.
+pub(super) fn to_usual_encoding(text: &str) -> Cow<'_, str> {
     let mut usual = Cow::Borrowed(text);
-    for (other, letter) in WRITTEN_TWICE {
+    for (other, letter) in DUAL_ENCODINGS {
         if usual.contains(other) {
             usual = Cow::Owned(usual.replace(other, letter));
         }
@@ -64,10 +64,10 @@ pub(super) fn written_as_usual(text: &str) -> Cow<'_, str> {
     usual
 }
 
-/// Writes the letters of [`WRITTEN_TWICE`] in their unusual way, which older rules kept.
-pub(super) fn written_otherwise(text: &str) -> String {
+/// Converts the letters of [`DUAL_ENCODINGS`] to their rare encoding, which older rules kept.
+pub(super) fn to_rare_encoding(text: &str) -> String {
     let mut text = text.to_owned();
-    for (other, letter) in WRITTEN_TWICE {
+    for (other, letter) in DUAL_ENCODINGS {
         text = text.replace(letter, other);
     }
     text
@@ -77,7 +77,7 @@ pub(super) fn written_otherwise(text: &str) -> String {
 /// still changes after several rounds.
 pub(super) fn fold(text: &str, fold_case: bool) -> Option<String> {
     let mut folded = fold_once(text, fold_case);
-    for _ in 0..ROUNDS_MAX {
+    for _ in 0..FOLD_ROUNDS_MAX {
         let again = fold_once(&folded, fold_case);
         if again == folded {
             return Some(folded);
@@ -88,7 +88,7 @@ pub(super) fn fold(text: &str, fold_case: bool) -> Option<String> {
 }
 
 fn fold_once(text: &str, fold_case: bool) -> String {
-    let letters = written_as_usual(text);
+    let letters = to_usual_encoding(text);
     let visible: String = letters.chars().filter(|c| !is_invisible(*c)).nfkc().collect();
     let cased = match fold_case {
         true => CaseMapper::new().fold_string(&visible),
@@ -103,13 +103,13 @@ fn fold_once(text: &str, fold_case: bool) -> String {
         if c == DOT_ABOVE && has_dot {
             continue;
         }
-        const ABOVE: u8 = 230;
+        const CLASS_ABOVE: u8 = 230;
         match canonical_combining_class(c) {
             0 => has_dot = CodePointSetData::new::<SoftDotted>().contains(c),
-            ABOVE => has_dot = false,
+            CLASS_ABOVE => has_dot = false,
             _ => {}
         }
-        folded.push(usual(c));
+        folded.push(fold_confusable(c));
     }
     folded
 }
@@ -126,7 +126,7 @@ pub(super) fn is_invisible(c: char) -> bool {
 ///
 /// The pairs are a selection from Unicode's confusables (UTS #39). Both characters belong to one
 /// script, and common fonts draw them alike.
-fn usual(c: char) -> char {
+fn fold_confusable(c: char) -> char {
     match c {
         _ if c.is_ascii() => c,
         '\u{2018}' | '\u{2019}' | '\u{201b}' | '\u{2032}' | '\u{2b9}' | '\u{2bb}'..='\u{2bd}' => '\'',
@@ -165,12 +165,12 @@ fn usual(c: char) -> char {
         'へ' => 'ヘ',
         'べ' => 'ベ',
         'ぺ' => 'ペ',
-        _ => digit(c).unwrap_or(c),
+        _ => ascii_digit(c).unwrap_or(c),
     }
 }
 
 /// The ASCII digit for a decimal digit of any script.
-pub(super) fn digit(c: char) -> Option<char> {
+pub(super) fn ascii_digit(c: char) -> Option<char> {
     if c.is_ascii() {
         return c.is_ascii_digit().then_some(c);
     }
@@ -188,12 +188,12 @@ pub(super) fn digit(c: char) -> Option<char> {
 }
 
 /// Whether the character can be part of a name: letters, their marks, and digits.
-pub(super) fn is_of_a_name(c: char) -> bool {
-    const OF_NAMES: GeneralCategoryGroup = GeneralCategoryGroup::Letter
+pub(super) fn is_name_char(c: char) -> bool {
+    const NAME_CATEGORIES: GeneralCategoryGroup = GeneralCategoryGroup::Letter
         .union(GeneralCategoryGroup::NonspacingMark)
         .union(GeneralCategoryGroup::SpacingMark)
         .union(GeneralCategoryGroup::DecimalNumber);
-    c.is_ascii_alphanumeric() || OF_NAMES.contains(CodePointMapData::<GeneralCategory>::new().get(c))
+    c.is_ascii_alphanumeric() || NAME_CATEGORIES.contains(CodePointMapData::<GeneralCategory>::new().get(c))
 }
 
 /// Whether the word mixes alphabets in a way that a reader would not notice, such as a Cyrillic `а`
@@ -210,16 +210,16 @@ pub(super) fn in_latin_letters(text: String) -> String {
     if text.is_ascii() {
         return text;
     }
-    let twins: Option<String> = text.chars().map(latin_twin).collect();
+    let twins: Option<String> = text.chars().map(latin_homoglyph).collect();
     twins.unwrap_or(text)
 }
 
 /// The small Latin letter that looks like this small letter of another alphabet.
-fn latin_twin(c: char) -> Option<char> {
+fn latin_homoglyph(c: char) -> Option<char> {
     if c.is_ascii() {
         return Some(c);
     }
-    TWINS
+    HOMOGLYPHS
         .iter()
         .find(|(_, other)| other.contains(c))
         .map(|(latin, _)| *latin)
@@ -231,7 +231,7 @@ pub(super) fn in_cyrillic_letters(text: &str) -> Option<String> {
         if !c.is_ascii_alphabetic() {
             return Some(c);
         }
-        let (_, others) = TWINS.iter().find(|(latin, _)| *latin == c)?;
+        let (_, others) = HOMOGLYPHS.iter().find(|(latin, _)| *latin == c)?;
         others
             .chars()
             .find(|other| matches!(other, '\u{400}'..='\u{52f}'))
@@ -240,7 +240,7 @@ pub(super) fn in_cyrillic_letters(text: &str) -> Option<String> {
 }
 
 /// Small Latin letters, and the Cyrillic, Greek and Armenian letters that look like them.
-const TWINS: [(char, &str); 18] = [
+const HOMOGLYPHS: [(char, &str); 18] = [
     ('a', "аα"),
     ('c', "с"),
     ('d', "ԁ"),

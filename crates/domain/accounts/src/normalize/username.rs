@@ -16,7 +16,7 @@ use unicode_segmentation::UnicodeSegmentation;
 
 use super::text;
 
-/// Counted as a reader counts characters.
+/// Maximum length of a user name, in grapheme clusters.
 const CHARACTERS_MAX: usize = 64;
 
 pub(super) fn canonicalize(value: &str) -> Result<String, String> {
@@ -24,9 +24,10 @@ pub(super) fn canonicalize(value: &str) -> Result<String, String> {
         true => text::trim(value).to_ascii_lowercase(),
         // In some scripts the last letter ends with an invisible character, which trimming would
         // remove. So such letters are replaced by their usual form first.
-        false => text::fold(text::trim(&text::written_as_usual(value)), true).ok_or(NOT_ALLOWED)?,
+        false => text::fold(text::trim(&text::to_usual_encoding(value)), true).ok_or(BAD_CHARACTERS)?,
     };
-    // Each of these ASCII characters counts as one, and most names have no others.
+    // Each printable ASCII character is one grapheme cluster, and most names have no other
+    // characters.
     let length = match name.bytes().all(|byte| byte.is_ascii_graphic()) {
         true => name.len(),
         false => name.graphemes(true).count(),
@@ -35,7 +36,7 @@ pub(super) fn canonicalize(value: &str) -> Result<String, String> {
         return Err(format!("a username must have 1 to {CHARACTERS_MAX} characters"));
     }
     if !has_name_chars_only(&name) {
-        return Err(NOT_ALLOWED.into());
+        return Err(BAD_CHARACTERS.into());
     }
     if name.contains('@') {
         return Err(
@@ -54,7 +55,7 @@ pub(super) fn canonicalize(value: &str) -> Result<String, String> {
     if !name.is_single_script() {
         return Err("a username must not mix scripts, such as Latin and Cyrillic letters".into());
     }
-    if !keeps_its_place(&name) {
+    if !satisfies_bidi_rule(&name) {
         return Err(
             "a username in a right-to-left script must start with a letter and end with a letter or a digit"
                 .into(),
@@ -63,7 +64,7 @@ pub(super) fn canonicalize(value: &str) -> Result<String, String> {
     Ok(text::in_latin_letters(name))
 }
 
-const NOT_ALLOWED: &str = "a username may contain only letters, digits and ASCII punctuation, and no spaces, symbols or invisible characters";
+const BAD_CHARACTERS: &str = "a username may contain only letters, digits and ASCII punctuation, and no spaces, symbols or invisible characters";
 
 fn has_name_chars_only(name: &str) -> bool {
     // Catalan names contain `l·l`, as in `col·legi`, and Japanese names a middle dot, as in
@@ -75,13 +76,13 @@ fn has_name_chars_only(name: &str) -> bool {
     };
     plain
         .chars()
-        .all(|c| c.is_ascii_graphic() || c == KATAKANA_DOT || text::is_of_a_name(c))
+        .all(|c| c.is_ascii_graphic() || c == KATAKANA_DOT || text::is_name_char(c))
 }
 
 /// Whether the name stays together when it is displayed in text of the other direction, such as a
 /// Hebrew name in English text. This is the Bidi rule (RFC 5893), without the parts that a single
 /// script already satisfies.
-fn keeps_its_place(name: &str) -> bool {
+fn satisfies_bidi_rule(name: &str) -> bool {
     let from_right = |c: char| {
         matches!(
             CodePointMapData::<BidiClass>::new().get(c),

@@ -7,44 +7,44 @@
 
 use holdfast_types::{Account, AccountId, FieldViolation, Identifier, IdentifierKind, Refusal, Rejection};
 
-use crate::check::{Named, WantedChange};
-use crate::draft::{Draft, Effect, Stop};
+use crate::check::{CheckedChange, IdentifierArg};
+use crate::draft::{Draft, Effect, OpResult, Stop};
 use crate::identifiers::List;
 use crate::{ChangeIdentifiers, ChangeKind, Operation, View};
 
 pub(crate) fn change_identifiers<'a, V: View>(
     draft: &mut Draft<'a, V>,
     change: &'a ChangeIdentifiers,
-) -> Result<Effect, Stop<V::Error>> {
-    let changes = draft.check.changes(change);
+) -> OpResult<Effect, V> {
+    let changes = draft.check.validate_changes(change);
     draft.check.finish()?;
-    let before = super::changeable(draft, change.etag.as_deref())?;
+    let before = super::read_changeable(draft, change.etag.as_deref())?;
     let mut after = before.clone();
-    after.identifiers = changed(draft, changes, &before)?;
+    after.identifiers = apply_changes(draft, changes, &before)?;
     Ok(Effect::new(ChangeKind::IdentifiersChanged, Some(before), after))
 }
 
-/// The account's identifiers after checked changes.
-pub(super) fn changed<'a, V: View>(
+/// Applies validated changes, and returns the account's new identifiers.
+pub(super) fn apply_changes<'a, V: View>(
     draft: &mut Draft<'a, V>,
-    changes: Vec<WantedChange<'a>>,
+    changes: Vec<CheckedChange<'a>>,
     before: &Account,
-) -> Result<Vec<Identifier>, Stop<V::Error>> {
+) -> OpResult<Vec<Identifier>, V> {
     let now = draft.ctx.now;
     let unavailable = |kind: IdentifierKind, index| Refusal::IdentifierUnavailable { kind, index };
     let mut list = List::of(&before.identifiers);
     for change in changes {
         match change {
-            WantedChange::Add(new) => {
+            CheckedChange::Add(new) => {
                 if list.contains(&new.named) {
                     return Err(Stop::Refused(unavailable(new.new.kind, new.index)));
                 }
                 list.push(new, None, now);
             }
-            WantedChange::Remove { old, index } => {
+            CheckedChange::Remove { old, index } => {
                 list.remove(&old).ok_or(Refusal::IdentifierNotFound { index })?;
             }
-            WantedChange::Replace { old, new } => {
+            CheckedChange::Replace { old, new } => {
                 let old = list
                     .remove(&old)
                     .ok_or(Refusal::IdentifierNotFound { index: new.index })?;
@@ -53,8 +53,8 @@ pub(super) fn changed<'a, V: View>(
                 }
                 list.push(*new, Some(old), now);
             }
-            WantedChange::Move { from, moved, index } => {
-                let moved = taken(draft, from, &moved, index)?;
+            CheckedChange::Move { from, moved, index } => {
+                let moved = take_identifier(draft, from, &moved, index)?;
                 list.push_moved(moved, index, now);
             }
         }
@@ -63,13 +63,13 @@ pub(super) fn changed<'a, V: View>(
 }
 
 /// Takes an identifier from another account.
-fn taken<V: View>(
+fn take_identifier<V: View>(
     draft: &mut Draft<'_, V>,
     from: &AccountId,
-    named: &Named<'_>,
+    named: &IdentifierArg<'_>,
     index: u32,
-) -> Result<Identifier, Stop<V::Error>> {
-    let from = draft.stored(from)?;
+) -> OpResult<Identifier, V> {
+    let from = draft.stored_id(from)?;
     if from == draft.request.account {
         let is_transaction = matches!(draft.request.operation, Operation::Transact(_));
         let list = if is_transaction {

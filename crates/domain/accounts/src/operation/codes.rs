@@ -1,5 +1,5 @@
 //! Verification codes. Each is created for a purpose, and redeeming it carries out that purpose
-//! atomically. `settle::codes` handles the changes that invalidate a code early.
+//! atomically. `side_effects::codes` handles the changes that invalidate a code early.
 
 use holdfast_markers::planted;
 use holdfast_types::{
@@ -9,10 +9,10 @@ use holdfast_types::{
 
 use super::credentials::set_password;
 use super::undelete::require_undeletable;
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult, Stop};
 use crate::identifiers::List;
 use crate::limits::VERIFICATION_CODES_MAX;
-use crate::settle::{end_codes, store_codes};
+use crate::side_effects::{end_codes, store_codes};
 use crate::verification::{hash_of_code, hash_of_identifier, is_code, verification_code};
 use crate::{ChangeKind, NewIdentifier, NewVerification, NewVerificationCode, Redemption, Right, View, kind};
 
@@ -21,9 +21,9 @@ const NOT_LISTED: Refusal = Refusal::IdentifierNotFound { index: 0 };
 pub(super) fn create<'a, V: View>(
     draft: &mut Draft<'a, V>,
     new: &'a NewVerificationCode,
-) -> Result<Effect, Stop<V::Error>> {
-    let (named, replaced) = draft.check.verification_code(new)?;
-    let account = usable(draft, new.purpose)?;
+) -> OpResult<Effect, V> {
+    let (named, replaced) = draft.check.validate_new_code(new)?;
+    let account = account_for_code(draft, new.purpose)?;
     let realm = draft.ctx.realm;
     let mut list = List::of(&account.identifiers);
     let listed = list.remove(&named);
@@ -41,14 +41,17 @@ pub(super) fn create<'a, V: View>(
     };
     let (identifier, pending) = match listed {
         Some(listed) => (listed.canonical, pending.replaces.map(|_| pending)),
-        None if may_add(draft, new.purpose)? => {
-            let wanted = verified(&pending, &new.method);
-            (draft.check.pending(&wanted)?.named.canonical, Some(pending))
+        None if may_add_identifier(draft, new.purpose)? => {
+            let wanted = to_verified(&pending, &new.method);
+            (
+                draft.check.validate_pending(&wanted)?.named.canonical,
+                Some(pending),
+            )
         }
         None => return Err(Stop::Refused(NOT_LISTED)),
     };
     let mut codes = draft.as_planned::<kind::VerificationCodes>(&account.id)?;
-    make_room(&mut codes, realm, new.purpose, draft.ctx.sure_time());
+    evict_if_full(&mut codes, realm, new.purpose, draft.ctx.sure_time());
     let code = verification_code(realm, &draft.request.caller, &account.id, &new.seed);
     codes.push(VerificationCode {
         hash: hash_of_code(&code),
@@ -62,7 +65,7 @@ pub(super) fn create<'a, V: View>(
     });
     store_codes(draft, &account.id, codes);
     if new.purpose.lets_in() {
-        draft.need(Right::LetIn);
+        draft.need_right(Right::LetIn);
     }
     Ok(Effect::about(
         ChangeKind::VerificationRequested,
@@ -72,8 +75,8 @@ pub(super) fn create<'a, V: View>(
 }
 
 /// The account, if its state allows a code with this purpose.
-fn usable<V: View>(draft: &mut Draft<'_, V>, purpose: CodePurpose) -> Result<Account, Stop<V::Error>> {
-    let account = super::existing(draft)?;
+fn account_for_code<V: View>(draft: &mut Draft<'_, V>, purpose: CodePurpose) -> OpResult<Account, V> {
+    let account = super::read_existing(draft)?;
     match account.deletion {
         Some(_) if purpose == CodePurpose::Return => require_undeletable(&account, draft.ctx.sure_time())?,
         _ => super::require_changeable(&account)?,
@@ -83,12 +86,12 @@ fn usable<V: View>(draft: &mut Draft<'_, V>, purpose: CodePurpose) -> Result<Acc
 
 /// Whether a code with this purpose may target an identifier that the account lacks. A code that
 /// also grants access may not, if the account already has an owner.
-fn may_add<V: View>(draft: &mut Draft<'_, V>, purpose: CodePurpose) -> Result<bool, Stop<V::Error>> {
+fn may_add_identifier<V: View>(draft: &mut Draft<'_, V>, purpose: CodePurpose) -> OpResult<bool, V> {
     Ok(purpose.adds_identifier() && (!purpose.lets_in() || draft.credentials()?.is_empty()))
 }
 
 /// If the account has a verified identifier, a code that grants access may not go to an unverified
-/// one. That may be mistyped, or belong to someone else.
+/// one. That identifier may be mistyped, or belong to someone else.
 fn require_trusted(account: &Account, to: &Identifier, purpose: CodePurpose) -> Result<(), Refusal> {
     let has_owner = account.identifiers.iter().any(|one| one.verification.is_some());
     match purpose.lets_in() && has_owner && to.verification.is_none() {
@@ -100,7 +103,7 @@ fn require_trusted(account: &Account, to: &Identifier, purpose: CodePurpose) -> 
 /// Evicts old codes instead of refusing new ones: anyone can request codes, so a refusal could lock
 /// the owner out. Invalid codes stay while there is room, so that a late redemption fails with the
 /// right reason.
-fn make_room(codes: &mut Vec<VerificationCode>, realm: &Realm, purpose: CodePurpose, log_clock: Millis) {
+fn evict_if_full(codes: &mut Vec<VerificationCode>, realm: &Realm, purpose: CodePurpose, log_clock: Millis) {
     if codes.len() >= VERIFICATION_CODES_MAX {
         let worth = |at: &usize| {
             (
@@ -113,14 +116,11 @@ fn make_room(codes: &mut Vec<VerificationCode>, realm: &Realm, purpose: CodePurp
     }
 }
 
-pub(super) fn redeem<V: View>(
-    draft: &mut Draft<'_, V>,
-    redemption: &Redemption,
-) -> Result<Effect, Stop<V::Error>> {
-    draft.check.redemption(redemption);
+pub(super) fn redeem<V: View>(draft: &mut Draft<'_, V>, redemption: &Redemption) -> OpResult<Effect, V> {
+    draft.check.validate_redemption(redemption);
     draft.check.finish()?;
-    let before = usable(draft, redemption.purpose)?;
-    let code = take(draft, &before, redemption)?;
+    let before = account_for_code(draft, redemption.purpose)?;
+    let code = consume_code(draft, &before, redemption)?;
     let mut after = before.clone();
     after.deletion = None;
     after.identifiers = identifiers_after(draft, &before, &code)?;
@@ -145,11 +145,11 @@ pub(super) fn redeem<V: View>(
 }
 
 /// Marks a valid code as used, and returns it.
-fn take<V: View>(
+fn consume_code<V: View>(
     draft: &mut Draft<'_, V>,
     account: &Account,
     redemption: &Redemption,
-) -> Result<VerificationCode, Stop<V::Error>> {
+) -> OpResult<VerificationCode, V> {
     let mut codes = draft.as_planned::<kind::VerificationCodes>(&account.id)?;
     let is_it = |stored: &&mut VerificationCode| {
         is_code(stored, &redemption.code) && stored.purpose == redemption.purpose
@@ -161,7 +161,7 @@ fn take<V: View>(
     if code.use_time.is_some() {
         return Err(Stop::Refused(Refusal::VerificationCodeUsed));
     }
-    if !code.purpose.adds_identifier() && listed(draft.ctx.realm, account, code.identifier).is_none() {
+    if !code.purpose.adds_identifier() && find_by_hash(draft.ctx.realm, account, code.identifier).is_none() {
         return Err(Stop::Refused(NOT_LISTED));
     }
     if !code.is_valid(draft.ctx.realm, draft.ctx.log_clock) {
@@ -178,17 +178,17 @@ fn identifiers_after<V: View>(
     draft: &mut Draft<'_, V>,
     account: &Account,
     code: &VerificationCode,
-) -> Result<Vec<Identifier>, Stop<V::Error>> {
+) -> OpResult<Vec<Identifier>, V> {
     let (realm, now) = (draft.ctx.realm, draft.ctx.now);
     let mut list = List::of(&account.identifiers);
     let replaced = code.pending.as_ref().and_then(|pending| pending.replaces);
     let replaced = replaced
-        .map(|hash| listed(realm, account, hash).ok_or(NOT_LISTED))
+        .map(|hash| find_by_hash(realm, account, hash).ok_or(NOT_LISTED))
         .transpose()?;
     if let Some(old) = replaced {
         list.remove_claimed(&old.canonical.claim_bytes());
     }
-    match (listed(realm, account, code.identifier), &code.pending) {
+    match (find_by_hash(realm, account, code.identifier), &code.pending) {
         (Some(own), _) => {
             require_trusted(account, own, code.purpose)?;
             let proof = Verification {
@@ -197,11 +197,11 @@ fn identifiers_after<V: View>(
             };
             list.verify(&own.canonical, &proof);
         }
-        (None, Some(pending)) if may_add(draft, code.purpose)? => {
-            let new = verified(pending, &code.method);
-            let wanted = draft.check.pending(&new)?;
-            // The realm's rules may have changed, and now parse the phone number as a different one
-            // from the one that received the code.
+        (None, Some(pending)) if may_add_identifier(draft, code.purpose)? => {
+            let new = to_verified(pending, &code.method);
+            let wanted = draft.check.validate_pending(&new)?;
+            // The realm's rules may have changed, so that the spelling now means a different phone
+            // number than the one that received the code.
             if !has_hash(realm, &wanted.named.canonical, code.identifier) {
                 return Err(Stop::Refused(Refusal::VerificationCodeExpired));
             }
@@ -213,7 +213,7 @@ fn identifiers_after<V: View>(
 }
 
 /// The account's identifier that has this hash.
-fn listed<'a>(realm: &Realm, account: &'a Account, hash: [u8; 32]) -> Option<&'a Identifier> {
+fn find_by_hash<'a>(realm: &Realm, account: &'a Account, hash: [u8; 32]) -> Option<&'a Identifier> {
     let mut identifiers = account.identifiers.iter();
     identifiers.find(|one| has_hash(realm, &one.canonical, hash))
 }
@@ -223,7 +223,7 @@ fn has_hash(realm: &Realm, identifier: &CanonicalIdentifier, hash: [u8; 32]) -> 
 }
 
 /// Converts a pending identifier into a verified one to add.
-fn verified(pending: &PendingIdentifier, method: &str) -> NewIdentifier {
+fn to_verified(pending: &PendingIdentifier, method: &str) -> NewIdentifier {
     NewIdentifier {
         kind: pending.kind,
         issuer: pending.issuer.clone(),

@@ -12,11 +12,11 @@ use holdfast_types::{
     Secret, every_key_of,
 };
 
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult};
 use crate::limits::{CONSENT_TEXT_BYTES_MAX, DECISIONS_KEPT, DECISIONS_MAX};
 use crate::{ChangeKind, NewConsent, NewSecrets, Row, RowKey, View, kind};
 
-pub(super) fn record<V: View>(draft: &mut Draft<'_, V>, new: &NewConsent) -> Result<Effect, Stop<V::Error>> {
+pub(super) fn record_decision<V: View>(draft: &mut Draft<'_, V>, new: &NewConsent) -> OpResult<Effect, V> {
     let id = &draft.request.account;
     let mut consents = draft.as_stored::<kind::Consents>(id)?;
     let is_known = consents.decisions.iter().any(|one| one.purpose == new.purpose);
@@ -35,7 +35,7 @@ pub(super) fn record<V: View>(draft: &mut Draft<'_, V>, new: &NewConsent) -> Res
         check.require(text.len() <= CONSENT_TEXT_BYTES_MAX, field, too_long);
     }
     check.finish()?;
-    let before = super::existing(draft)?;
+    let before = super::read_existing(draft)?;
     // A merge by release 0.3.0 may have left keys for withdrawn purposes.
     destroy_withdrawn(draft, id, &mut consents);
     match &new.key {
@@ -51,11 +51,11 @@ pub(super) fn record<V: View>(draft: &mut Draft<'_, V>, new: &NewConsent) -> Res
             }
         }
         None => {
-            destroy(draft, id, &mut consents, |key| key.purpose == new.purpose);
+            destroy_keys(draft, id, &mut consents, |key| key.purpose == new.purpose);
             // A backup may contain a key that the current state has lost through a restore, or by
             // discarding its secrets.
             if draft.has(Feature::RequestsInLedger) || draft.has_given_up_secrets()? {
-                draft.note(Erasure::Withdrawn {
+                draft.log_erasure(Erasure::Withdrawn {
                     accounts: vec![id.clone()],
                     key: every_key_of(draft.ctx.realm, &new.purpose),
                 });
@@ -70,24 +70,24 @@ pub(super) fn record<V: View>(draft: &mut Draft<'_, V>, new: &NewConsent) -> Res
         source: new.source.clone(),
         origin: Origin::new(),
     };
-    add(&mut consents, decision);
+    add_decision(&mut consents, decision);
     // The limit applies only to grants: a withdrawal must always succeed.
     if new.key.is_some() {
         super::at_most(DECISIONS_MAX, "consents", consents.decisions.len())?;
     }
-    store(draft, id, consents);
+    store_consents(draft, id, consents);
     Ok(Effect::new(ChangeKind::Updated, Some(before.clone()), before))
 }
 
-pub(super) fn withdraw_again<V: View>(
+pub(super) fn reapply_withdrawal<V: View>(
     draft: &mut Draft<'_, V>,
     key: PurposeKeyId,
-) -> Result<Effect, Stop<V::Error>> {
+) -> OpResult<Effect, V> {
     let before = draft.account()?.ok_or(Refusal::AccountNotFound)?;
     let mut consents = draft.as_stored::<kind::Consents>(&before.id)?;
     let realm = draft.ctx.realm;
     let is_named = |one: &PurposeKey| one.id == key || every_key_of(realm, &one.purpose) == key;
-    let gone = destroy(draft, &before.id, &mut consents, is_named).pop();
+    let gone = destroy_keys(draft, &before.id, &mut consents, is_named).pop();
     let Some(gone) = gone.filter(|_| before.state() != AccountState::Deleted) else {
         return Ok(Effect::none(before));
     };
@@ -99,13 +99,13 @@ pub(super) fn withdraw_again<V: View>(
         source: "repeated after a restore".into(),
         origin: gone.origin,
     };
-    add(&mut consents, decision);
-    store(draft, &before.id, consents);
+    add_decision(&mut consents, decision);
+    store_consents(draft, &before.id, consents);
     Ok(Effect::new(ChangeKind::Updated, Some(before.clone()), before))
 }
 
-/// Replaces the decisions of the request's account by those of an import. A key is kept as long as
-/// its consent was never withdrawn. `before` is `None` for a new account.
+/// Replaces the decisions of the request's account by imported ones. A key is kept as long as its
+/// consent was never withdrawn. `before` is `None` for a new account.
 pub(super) fn replace<V: View>(
     draft: &mut Draft<'_, V>,
     before: Option<Consents>,
@@ -126,18 +126,18 @@ pub(super) fn replace<V: View>(
         keys: before.keys.clone(),
     };
     for decision in decisions {
-        add(&mut after, decision);
+        add_decision(&mut after, decision);
         super::at_most(DECISIONS_MAX, "consents", after.decisions.len())?;
     }
     for purpose in &withdrawn {
-        destroy(draft, id, &mut after, |key| key.purpose == *purpose);
-        draft.note(Erasure::Withdrawn {
+        destroy_keys(draft, id, &mut after, |key| key.purpose == *purpose);
+        draft.log_erasure(Erasure::Withdrawn {
             accounts: vec![id.clone()],
             key: every_key_of(draft.ctx.realm, purpose),
         });
     }
     destroy_withdrawn(draft, id, &mut after);
-    for purpose in granted(&after) {
+    for purpose in granted_purposes(&after) {
         for key in new.consents.keys.iter().filter(|key| key.purpose == purpose) {
             if before.keys.iter().all(|old| old.id != key.id) {
                 // Services may have encrypted data with the current key, so it is kept for
@@ -163,7 +163,7 @@ pub(super) fn replace<V: View>(
     }
     super::at_most(DECISIONS_MAX, "consents", after.keys.len())?;
     if after != before {
-        store(draft, id, after);
+        store_consents(draft, id, after);
     }
     Ok(())
 }
@@ -176,7 +176,7 @@ fn has_own_key(consents: &Consents, purpose: &str) -> bool {
 }
 
 /// The purposes to which the person consents.
-fn granted(consents: &Consents) -> BTreeSet<String> {
+fn granted_purposes(consents: &Consents) -> BTreeSet<String> {
     let mut purposes: BTreeSet<String> = consents.decisions.iter().map(|one| one.purpose.clone()).collect();
     purposes.retain(|purpose| consents.is_granted(purpose));
     purposes
@@ -184,8 +184,8 @@ fn granted(consents: &Consents) -> BTreeSet<String> {
 
 /// Destroys the keys of all purposes without consent.
 fn destroy_withdrawn<V: View>(draft: &mut Draft<'_, V>, holder: &AccountId, consents: &mut Consents) {
-    let granted = granted(consents);
-    destroy(draft, holder, consents, |key| !granted.contains(&key.purpose));
+    let granted = granted_purposes(consents);
+    destroy_keys(draft, holder, consents, |key| !granted.contains(&key.purpose));
 }
 
 /// A new key. The seed is never stored, so the key cannot be derived again.
@@ -205,7 +205,7 @@ fn derived_key(seed: &Secret<[u8; 32]>, purpose: String) -> PurposeKey {
 }
 
 /// Removes keys, and records each in the erasure ledger.
-fn destroy<V: View>(
+fn destroy_keys<V: View>(
     draft: &mut Draft<'_, V>,
     holder: &AccountId,
     consents: &mut Consents,
@@ -214,7 +214,7 @@ fn destroy<V: View>(
     let gone: Vec<PurposeKey> = consents.keys.extract_if(.., |key| is_chosen(key)).collect();
     for key in &gone {
         let accounts = key.origin.iter().chain([holder]).cloned().collect();
-        draft.note(Erasure::Withdrawn {
+        draft.log_erasure(Erasure::Withdrawn {
             accounts,
             key: key.id,
         });
@@ -224,7 +224,7 @@ fn destroy<V: View>(
 
 /// Adds the newest decision, and drops the oldest one of its purpose and origin if there are too
 /// many.
-fn add(consents: &mut Consents, mut new: Decision) {
+fn add_decision(consents: &mut Consents, mut new: Decision) {
     let all = &mut consents.decisions;
     // Keep times monotonic: the last decision wins, and a merge sorts by time. An earlier leader's
     // clock may have been ahead.
@@ -245,7 +245,7 @@ pub(super) fn merge<V: View>(
     merged: &AccountId,
     survivor: &AccountId,
     key_seed: Option<&Secret<[u8; 32]>>,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     let Some(mut moved) = draft.find::<kind::Consents>(merged)? else {
         return Ok(());
     };
@@ -258,13 +258,13 @@ pub(super) fn merge<V: View>(
     all.decisions.sort_by_key(|one| one.time);
     super::at_most(DECISIONS_MAX, "consents", all.decisions.len().max(all.keys.len()))?;
     destroy_withdrawn(draft, survivor, &mut all);
-    for purpose in granted(&all) {
+    for purpose in granted_purposes(&all) {
         if let Some(seed) = key_seed.filter(|_| !has_own_key(&all, &purpose)) {
             all.keys.push(derived_key(seed, purpose));
         }
     }
-    store(draft, merged, Consents::default());
-    store(draft, survivor, all);
+    store_consents(draft, merged, Consents::default());
+    store_consents(draft, survivor, all);
     Ok(())
 }
 
@@ -273,7 +273,7 @@ pub(super) fn undo_merge<V: View>(
     draft: &mut Draft<'_, V>,
     merged: &AccountId,
     survivor: &AccountId,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     let mut rest = draft.as_stored::<kind::Consents>(survivor)?;
     let joint = rest.decisions.clone();
     let goes_back = |origin: &Origin| origin.last() == Some(merged);
@@ -289,9 +289,9 @@ pub(super) fn undo_merge<V: View>(
     }
     origins(&mut back).for_each(|origin| drop(origin.pop()));
     // If only the merged account consents, the survivor's key was created for that consent, and
-    // services have since encrypted that account's data with it. No later undo moves a key with
-    // this origin.
-    let only_merged = &granted(&back) - &granted(&rest);
+    // services have since encrypted that account's data with it. So the key goes to the merged
+    // account, with an origin that no later undo moves.
+    let only_merged = &granted_purposes(&back) - &granted_purposes(&rest);
     for key in rest.keys.extract_if(.., |key| {
         key.origin.is_empty() && only_merged.contains(&key.purpose)
     }) {
@@ -303,7 +303,7 @@ pub(super) fn undo_merge<V: View>(
         for withdrawal in joint.iter().rev().filter(|one| !one.is_granted) {
             if consents.is_granted(&withdrawal.purpose) && consents.keys_for(&withdrawal.purpose).is_empty() {
                 let origin = Origin::new();
-                add(
+                add_decision(
                     &mut consents,
                     Decision {
                         origin,
@@ -313,7 +313,7 @@ pub(super) fn undo_merge<V: View>(
             }
         }
         destroy_withdrawn(draft, account, &mut consents);
-        store(draft, account, consents);
+        store_consents(draft, account, consents);
     }
     Ok(())
 }
@@ -323,7 +323,7 @@ fn origins(consents: &mut Consents) -> impl Iterator<Item = &mut Origin> {
     of_keys.chain(consents.decisions.iter_mut().map(|one| &mut one.origin))
 }
 
-fn store<V: View>(draft: &mut Draft<'_, V>, account: &AccountId, consents: Consents) {
+fn store_consents<V: View>(draft: &mut Draft<'_, V>, account: &AccountId, consents: Consents) {
     let key = RowKey::Consents(account.clone());
     if consents == Consents::default() {
         draft.delete(key);

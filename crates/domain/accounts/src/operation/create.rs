@@ -3,16 +3,13 @@
 use holdfast_markers::reached;
 use holdfast_types::{Account, AccountState, Identifier, Refusal};
 
-use crate::check::Wanted;
-use crate::draft::{Draft, Effect, Stop};
+use crate::check::IdentifierToAdd;
+use crate::draft::{Draft, Effect, OpResult, Stop};
 use crate::identifiers::List;
 use crate::{ChangeKind, NewAccount, View};
 
-pub(crate) fn create<'a, V: View>(
-    draft: &mut Draft<'a, V>,
-    new: &'a NewAccount,
-) -> Result<Effect, Stop<V::Error>> {
-    let identifiers = draft.check.account(new);
+pub(crate) fn create<'a, V: View>(draft: &mut Draft<'a, V>, new: &'a NewAccount) -> OpResult<Effect, V> {
+    let identifiers = draft.check.validate_account(new);
     draft.check.finish()?;
     if let Some(found) = draft.account()? {
         if found.state() == AccountState::Deleted {
@@ -21,13 +18,13 @@ pub(crate) fn create<'a, V: View>(
         return Err(Stop::Refused(Refusal::AccountExists));
     }
     refuse_other_spellings(draft)?;
-    bring_into_being(draft, new, identifiers)
+    create_account(draft, new, identifiers)
 }
 
 /// Refuses a new account if its id is in use in another spelling.
-pub(super) fn refuse_other_spellings<V: View>(draft: &mut Draft<'_, V>) -> Result<(), Stop<V::Error>> {
+pub(super) fn refuse_other_spellings<V: View>(draft: &mut Draft<'_, V>) -> OpResult<(), V> {
     for spelling in draft.request.account.other_spellings() {
-        if draft.account_named(&spelling)?.is_some() {
+        if draft.account_by_id(&spelling)?.is_some() {
             return Err(Stop::Refused(Refusal::AccountExists));
         }
     }
@@ -35,11 +32,11 @@ pub(super) fn refuse_other_spellings<V: View>(draft: &mut Draft<'_, V>) -> Resul
 }
 
 /// Creates an account whose id is free.
-pub(super) fn bring_into_being<V: View>(
+pub(super) fn create_account<V: View>(
     draft: &mut Draft<'_, V>,
     new: &NewAccount,
-    identifiers: Vec<Wanted<'_>>,
-) -> Result<Effect, Stop<V::Error>> {
+    identifiers: Vec<IdentifierToAdd<'_>>,
+) -> OpResult<Effect, V> {
     let now = draft.ctx.now;
     let mut list = List::default();
     for wanted in identifiers {
@@ -53,12 +50,12 @@ pub(super) fn bring_into_being<V: View>(
     Ok(Effect::new(
         ChangeKind::Created,
         None,
-        record_of(draft, new, identifiers),
+        build_account(draft, new, identifiers),
     ))
 }
 
 /// The record of an account that is created now.
-pub(super) fn record_of<V: View>(
+pub(super) fn build_account<V: View>(
     draft: &Draft<'_, V>,
     new: &NewAccount,
     identifiers: Vec<Identifier>,
@@ -71,9 +68,9 @@ pub(super) fn record_of<V: View>(
         locale: new.locale.clone(),
         time_zone: new.time_zone.clone(),
         identifiers,
-        attributes: super::attributes(&new.attributes, now),
+        attributes: super::build_attributes(&new.attributes, now),
         labels: new.labels.clone(),
-        restrictions: super::restrictions(draft, &new.restrictions, &new.restriction_terms, &[]),
+        restrictions: super::build_restrictions(draft, &new.restrictions, &new.restriction_terms, &[]),
         legal_holds: Vec::new(),
         deletion: None,
         merge: None,

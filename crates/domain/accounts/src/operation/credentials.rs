@@ -6,7 +6,7 @@ use holdfast_types::{
     Rejection, Secret,
 };
 
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult, Stop};
 use crate::limits::CREDENTIALS_MAX;
 use crate::secrets::has_same_secrets;
 use crate::{ChangeKind, NewCredential, ReplaceCredential, Row, RowKey, View};
@@ -16,22 +16,29 @@ pub(crate) fn add_credential<V: View>(
     id: CredentialId,
     new: &NewCredential,
     etag: Option<&str>,
-) -> Result<Effect, Stop<V::Error>> {
-    draft.check.credential(&new.display_name, Some(&new.value));
+) -> OpResult<Effect, V> {
+    draft
+        .check
+        .validate_credential(&new.display_name, Some(&new.value));
     draft.check.finish()?;
-    let account = super::changeable(draft, etag)?;
+    let account = super::read_changeable(draft, etag)?;
     let mut credentials = draft.credentials()?;
     let exists = |other: &Credential| other.id == id || other.value.excludes(&new.value);
     if credentials.iter().any(exists) {
         return Err(Stop::Refused(Refusal::CredentialExists));
     }
     super::at_most(CREDENTIALS_MAX, "credentials", credentials.len() + 1)?;
-    credentials.push(added(id, new, draft.ctx.now, false));
-    Ok(changed(draft, account, credentials))
+    credentials.push(to_credential(id, new, draft.ctx.now, false));
+    Ok(write_changes(draft, account, credentials))
 }
 
 /// A credential that is added now.
-pub(super) fn added(id: CredentialId, new: &NewCredential, now: Millis, imported: bool) -> Credential {
+pub(super) fn to_credential(
+    id: CredentialId,
+    new: &NewCredential,
+    now: Millis,
+    imported: bool,
+) -> Credential {
     Credential {
         id,
         revision: 1,
@@ -48,7 +55,7 @@ pub(super) fn added(id: CredentialId, new: &NewCredential, now: Millis, imported
 pub(crate) fn replace_credential<V: View>(
     draft: &mut Draft<'_, V>,
     replacement: &ReplaceCredential,
-) -> Result<Effect, Stop<V::Error>> {
+) -> OpResult<Effect, V> {
     let ReplaceCredential {
         id,
         etag,
@@ -57,9 +64,9 @@ pub(crate) fn replace_credential<V: View>(
         same_password,
         kept_session: _,
     } = replacement;
-    draft.check.credential(display_name, value.as_ref());
+    draft.check.validate_credential(display_name, value.as_ref());
     draft.check.finish()?;
-    let account = super::changeable(draft, None)?;
+    let account = super::read_changeable(draft, None)?;
     let mut credentials = draft.credentials()?;
     let at = credentials
         .iter()
@@ -68,7 +75,7 @@ pub(crate) fn replace_credential<V: View>(
     let old = &credentials[at];
     super::check_etag(draft, old.revision, etag.as_deref())?;
     if let Some(value) = value {
-        check_succession::<V>(&old.value, value)?;
+        check_replacement::<V>(&old.value, value)?;
         let mut others = credentials.iter().filter(|other| other.id != *id);
         if others.any(|other| other.value.excludes(value)) {
             return Err(Stop::Refused(Refusal::CredentialExists));
@@ -78,17 +85,22 @@ pub(crate) fn replace_credential<V: View>(
     let is_same = *same_password || has_same_secrets(&old.value, &value);
     let is_password = matches!(value, CredentialValue::PasswordHash(_));
     if is_password && is_same && draft.has(Feature::Sessions) {
-        keep_password(&mut credentials[at], value, draft.ctx.now);
+        rehash_password(&mut credentials[at], value, draft.ctx.now);
     } else {
-        replace(&mut credentials[at], value, draft.ctx.now, false);
+        replace_value(&mut credentials[at], value, draft.ctx.now, false);
     }
     credentials[at].display_name.clone_from(display_name);
-    Ok(changed(draft, account, credentials))
+    Ok(write_changes(draft, account, credentials))
 }
 
 /// Replaces a credential's value and increments its revision. `imported`: the value comes from an
 /// import.
-pub(super) fn replace(credential: &mut Credential, value: CredentialValue, now: Millis, imported: bool) {
+pub(super) fn replace_value(
+    credential: &mut Credential,
+    value: CredentialValue,
+    now: Millis,
+    imported: bool,
+) {
     if !has_same_secrets(&credential.value, &value) {
         credential.last_use_time = None;
         credential.imported = imported;
@@ -98,7 +110,7 @@ pub(super) fn replace(credential: &mut Credential, value: CredentialValue, now: 
 }
 
 /// Increments a password's revision for a rehash or a rename. The password itself is the same.
-fn keep_password(credential: &mut Credential, value: CredentialValue, now: Millis) {
+fn rehash_password(credential: &mut Credential, value: CredentialValue, now: Millis) {
     credential.password_set = Some(credential.last_real_change());
     (credential.revision, credential.update_time, credential.value) = (credential.revision + 1, now, value);
 }
@@ -108,18 +120,18 @@ pub(super) fn set_password<V: View>(
     draft: &mut Draft<'_, V>,
     id: CredentialId,
     hash: &Secret<String>,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     let value = CredentialValue::PasswordHash(hash.clone());
     let mut credentials = draft.credentials()?;
     match credentials.iter_mut().find(|old| old.value.excludes(&value)) {
-        Some(old) => replace(old, value, draft.ctx.now, false),
+        Some(old) => replace_value(old, value, draft.ctx.now, false),
         None => {
             super::at_most(CREDENTIALS_MAX, "credentials", credentials.len() + 1)?;
             let new = NewCredential {
                 display_name: String::new(),
                 value,
             };
-            credentials.push(added(id, &new, draft.ctx.now, false));
+            credentials.push(to_credential(id, &new, draft.ctx.now, false));
         }
     }
     let account = &draft.request.account;
@@ -134,20 +146,20 @@ pub(crate) fn revoke_credential<V: View>(
     draft: &mut Draft<'_, V>,
     id: CredentialId,
     etag: Option<&str>,
-) -> Result<Effect, Stop<V::Error>> {
+) -> OpResult<Effect, V> {
     draft.check.finish()?;
-    let account = super::changeable(draft, etag)?;
+    let account = super::read_changeable(draft, etag)?;
     let mut credentials = draft.credentials()?;
     let before = credentials.len();
     credentials.retain(|credential| credential.id != id);
     if credentials.len() == before {
         return Err(Stop::Refused(Refusal::CredentialNotFound));
     }
-    Ok(changed(draft, account, credentials))
+    Ok(write_changes(draft, account, credentials))
 }
 
-/// Checks that a value may replace another one.
-fn check_succession<V: View>(old: &CredentialValue, new: &CredentialValue) -> Result<(), Stop<V::Error>> {
+/// Checks that a new credential value may replace the old one.
+fn check_replacement<V: View>(old: &CredentialValue, new: &CredentialValue) -> OpResult<(), V> {
     if old.kind() != new.kind() {
         // A credential never changes its kind, so the same request can never succeed later. That
         // makes it a rejection, not a refusal.
@@ -167,7 +179,11 @@ fn check_succession<V: View>(old: &CredentialValue, new: &CredentialValue) -> Re
     }
 }
 
-fn changed<V: View>(draft: &mut Draft<'_, V>, account: Account, credentials: Vec<Credential>) -> Effect {
+fn write_changes<V: View>(
+    draft: &mut Draft<'_, V>,
+    account: Account,
+    credentials: Vec<Credential>,
+) -> Effect {
     store(draft, &account.id, credentials);
     Effect::new(ChangeKind::CredentialsChanged, Some(account.clone()), account)
 }

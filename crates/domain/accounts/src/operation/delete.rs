@@ -3,15 +3,12 @@
 
 use holdfast_types::Deletion;
 
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult};
 use crate::{ChangeKind, View};
 
-pub(crate) fn delete<V: View>(
-    draft: &mut Draft<'_, V>,
-    etag: Option<&str>,
-) -> Result<Effect, Stop<V::Error>> {
+pub(crate) fn delete<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> OpResult<Effect, V> {
     draft.check.finish()?;
-    let before = super::changeable(draft, etag)?;
+    let before = super::read_changeable(draft, etag)?;
     let now = draft.ctx.now;
     let purge_time = now.plus(draft.ctx.realm.config.deletion_grace_ms);
     let mut after = before.clone();

@@ -4,14 +4,14 @@
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, AccountId};
 
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult};
 use crate::{Expire, ItemKey, View};
 
-pub(crate) fn expire<V: View>(draft: &mut Draft<'_, V>, step: &Expire) -> Result<Effect, Stop<V::Error>> {
+pub(crate) fn expire<V: View>(draft: &mut Draft<'_, V>, step: &Expire) -> OpResult<Effect, V> {
     draft.check.finish()?;
     let (realm, sure_time) = (AccountId::realm(), draft.ctx.sure_time());
     draft.open_items(&realm)?;
-    draft.note_first_expiry(step.revision, step.first);
+    draft.set_first_expiry(step.revision, step.first);
     for entry in &step.entries {
         let key = ItemKey::new(&realm, &entry.place);
         draft.remove_expiry(entry.clone());
@@ -20,11 +20,11 @@ pub(crate) fn expire<V: View>(draft: &mut Draft<'_, V>, step: &Expire) -> Result
             Some(item) if item.has_expired(sure_time) => {
                 reached!("items.expired-by-index");
                 if !draft.inventory(&realm).has_deleted(&key.place.collection, &item) {
-                    draft.announce(&key, true);
+                    draft.add_item_event(&key, true);
                 }
                 draft.set_item(&key, None)?;
             }
-            item => draft.settle_expiry(&key.place, None, item.as_ref()),
+            item => draft.index_expiry(&key.place, None, item.as_ref()),
         }
     }
     Ok(Effect::none(Account::of_realm()))

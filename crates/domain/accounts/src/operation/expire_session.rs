@@ -6,19 +6,19 @@
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, ItemPlace, Millis};
 
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult};
 use crate::{ItemKey, View};
 
 pub(crate) fn expire_session<V: View>(
     draft: &mut Draft<'_, V>,
     place: &ItemPlace,
     deadline: Millis,
-) -> Result<Effect, Stop<V::Error>> {
+) -> OpResult<Effect, V> {
     draft.check.finish()?;
     let key = ItemKey::new(&draft.request.account, place);
     let row = draft.item_row(&key)?;
     let account = draft.open_items(&key.account)?.cloned();
-    draft.require_items_at_rest(&key.account)?;
+    draft.require_not_moving(&key.account)?;
     match row.filter(|item| item.due() == Some(deadline)) {
         // The session was ended or shortened after the scan.
         None => draft.move_session_deadline(&key, [Some(deadline), None]),

@@ -3,14 +3,14 @@
 use holdfast_types::Refusal;
 
 use super::codes;
-use crate::availability::resting_forms;
-use crate::draft::{Draft, Effect, Stop};
+use crate::availability::quarantine_forms;
+use crate::draft::{Draft, Effect, OpResult, Stop};
 use crate::{ChangeKind, Claim, ClaimState, IdentifierOperation, IdentifierRef, RowKey, View};
 
 pub(crate) fn on_identifier<'a, V: View>(
     draft: &mut Draft<'a, V>,
     operation: &'a IdentifierOperation,
-) -> Result<Effect, Stop<V::Error>> {
+) -> OpResult<Effect, V> {
     match operation {
         IdentifierOperation::Release(identifier) => release(draft, identifier),
         IdentifierOperation::CreateCode(new) => codes::create(draft, new),
@@ -20,12 +20,9 @@ pub(crate) fn on_identifier<'a, V: View>(
 
 /// Deletes the quarantined claim. The account to which the identifier belonged gets an entry in the
 /// change log, even if only its tombstone is left.
-fn release<'a, V: View>(
-    draft: &mut Draft<'a, V>,
-    identifier: &'a IdentifierRef,
-) -> Result<Effect, Stop<V::Error>> {
+fn release<'a, V: View>(draft: &mut Draft<'a, V>, identifier: &'a IdentifierRef) -> OpResult<Effect, V> {
     let request = draft.request;
-    let named = draft.check.release(identifier, &request.actor.reason)?;
+    let named = draft.check.validate_release(identifier, &request.actor.reason)?;
     let account = draft.account()?.ok_or(Refusal::AccountNotFound)?;
     let sure_time = draft.ctx.sure_time();
     let rests = |claim: &Claim| {
@@ -33,10 +30,10 @@ fn release<'a, V: View>(
             && matches!(claim.state, ClaimState::Quarantined { until } if sure_time < until)
     };
     let mut is_released = false;
-    for form in resting_forms(identifier, &named.canonical, draft.ctx.realm) {
+    for form in quarantine_forms(identifier, &named.canonical, draft.ctx.realm) {
         // Only the claims that are released need a guard. No other claim can enter this account's
         // quarantine unless the account changes, and the account has a guard.
-        if draft.look_at_claim(&form)?.as_ref().is_some_and(rests) {
+        if draft.peek_claim(&form)?.as_ref().is_some_and(rests) {
             draft.claim(&form)?;
             draft.delete(RowKey::Claim(form));
             is_released = true;

@@ -3,9 +3,9 @@
 
 use holdfast_types::{Account, AccountState, Refusal};
 
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult, Stop};
 use crate::identifiers::List;
-use crate::operation::create::{bring_into_being, refuse_other_spellings};
+use crate::operation::create::{create_account, refuse_other_spellings};
 use crate::operation::patch::patch;
 use crate::{ChangeKind, ImportEdit, ImportMode, NewAccount, View};
 
@@ -14,15 +14,15 @@ pub(crate) fn import<'a, V: View>(
     mode: ImportMode,
     new: &'a NewAccount,
     edit: &ImportEdit,
-) -> Result<Effect, Stop<V::Error>> {
-    let identifiers = draft.check.account(new);
+) -> OpResult<Effect, V> {
+    let identifiers = draft.check.validate_account(new);
     draft.check.finish()?;
     let Some(found) = draft.account()? else {
         if mode == ImportMode::Patch || edit.etag.is_some() {
             return Err(Stop::Refused(Refusal::AccountNotFound));
         }
         refuse_other_spellings(draft)?;
-        return bring_into_being(draft, new, identifiers);
+        return create_account(draft, new, identifiers);
     };
     match mode {
         ImportMode::Create => return Err(Stop::Refused(Refusal::AccountExists)),
@@ -50,9 +50,9 @@ pub(crate) fn import<'a, V: View>(
         locale: new.locale.clone(),
         time_zone: new.time_zone.clone(),
         identifiers: list.finish(draft, &found.identifiers)?,
-        attributes: super::attributes(&new.attributes, now),
+        attributes: super::build_attributes(&new.attributes, now),
         labels: new.labels.clone(),
-        restrictions: super::restrictions(
+        restrictions: super::build_restrictions(
             draft,
             &new.restrictions,
             &new.restriction_terms,

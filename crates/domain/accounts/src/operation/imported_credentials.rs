@@ -7,8 +7,8 @@
 use holdfast_types::{Credential, CredentialValue, Millis, Totp};
 
 use super::at_most;
-use super::credentials::{added, replace, store};
-use crate::draft::{Draft, Stop};
+use super::credentials::{replace_value, store, to_credential};
+use crate::draft::{Draft, OpResult};
 use crate::limits::CREDENTIALS_MAX;
 use crate::secrets::{has_same_secrets, is_retired};
 use crate::{ImportedCredential, View, kind};
@@ -16,7 +16,7 @@ use crate::{ImportedCredential, View, kind};
 /// Stores the credentials of a new account.
 pub(super) fn add<V: View>(draft: &mut Draft<'_, V>, imported: &[ImportedCredential]) {
     if !imported.is_empty() {
-        let credentials = merged(&[], imported, |_| false, draft.ctx.now);
+        let credentials = merge_imported(&[], imported, |_| false, draft.ctx.now);
         let account = &draft.request.account;
         store(draft, account, credentials);
     }
@@ -26,7 +26,7 @@ pub(super) fn add<V: View>(draft: &mut Draft<'_, V>, imported: &[ImportedCredent
 pub(super) fn update<V: View>(
     draft: &mut Draft<'_, V>,
     imported: &[ImportedCredential],
-) -> Result<bool, Stop<V::Error>> {
+) -> OpResult<bool, V> {
     if imported.is_empty() {
         return Ok(false);
     }
@@ -34,7 +34,7 @@ pub(super) fn update<V: View>(
     let account = &draft.request.account;
     let retired = draft.as_stored::<kind::Retired>(account)?;
     let is_outdated = |value: &CredentialValue| is_retired(draft.ctx.realm, value, &retired);
-    let after = merged(&before, imported, is_outdated, draft.ctx.now);
+    let after = merge_imported(&before, imported, is_outdated, draft.ctx.now);
     at_most(CREDENTIALS_MAX, "credentials", after.len())?;
     for ImportedCredential { new, .. } in imported {
         draft.credentials_ignored += u32::from(!after.iter().any(|one| is_same(&one.value, &new.value)));
@@ -47,7 +47,7 @@ pub(super) fn update<V: View>(
 }
 
 /// The account's credentials after the import.
-fn merged(
+fn merge_imported(
     before: &[Credential],
     imported: &[ImportedCredential],
     is_outdated: impl Fn(&CredentialValue) -> bool,
@@ -60,22 +60,22 @@ fn merged(
         if before.iter().any(is_stored) || is_outdated(&new.value) {
             continue;
         }
-        match replaced(before, imported, at) {
+        match replaced_index(before, imported, at) {
             Some(place) if before[place].imported => {
-                replace(&mut after[place], new.value.clone(), now, true);
+                replace_value(&mut after[place], new.value.clone(), now, true);
                 if !new.display_name.is_empty() {
                     after[place].display_name.clone_from(&new.display_name);
                 }
             }
             Some(place) if before[place].value.excludes(&new.value) => {}
-            _ => after.push(added(*id, new, now, true)),
+            _ => after.push(to_credential(*id, new, now, true)),
         }
     }
     after
 }
 
 /// The position of the credential that the imported one at position `at` replaces.
-fn replaced(before: &[Credential], imported: &[ImportedCredential], at: usize) -> Option<usize> {
+fn replaced_index(before: &[Credential], imported: &[ImportedCredential], at: usize) -> Option<usize> {
     let value = &imported[at].new.value;
     if let CredentialValue::Passkey(_) = value {
         return before.iter().position(|one| one.value.excludes(value));
@@ -87,7 +87,7 @@ fn replaced(before: &[Credential], imported: &[ImportedCredential], at: usize) -
     places.nth(earlier).map(|(place, _)| place)
 }
 
-/// Whether both are the same credential, however often one of them has been used.
+/// Whether two values are the same credential, ignoring their usage.
 fn is_same(one: &CredentialValue, other: &CredentialValue) -> bool {
     match (one, other) {
         (CredentialValue::Totp(one), CredentialValue::Totp(other)) => {
@@ -108,8 +108,12 @@ mod tests {
     use super::*;
     use crate::NewCredential;
 
-    fn merged(before: &[Credential], imported: &[ImportedCredential], now: Millis) -> Vec<Credential> {
-        super::merged(before, imported, |_| false, now)
+    fn merge_imported(
+        before: &[Credential],
+        imported: &[ImportedCredential],
+        now: Millis,
+    ) -> Vec<Credential> {
+        super::merge_imported(before, imported, |_| false, now)
     }
 
     fn imported(id: u8, value: CredentialValue) -> ImportedCredential {
@@ -131,10 +135,10 @@ mod tests {
     #[test]
     fn a_credential_of_an_earlier_attempt_is_kept() {
         let first = [imported(1, password("old"))];
-        let mut stored = merged(&[], &first, Millis(5));
+        let mut stored = merge_imported(&[], &first, Millis(5));
         stored[0].value = password("new");
-        assert_eq!(merged(&stored, &first, Millis(9)), stored);
-        let other = merged(&stored, &[imported(2, password("old"))], Millis(9));
+        assert_eq!(merge_imported(&stored, &first, Millis(9)), stored);
+        let other = merge_imported(&stored, &[imported(2, password("old"))], Millis(9));
         assert_eq!((other.len(), &other[0].value), (1, &password("old")));
         assert_eq!((other[0].id, other[0].revision), (first[0].id, 2));
     }
@@ -145,8 +149,8 @@ mod tests {
             let hash = Secret("code".to_owned());
             CredentialValue::RecoveryCodes(vec![RecoveryCode { hash, use_time }])
         };
-        let stored = merged(&[], &[imported(1, codes(Some(Millis(7))))], Millis(5));
-        let again = merged(&stored, &[imported(2, codes(None))], Millis(9));
+        let stored = merge_imported(&[], &[imported(1, codes(Some(Millis(7))))], Millis(5));
+        let again = merge_imported(&stored, &[imported(2, codes(None))], Millis(9));
         assert_eq!(again, stored);
     }
 
@@ -162,13 +166,13 @@ mod tests {
             })
         };
         let first = [imported(1, app("a")), imported(2, password("a"))];
-        let stored = merged(&[], &first, Millis(5));
+        let stored = merge_imported(&[], &first, Millis(5));
         let second = [
             imported(3, app("b")),
             imported(4, app("c")),
             imported(5, password("b")),
         ];
-        let after = merged(&stored, &second, Millis(9));
+        let after = merge_imported(&stored, &second, Millis(9));
         let values: Vec<&CredentialValue> = after.iter().map(|one| &one.value).collect();
         assert_eq!(values, [&app("b"), &password("b"), &app("c")]);
     }

@@ -4,17 +4,13 @@
 
 use holdfast_types::{Credential, CredentialValue, LoginActivity};
 
-use super::credentials::{added, replace};
-use crate::draft::{Draft, Stop};
-use crate::secrets::{has_same_secrets, highest_uses, raise_use, uses};
+use super::credentials::{replace_value, to_credential};
+use crate::draft::{Draft, OpResult};
+use crate::secrets::{has_same_secrets, max_usages, raise_usage, secret_usages};
 use crate::{Context, NewAccount, NewSecrets, Row, RowKey, View, hash, kind};
 
 /// Writes the rows that differ. If the account `is_new`, no stored rows are read.
-pub(super) fn store<V: View>(
-    draft: &mut Draft<'_, V>,
-    new: &NewAccount,
-    is_new: bool,
-) -> Result<(), Stop<V::Error>> {
+pub(super) fn store<V: View>(draft: &mut Draft<'_, V>, new: &NewAccount, is_new: bool) -> OpResult<(), V> {
     let (id, none) = (&draft.request.account, NewSecrets::default());
     let secrets = new.secrets.as_deref().unwrap_or(&none);
     let (had, activity, consents) = match is_new {
@@ -25,7 +21,7 @@ pub(super) fn store<V: View>(
             Some(draft.as_stored::<kind::Consents>(id)?),
         ),
     };
-    let has = credentials(draft.ctx, &had, new, secrets);
+    let has = merge_credentials(draft.ctx, &had, new, secrets);
     if has != had {
         super::store_credentials(draft, id, has);
     }
@@ -38,7 +34,7 @@ pub(super) fn store<V: View>(
 
 /// The credentials of the import item. Those that the account already has keep their ids, order and
 /// usage.
-fn credentials(
+fn merge_credentials(
     ctx: &Context<'_>,
     had: &[Credential],
     new: &NewAccount,
@@ -47,11 +43,11 @@ fn credentials(
     let mut has: Vec<_> = new
         .credentials
         .iter()
-        .map(|one| added(one.id, &one.new, ctx.now, false))
+        .map(|one| to_credential(one.id, &one.new, ctx.now, false))
         .collect();
     if !had.is_empty() {
-        let highest = highest_uses(uses(ctx.realm, had).chain(uses(ctx.realm, &has)));
-        raise_use(ctx.realm, &mut has, &highest);
+        let highest = max_usages(secret_usages(ctx.realm, had).chain(secret_usages(ctx.realm, &has)));
+        raise_usage(ctx.realm, &mut has, &highest);
     }
     // Reserve the credentials that the item names by id, so that no other one is matched to them.
     let (mut named, mut others): (Vec<_>, Vec<_>) =
@@ -62,7 +58,7 @@ fn credentials(
         };
         let old = named.extract_if(.., |old| old.id == one.id).next();
         if let Some(old) = old.or_else(|| others.extract_if(.., is_like).next()) {
-            *one = succeed(ctx, old, one);
+            *one = update_credential(ctx, old, one);
         }
         let times = secrets.credential_times.get(at).copied().unwrap_or_default();
         one.create_time = times.create.unwrap_or(one.create_time);
@@ -74,9 +70,9 @@ fn credentials(
 }
 
 /// Updates a stored credential with the value and the name of the new one.
-fn succeed(ctx: &Context<'_>, old: &Credential, new: &Credential) -> Credential {
+fn update_credential(ctx: &Context<'_>, old: &Credential, new: &Credential) -> Credential {
     let (mut next, mut value) = (old.clone(), new.value.clone());
-    // Logins set these flags without a change event, so the source may not know of them.
+    // Logins set these passkey flags without a change event, so the source may not know of them.
     if let (CredentialValue::Passkey(old), CredentialValue::Passkey(new)) = (&old.value, &mut value)
         && old.raw_id == new.raw_id
     {
@@ -90,14 +86,14 @@ fn succeed(ctx: &Context<'_>, old: &Credential, new: &Credential) -> Credential 
         new.clone_from(old);
     }
     if (&old.value, &old.display_name) != (&value, &new.display_name) {
-        replace(&mut next, value, ctx.now, false);
+        replace_value(&mut next, value, ctx.now, false);
         next.display_name.clone_from(&new.display_name);
     }
     next
 }
 
-/// Keeps the later logins. Logins produce no change events, so a source that follows the realm may
-/// know only earlier ones.
+/// Combines stored and imported login activity, keeping the newer attempts. Logins produce no
+/// change events, so a source that follows the realm may know only earlier ones.
 fn later_logins(stored: &LoginActivity, new: &LoginActivity) -> LoginActivity {
     let mut later = stored.clone();
     for (last, new_last) in [

@@ -1,21 +1,18 @@
 //! Legal holds. While an account has any, it is not purged: its purge has no deadline, and a
 //! request to purge it at once is refused. Everything else about the account may change, but
-//! its earlier values are kept (`settle::holds`).
+//! its earlier values are kept (`side_effects::holds`).
 
 use holdfast_types::{LegalHold, Refusal};
 
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult, Stop};
 use crate::limits::LEGAL_HOLDS_MAX;
 use crate::{ChangeKind, View};
 
-pub(super) fn place<V: View>(
-    draft: &mut Draft<'_, V>,
-    case_reference: &str,
-) -> Result<Effect, Stop<V::Error>> {
-    draft.check.new_held_case("case_reference", case_reference);
+pub(super) fn place<V: View>(draft: &mut Draft<'_, V>, case_reference: &str) -> OpResult<Effect, V> {
+    draft.check.validate_new_case("case_reference", case_reference);
     draft.check.finish()?;
     // A legal hold can also be placed on an account that is pending deletion.
-    let before = super::existing(draft)?;
+    let before = super::read_existing(draft)?;
     let mut after = before.clone();
     let holds = &mut after.legal_holds;
     holds.retain(|hold| !hold.is_for(draft.ctx.realm, case_reference));
@@ -30,13 +27,10 @@ pub(super) fn place<V: View>(
     Ok(Effect::new(ChangeKind::Updated, Some(before), after))
 }
 
-pub(super) fn lift<V: View>(
-    draft: &mut Draft<'_, V>,
-    case_reference: &str,
-) -> Result<Effect, Stop<V::Error>> {
-    draft.check.held_case("case_reference", case_reference);
+pub(super) fn lift<V: View>(draft: &mut Draft<'_, V>, case_reference: &str) -> OpResult<Effect, V> {
+    draft.check.validate_case("case_reference", case_reference);
     draft.check.finish()?;
-    let before = super::existing(draft)?;
+    let before = super::read_existing(draft)?;
     let mut after = before.clone();
     after
         .legal_holds

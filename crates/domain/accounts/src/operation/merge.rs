@@ -17,30 +17,30 @@ use holdfast_types::{
 };
 
 use super::{at_most, consent, credentials, restriction};
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult, Stop};
 use crate::identifiers::List;
 use crate::limits::{CREDENTIALS_MAX, MERGES_MAX, RESTRICTIONS_MAX};
 use crate::secrets::is_retired;
 use crate::{ChangeKind, DueAction, DueKey, Moved, Remains, Row, RowKey, View, items, kind};
 
-/// If the survivor has a legal hold when the merge becomes final, the rest of the other account is
-/// kept. The hold is checked again after this many milliseconds.
-const HELD_MS: u64 = 86_400_000;
+/// If the survivor has a legal hold when the merge becomes final, the undo data is kept. The hold
+/// is checked again after this many milliseconds.
+const HOLD_RECHECK_MS: u64 = 86_400_000;
 
 pub(super) fn merge<V: View>(
     draft: &mut Draft<'_, V>,
     merged: &AccountId,
     key_seed: Option<&Secret<[u8; 32]>>,
-) -> Result<Effect, Stop<V::Error>> {
+) -> OpResult<Effect, V> {
     draft.check.finish()?;
-    let merged = draft.stored(merged)?;
+    let merged = draft.stored_id(merged)?;
     if merged == draft.request.account {
         let otherwise = "is the account itself; name the account that it takes over";
         let violation = FieldViolation::new("merged_account", otherwise);
         return Err(Stop::Rejected(Rejection::Invalid(vec![violation])));
     }
-    let survivor = super::changeable(draft, None)?;
-    let other = mergeable(draft, &merged)?;
+    let survivor = super::read_changeable(draft, None)?;
+    let other = read_mergeable(draft, &merged)?;
     let mut all_remains = draft.as_stored::<kind::Remains>(&survivor.id)?;
     at_most(MERGES_MAX, "merges", all_remains.len() + 1)?;
     items::merge(draft, &other.id, &survivor.id)?;
@@ -54,12 +54,12 @@ pub(super) fn merge<V: View>(
     };
     move_credentials(draft, &survivor.id, &mut remains)?;
     move_fields(&mut after, &mut remains);
-    let own = codes(&survivor.restrictions);
+    let own = restriction_codes(&survivor.restrictions);
     for earlier in &mut all_remains {
         // Forget restrictions from earlier merges that were lifted since. The same code now means a
         // different restriction.
         earlier.moved.restrictions.retain(|code| own.contains(code));
-        note_brought(
+        record_moved_restrictions(
             &mut earlier.moved.restrictions_as_moved,
             &survivor.restrictions,
             &after.restrictions,
@@ -71,7 +71,7 @@ pub(super) fn merge<V: View>(
         survivor: survivor.id.clone(),
         undo_time: Some(draft.ctx.now.plus(draft.ctx.realm.config.deletion_grace_ms)),
     });
-    let identifiers = joined(&survivor.identifiers, &other.identifiers);
+    let identifiers = join_identifiers(&survivor.identifiers, &other.identifiers);
     draft.change_other(ChangeKind::Merged, other, emptied);
     after.identifiers = List::of(&identifiers).finish(draft, &survivor.identifiers)?;
     draft.delete(RowKey::Activity(merged.clone()));
@@ -82,10 +82,10 @@ pub(super) fn merge<V: View>(
     Ok(Effect::new(ChangeKind::Merged, Some(survivor), after))
 }
 
-/// The account to merge into the survivor, if nothing forbids that.
-fn mergeable<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> Result<Account, Stop<V::Error>> {
+/// Reads the account to merge into the survivor, and refuses if it cannot be merged.
+fn read_mergeable<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> OpResult<Account, V> {
     let forbidden = |obstacle| Err(Stop::Refused(Refusal::MergeForbidden(obstacle)));
-    let Some(account) = draft.account_named(id)? else {
+    let Some(account) = draft.account_by_id(id)? else {
         return forbidden(MergeObstacle::NotFound);
     };
     match account.state() {
@@ -108,7 +108,7 @@ fn move_credentials<V: View>(
     draft: &mut Draft<'_, V>,
     survivor: &AccountId,
     remains: &mut Remains,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     let other = &remains.account.id;
     let mut credentials = draft.credentials()?;
     let all = draft.credentials_of(other)?;
@@ -143,13 +143,13 @@ fn move_fields(survivor: &mut Account, remains: &mut Remains) {
     remains.moved.attributes = moved.keys().cloned().collect();
     survivor.attributes.extend(moved);
 
-    let own = codes(&survivor.restrictions);
+    let own = restriction_codes(&survivor.restrictions);
     let all = std::mem::take(&mut other.restrictions).into_iter();
     let (kept, moved): (Vec<_>, Vec<_>) = all.partition(|one| own.contains(&one.code));
     other.restrictions = kept;
-    remains.moved.restrictions = codes(&moved);
+    remains.moved.restrictions = restriction_codes(&moved);
     for one in moved.into_iter().chain(other.restrictions.clone()) {
-        restriction::extend(survivor, one);
+        restriction::add_or_extend(survivor, one);
     }
     remains
         .moved
@@ -157,9 +157,10 @@ fn move_fields(survivor: &mut Account, remains: &mut Remains) {
         .clone_from(&survivor.restrictions);
 }
 
-/// Records in an earlier merge's `noted` list the restrictions that a later merge has moved to the
-/// survivor. They were not set on the survivor, so undoing the earlier merge must not copy them.
-fn note_brought(noted: &mut Vec<Restriction>, before: &[Restriction], after: &[Restriction]) {
+/// Adds the restrictions that a later merge has moved to the survivor to `noted`, the list of an
+/// earlier merge. No caller set them on the survivor, so undoing the earlier merge must not copy
+/// them.
+fn record_moved_restrictions(noted: &mut Vec<Restriction>, before: &[Restriction], after: &[Restriction]) {
     for new in after.iter().filter(|new| !before.contains(new)) {
         let old = before.iter().find(|old| old.code == new.code);
         if old.is_none_or(|old| noted.contains(old)) {
@@ -170,7 +171,7 @@ fn note_brought(noted: &mut Vec<Restriction>, before: &[Restriction], after: &[R
 }
 
 /// The identifiers of both accounts. The survivor's primary ones stay primary.
-fn joined(survivor: &[Identifier], other: &[Identifier]) -> Vec<Identifier> {
+fn join_identifiers(survivor: &[Identifier], other: &[Identifier]) -> Vec<Identifier> {
     let is_new = |one: &Identifier| {
         let mut own = survivor.iter();
         own.all(|own| own.canonical.kind != one.canonical.kind)
@@ -182,7 +183,7 @@ fn joined(survivor: &[Identifier], other: &[Identifier]) -> Vec<Identifier> {
     survivor.iter().cloned().chain(moved).collect()
 }
 
-pub(super) fn undo<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Error>> {
+pub(super) fn undo<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Effect, V> {
     draft.check.finish()?;
     let forbidden = |obstacle| Err(Stop::Refused(Refusal::MergeForbidden(obstacle)));
     let before = draft.account()?.ok_or(Refusal::AccountNotFound)?;
@@ -196,7 +197,7 @@ pub(super) fn undo<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::
     let at = all_remains
         .iter()
         .position(|remains| remains.account.id == before.id);
-    let (Some(at), Some(survivor)) = (at, draft.account_named(&merge.survivor)?) else {
+    let (Some(at), Some(survivor)) = (at, draft.account_by_id(&merge.survivor)?) else {
         // The survivor was purged, and the undo data with it.
         return forbidden(MergeObstacle::Final);
     };
@@ -209,7 +210,7 @@ pub(super) fn undo<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::
     }
     return_credentials(draft, &survivor.id, &remains)?;
     let mut rest = survivor.clone();
-    let mut after = returned(&mut rest, remains, &mut all_remains, before.update_time);
+    let mut after = split_account(&mut rest, remains, &mut all_remains, before.update_time);
     store_remains(draft, &survivor.id, all_remains);
     // The survivor's holds also covered the data that goes back. Without them, the data could now
     // be purged.
@@ -224,7 +225,7 @@ fn return_credentials<V: View>(
     draft: &mut Draft<'_, V>,
     survivor: &AccountId,
     remains: &Remains,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     let is_moved = |one: &Credential| remains.moved.credentials.contains(&one.id);
     let retired = draft.as_stored::<kind::Retired>(survivor)?;
     // The survivor had the same secret, and has replaced or revoked it since.
@@ -247,7 +248,12 @@ fn return_credentials<V: View>(
 
 /// Returns the account as it is after the undo, and removes its data from the survivor. `others`
 /// are the accounts that stay merged into the survivor.
-fn returned(survivor: &mut Account, remains: Remains, others: &mut [Remains], merge_time: Millis) -> Account {
+fn split_account(
+    survivor: &mut Account,
+    remains: Remains,
+    others: &mut [Remains],
+    merge_time: Millis,
+) -> Account {
     let Remains {
         mut account, moved, ..
     } = remains;
@@ -275,7 +281,8 @@ fn returned(survivor: &mut Account, remains: Remains, others: &mut [Remains], me
             Some(then) => *then != one,
             None => !goes_back && one.create_time >= merge_time,
         };
-        let has_code = |other: &&mut Remains| codes(&other.account.restrictions).contains(&one.code);
+        let has_code =
+            |other: &&mut Remains| restriction_codes(&other.account.restrictions).contains(&one.code);
         if !goes_back || is_set_anew {
             survivor.restrictions.push(one.clone());
         } else if let Some(other) = others.iter_mut().find(has_code) {
@@ -285,7 +292,7 @@ fn returned(survivor: &mut Account, remains: Remains, others: &mut [Remains], me
         }
         // A restriction that was set during the merge applies to both accounts.
         if goes_back || is_set_anew {
-            restriction::extend(&mut account, one);
+            restriction::add_or_extend(&mut account, one);
         }
     }
     account
@@ -293,7 +300,7 @@ fn returned(survivor: &mut Account, remains: Remains, others: &mut [Remains], me
 
 /// Deletes the undo data of a merge once its deadline has passed. The account itself does not
 /// change.
-pub(super) fn end<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result<Effect, Stop<V::Error>> {
+pub(super) fn finalize<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> OpResult<Effect, V> {
     draft.check.finish()?;
     let account = draft.account()?.ok_or(Refusal::AccountNotFound)?;
     let due = |deadline| DueKey {
@@ -308,9 +315,9 @@ pub(super) fn end<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result
         }));
     };
     draft.delete(RowKey::Due(due(deadline)));
-    let survivor = draft.account_named(&merge.survivor)?;
+    let survivor = draft.account_by_id(&merge.survivor)?;
     if survivor.is_some_and(|survivor| !survivor.legal_holds.is_empty()) {
-        let later = due(draft.ctx.now.plus(HELD_MS));
+        let later = due(draft.ctx.now.plus(HOLD_RECHECK_MS));
         draft.put(RowKey::Due(later), Row::Due(DueAction::EndMerge));
     } else {
         let mut all_remains = draft.as_stored::<kind::Remains>(&merge.survivor)?;
@@ -321,7 +328,7 @@ pub(super) fn end<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result
     Ok(Effect::none(account))
 }
 
-fn codes(restrictions: &[Restriction]) -> BTreeSet<String> {
+fn restriction_codes(restrictions: &[Restriction]) -> BTreeSet<String> {
     restrictions.iter().map(|one| one.code.clone()).collect()
 }
 

@@ -11,47 +11,44 @@ use holdfast_types::{
     Restriction,
 };
 
-use super::create::{record_of, refuse_other_spellings};
-use super::restore::{check_times, date_parts};
-use crate::check::Wanted;
-use crate::draft::{Draft, Effect, Stop};
+use super::create::{build_account, refuse_other_spellings};
+use super::restore::{check_times, restore_times};
+use crate::check::IdentifierToAdd;
+use crate::draft::{Draft, Effect, OpResult, Stop};
 use crate::identifiers::List;
 use crate::{
     ChangeKind, Mirroring, NewAccount, NewVerification, Past, Row, RowKey, SourceRow, View, event, kind,
 };
 
 /// The restriction code for an account whose source row cannot be imported.
-const UNREADABLE: &str = "source_unreadable";
+const SOURCE_UNREADABLE: &str = "source_unreadable";
 /// The restriction code for an account that was deleted in the source.
-const DELETED: &str = "source_deleted";
+const SOURCE_DELETED: &str = "source_deleted";
 
-pub(crate) fn mirror<'a, V: View>(
-    draft: &mut Draft<'a, V>,
-    mirroring: &'a Mirroring,
-) -> Result<Effect, Stop<V::Error>> {
+pub(crate) fn mirror<'a, V: View>(draft: &mut Draft<'a, V>, mirroring: &'a Mirroring) -> OpResult<Effect, V> {
     let found = draft.account()?;
     let compares = mirroring.generation.is_none();
     let (after, refusal) = match (&mirroring.row, &found) {
-        (SourceRow::Present(row), _) => present(draft, found.as_ref(), &row.0, &row.1)?,
+        (SourceRow::Present(row), _) => copy_source_row(draft, found.as_ref(), &row.0, &row.1)?,
         (_, None) => return Err(Refusal::AccountNotFound.into()),
         (row, Some(found)) => match (row, found.state()) {
             (_, AccountState::Deleted | AccountState::Merged) => (found.clone(), None),
             (SourceRow::Absent, AccountState::PendingDeletion) if compares => (found.clone(), None),
-            (SourceRow::Absent, _) => (absent(draft, found)?, None),
-            _ => (unreadable(draft, found)?, None),
+            (SourceRow::Absent, _) => (mirror_deletion(draft, found)?, None),
+            _ => (mirror_unreadable(draft, found)?, None),
         },
     };
     draft.check.finish()?;
-    let beside = draft.written_beside(&after.id);
+    let beside = draft.auxiliary_writes(&after.id);
     if compares {
         let lacks_a_use = match &mirroring.row {
-            SourceRow::Present(row) => lacks_a_use(&draft.credentials()?, &row.0),
+            SourceRow::Present(row) => source_lacks_code_use(&draft.credentials()?, &row.0),
             _ => false,
         };
         // Either database may keep an expired restriction for a while.
         let in_force = |account: &Account| {
             let mut account = account.clone();
-            account.restrictions.retain(|one| one.stands_at(draft.ctx.now));
+            account.restrictions.retain(|one| one.is_in_force(draft.ctx.now));
             account
         };
         let (own, of_source) = (found.as_ref().map(in_force), in_force(&after));
@@ -82,8 +79,9 @@ pub(crate) fn mirror<'a, V: View>(
     })
 }
 
-/// Whether the source would accept a recovery code that was used here. Mirroring cannot fix that.
-fn lacks_a_use(stored: &[Credential], new: &NewAccount) -> bool {
+/// Whether the source would accept a recovery code that was used in Holdfast. Mirroring cannot fix
+/// that.
+fn source_lacks_code_use(stored: &[Credential], new: &NewAccount) -> bool {
     let used = |value: &CredentialValue| match value {
         CredentialValue::RecoveryCodes(codes) => codes.iter().filter_map(|code| code.use_time).count(),
         _ => 0,
@@ -99,9 +97,9 @@ fn require_equal<V: View>(
     found: Option<&Account>,
     after: &Account,
     lacks_a_use: bool,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     let found = found.ok_or_else(|| Rejection::Differs(vec!["account".into()]))?;
-    let mut beside = draft.written_beside(&after.id);
+    let mut beside = draft.auxiliary_writes(&after.id);
     let activity = draft.written(&RowKey::Activity(after.id.clone()));
     beside.extend(activity.map(|_| "activity"));
     beside.extend((found.create_time != after.create_time).then_some("create_time"));
@@ -127,43 +125,43 @@ fn differing_parts<V: View>(
     field: &str,
     found: &Account,
     after: &Account,
-) -> Result<Vec<&'static str>, Stop<V::Error>> {
+) -> OpResult<Vec<&'static str>, V> {
     let id = &after.id;
     Ok(match field {
         "credentials" => {
             let stored = draft.credentials()?;
             match draft.written(&RowKey::Credentials(id.clone())) {
-                Some(Some(Row::Credentials(source))) => parts::of_credentials(&stored, source),
-                _ => parts::of_credentials(&stored, &[]),
+                Some(Some(Row::Credentials(source))) => parts::diff_credentials(&stored, source),
+                _ => parts::diff_credentials(&stored, &[]),
             }
         }
         "consents" => {
             let stored = draft.as_stored::<kind::Consents>(id)?.decisions;
             match draft.written(&RowKey::Consents(id.clone())) {
-                Some(Some(Row::Consents(source))) => parts::of_consents(&stored, &source.decisions),
-                _ => parts::of_consents(&stored, &[]),
+                Some(Some(Row::Consents(source))) => parts::diff_consents(&stored, &source.decisions),
+                _ => parts::diff_consents(&stored, &[]),
             }
         }
-        "identifiers" => parts::of_identifiers(&found.identifiers, &after.identifiers),
-        "restrictions" => parts::of_restrictions(&found.restrictions, &after.restrictions),
+        "identifiers" => parts::diff_identifiers(&found.identifiers, &after.identifiers),
+        "restrictions" => parts::diff_restrictions(&found.restrictions, &after.restrictions),
         _ => Vec::new(),
     })
 }
 
-/// A value, and the refusal if one of the item's identifiers had to be left out.
-type Partly<T> = (T, Option<Refusal>);
+/// A result, and the refusal if one of the imported identifiers had to be left out.
+type WithRefusal<T> = (T, Option<Refusal>);
 
-fn present<'a, V: View>(
+fn copy_source_row<'a, V: View>(
     draft: &mut Draft<'a, V>,
     found: Option<&Account>,
     new: &'a NewAccount,
     past: &Past,
-) -> Result<Partly<Account>, Stop<V::Error>> {
-    let wanted = draft.check.restored_account(new);
+) -> OpResult<WithRefusal<Account>, V> {
+    let wanted = draft.check.validate_restored(new);
     // Attribute names are valid from here on, so they can be part of a violation's path.
     draft.check.finish()?;
     check_times(&mut draft.check, draft.ctx.now, past);
-    draft.check.restored_actors(&past.restriction_actors);
+    draft.check.validate_actors(&past.restriction_actors);
     let is_held = found.is_some_and(|found| !found.legal_holds.is_empty());
     let otherwise = "are set, but a mirror places none. Use PlaceLegalHold, or import with `restore`";
     draft.check.require(
@@ -179,27 +177,28 @@ fn present<'a, V: View>(
         Some(_) => {}
     }
     let had = found.map_or(&[][..], |found| &found.identifiers);
-    let (identifiers, refusal) = available(draft, had, &wanted)?;
-    let mut after = record_of(draft, new, identifiers);
+    let (identifiers, refusal) = claim_available(draft, had, &wanted)?;
+    let mut after = build_account(draft, new, identifiers);
     // The source may keep an expired restriction. Drop it, or each copy would add it again.
     after
         .restrictions
-        .retain(|one| one.stands_at(draft.ctx.log_clock));
+        .retain(|one| one.is_in_force(draft.ctx.log_clock));
     if let Some(found) = found {
         keep_history(found, &mut after, &wanted);
     }
     after.create_time = past.create_time.unwrap_or(after.create_time);
-    date_parts(&mut after, &wanted, past);
+    restore_times(&mut after, &wanted, past);
     super::imported_secrets::store(draft, new, found.is_none())?;
     Ok((after, refusal))
 }
 
-/// Claims the wanted identifiers that no other account has. The plan has no other writes yet.
-fn available<V: View>(
+/// Claims the wanted identifiers that no other account has. The plan must have no other writes yet,
+/// because a retry discards them.
+fn claim_available<V: View>(
     draft: &mut Draft<'_, V>,
     had: &[Identifier],
-    wanted: &[Wanted<'_>],
-) -> Result<Partly<Vec<Identifier>>, Stop<V::Error>> {
+    wanted: &[IdentifierToAdd<'_>],
+) -> OpResult<WithRefusal<Vec<Identifier>>, V> {
     let (mut taken, mut first) = (Vec::new(), None);
     loop {
         let mut list = List::default();
@@ -218,7 +217,7 @@ fn available<V: View>(
 }
 
 /// Keeps the metadata of unchanged fields, such as their times, which a source usually lacks.
-fn keep_history(found: &Account, after: &mut Account, wanted: &[Wanted<'_>]) {
+fn keep_history(found: &Account, after: &mut Account, wanted: &[IdentifierToAdd<'_>]) {
     (after.revision, after.create_time, after.update_time) =
         (found.revision, found.create_time, found.update_time);
     after.legal_holds.clone_from(&found.legal_holds);
@@ -232,7 +231,7 @@ fn keep_history(found: &Account, after: &mut Account, wanted: &[Wanted<'_>]) {
         else {
             continue;
         };
-        let is_undated = |wanted: &Wanted<'_>| {
+        let is_undated = |wanted: &IdentifierToAdd<'_>| {
             wanted.named.canonical == one.canonical
                 && matches!(
                     wanted.new.verification,
@@ -263,8 +262,8 @@ fn keep_history(found: &Account, after: &mut Account, wanted: &[Wanted<'_>]) {
 /// Handles a user that the source has deleted. The source may reassign identifiers and passkeys at
 /// once, so the account keeps none. It may also have banned the user before the deletion, so
 /// undeleting the account must not make it active.
-fn absent<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> Result<Account, Stop<V::Error>> {
-    revoke_all(draft, found)?;
+fn mirror_deletion<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> OpResult<Account, V> {
+    revoke_credentials(draft, found)?;
     let deletion = Deletion {
         request_time: draft.ctx.now,
         purge_time: draft.ctx.now.plus(draft.ctx.realm.config.deletion_grace_ms),
@@ -275,31 +274,31 @@ fn absent<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> Result<Account,
         deletion: found.deletion.or(Some(deletion)),
         ..found.clone()
     };
-    Ok(restricted(after, DELETED, draft.ctx.now))
+    Ok(add_restriction(after, SOURCE_DELETED, draft.ctx.now))
 }
 
 /// Handles a source row that cannot be imported. The user still exists there, so a pending deletion
 /// must not lead to a purge.
-fn unreadable<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> Result<Account, Stop<V::Error>> {
-    revoke_all(draft, found)?;
+fn mirror_unreadable<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> OpResult<Account, V> {
+    revoke_credentials(draft, found)?;
     let after = Account {
         deletion: None,
         ..found.clone()
     };
-    Ok(restricted(after, UNREADABLE, draft.ctx.now))
+    Ok(add_restriction(after, SOURCE_UNREADABLE, draft.ctx.now))
 }
 
-fn restricted(mut account: Account, code: &str, now: Millis) -> Account {
+fn add_restriction(mut account: Account, code: &str, now: Millis) -> Account {
     let restriction = Restriction {
         code: code.into(),
         create_time: now,
         ..Restriction::default()
     };
-    super::restriction::extend(&mut account, restriction);
+    super::restriction::add_or_extend(&mut account, restriction);
     account
 }
 
-fn revoke_all<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> Result<(), Stop<V::Error>> {
+fn revoke_credentials<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> OpResult<(), V> {
     if !draft.credentials()?.is_empty() {
         super::store_credentials(draft, &found.id, Vec::new());
     }

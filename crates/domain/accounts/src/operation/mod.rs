@@ -2,14 +2,15 @@
 //! the account or a reason to stop.
 
 mod change_identifiers;
+mod cleanup;
 mod codes;
 mod consent;
 mod create;
 mod credentials;
 mod delete;
+mod discard_secrets;
 mod expire;
 mod expire_session;
-mod give_up;
 mod identifiers;
 mod import;
 mod imported_credentials;
@@ -25,7 +26,6 @@ mod record_login;
 mod reinstate;
 mod restore;
 mod restriction;
-mod tidy;
 mod transact;
 mod undelete;
 mod update;
@@ -35,10 +35,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_markers::reached;
 use holdfast_types::{Account, AccountState, Attribute, Feature, Millis, Refusal, Rejection, Restriction};
 
-use crate::draft::{Draft, Stop};
+use crate::draft::{Draft, OpResult, Stop};
 use crate::{NewAttribute, RestrictionTerms, View};
 
 pub(crate) use change_identifiers::change_identifiers;
+pub(crate) use cleanup::clean_up_items;
 pub(crate) use create::create;
 pub(crate) use credentials::{
     add_credential, replace_credential, revoke_credential, store as store_credentials,
@@ -54,21 +55,20 @@ pub(crate) use privacy::privacy;
 pub(crate) use purge::purge;
 pub(crate) use record_login::{LOCKED_OUT, record_login};
 pub(crate) use restore::restore;
-pub(crate) use tidy::tidy;
 pub(crate) use transact::transact;
 pub(crate) use undelete::undelete;
 pub(crate) use update::update;
 
 /// The account to change. It must exist, allow changes, and match the caller's etag.
-fn changeable<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> Result<Account, Stop<V::Error>> {
-    let account = existing(draft)?;
+fn read_changeable<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> OpResult<Account, V> {
+    let account = read_existing(draft)?;
     require_changeable(&account)?;
     check_etag(draft, account.revision, etag)?;
     Ok(account)
 }
 
 /// The account, if it exists and is neither purged nor merged.
-fn existing<V: View>(draft: &mut Draft<'_, V>) -> Result<Account, Stop<V::Error>> {
+fn read_existing<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Account, V> {
     require_existing(draft.account()?)
 }
 
@@ -100,11 +100,7 @@ fn require_changeable(account: &Account) -> Result<(), Refusal> {
 }
 
 /// Checks the etag of an account or a credential that has this revision.
-fn check_etag<V: View>(
-    draft: &Draft<'_, V>,
-    revision: u64,
-    etag: Option<&str>,
-) -> Result<(), Stop<V::Error>> {
+fn check_etag<V: View>(draft: &Draft<'_, V>, revision: u64, etag: Option<&str>) -> OpResult<(), V> {
     let Some(etag) = etag.filter(|etag| *etag != revision.to_string()) else {
         return Ok(());
     };
@@ -119,7 +115,7 @@ fn check_etag<V: View>(
     }))
 }
 
-fn attributes(new: &BTreeMap<String, NewAttribute>, now: Millis) -> BTreeMap<String, Attribute> {
+fn build_attributes(new: &BTreeMap<String, NewAttribute>, now: Millis) -> BTreeMap<String, Attribute> {
     let set = |(name, new): (&String, &NewAttribute)| {
         let NewAttribute { value, source } = new.clone();
         (
@@ -136,7 +132,7 @@ fn attributes(new: &BTreeMap<String, NewAttribute>, now: Millis) -> BTreeMap<Str
 
 /// Restrictions with these codes and terms. Those that already existed keep their creation time,
 /// and also their terms unless the request has new ones.
-fn restrictions<V: View>(
+fn build_restrictions<V: View>(
     draft: &Draft<'_, V>,
     codes: &BTreeSet<String>,
     terms: &BTreeMap<String, RestrictionTerms>,
@@ -161,18 +157,18 @@ fn restrictions<V: View>(
         }
         restriction
     };
-    // Keep this restriction: a job that overwrites whole accounts does not know of it, and would
-    // unlock every affected account.
+    // Keep the restriction `secrets_lost`: a job that overwrites whole accounts does not know of
+    // it, and would unlock every affected account.
     let stays = before
         .iter()
         .map(|one| &one.code)
-        .filter(|code| *code == give_up::SECRETS_LOST);
+        .filter(|code| *code == discard_secrets::SECRETS_LOST);
     let all: BTreeSet<&String> = codes.iter().chain(stays).collect();
     all.into_iter().map(place).collect()
 }
 
-/// Refuses a change after which the account would have too many of something.
-fn at_most(limit: usize, what: &str, actual: usize) -> Result<(), Refusal> {
+/// Refuses a change after which a count would exceed its limit. `what` names the limit.
+pub(crate) fn at_most(limit: usize, what: &str, actual: usize) -> Result<(), Refusal> {
     if actual <= limit {
         return Ok(());
     }

@@ -13,20 +13,20 @@ use std::collections::BTreeSet;
 use holdfast_types::{Account, AttributeValue, Identifier, Millis, Refusal};
 
 use super::at_most;
-use crate::check::Wanted;
-use crate::draft::{Draft, Effect, Stop};
+use crate::check::IdentifierToAdd;
+use crate::draft::{Draft, Effect, OpResult, Stop};
 use crate::identifiers::List;
 use crate::limits::{LABELS_MAX, RESTRICTIONS_MAX};
 use crate::{ChangeKind, NewAccount, View};
 
-/// Patches the account that was `found`. `identifiers` are those of the item.
+/// Patches the existing account `found`. `identifiers` are the import item's identifiers.
 pub(super) fn patch<V: View>(
     draft: &mut Draft<'_, V>,
     item: &NewAccount,
     remove_attributes: &BTreeSet<String>,
-    identifiers: Vec<Wanted<'_>>,
+    identifiers: Vec<IdentifierToAdd<'_>>,
     found: Account,
-) -> Result<Effect, Stop<V::Error>> {
+) -> OpResult<Effect, V> {
     let now = draft.ctx.now;
     let mut after = found.clone();
     for (text, new) in [
@@ -38,10 +38,10 @@ pub(super) fn patch<V: View>(
             text.clone_from(new);
         }
     }
-    for (name, mut new) in super::attributes(&item.attributes, now) {
+    for (name, mut new) in super::build_attributes(&item.attributes, now) {
         let had = found.attributes.get(&name);
         if let Some(had) = had {
-            new.value = of_same_type(&had.value, new.value);
+            new.value = coerce_type(&had.value, new.value);
         }
         if had.is_none_or(|had| (&had.value, &had.source) != (&new.value, &new.source)) {
             after.attributes.insert(name, new);
@@ -55,7 +55,8 @@ pub(super) fn patch<V: View>(
     let had = found.restrictions.iter().map(|restriction| &restriction.code);
     let codes: BTreeSet<String> = had.chain(&item.restrictions).cloned().collect();
     at_most(RESTRICTIONS_MAX, "restrictions", codes.len())?;
-    after.restrictions = super::restrictions(draft, &codes, &item.restriction_terms, &found.restrictions);
+    after.restrictions =
+        super::build_restrictions(draft, &codes, &item.restriction_terms, &found.restrictions);
     for had in &found.restrictions {
         let mut stands = after.restrictions.iter_mut();
         if let Some(new) = stands.find(|new| new.code == had.code) {
@@ -75,7 +76,7 @@ pub(super) fn patch<V: View>(
         list.push(wanted, before, now);
     }
     after.identifiers = list.finish(draft, &found.identifiers)?;
-    keep_proofs(&mut after.identifiers, &found.identifiers, now);
+    keep_verify_times(&mut after.identifiers, &found.identifiers, now);
     let has_new_credentials = super::imported_credentials::update(draft, &item.credentials)?;
     if after != found {
         return Ok(Effect::new(ChangeKind::Updated, Some(found), after));
@@ -88,7 +89,7 @@ pub(super) fn patch<V: View>(
 
 /// Converts a text to a number or a boolean if the existing attribute has that type. An untyped
 /// table has only texts, and must not turn the number 7 into the text `7`.
-fn of_same_type(had: &AttributeValue, new: AttributeValue) -> AttributeValue {
+fn coerce_type(had: &AttributeValue, new: AttributeValue) -> AttributeValue {
     let read = match (had, &new) {
         (AttributeValue::Int64(_), AttributeValue::String(text)) => {
             text.parse().ok().map(AttributeValue::Int64)
@@ -106,7 +107,7 @@ fn of_same_type(had: &AttributeValue, new: AttributeValue) -> AttributeValue {
 }
 
 /// Keeps the time of a verification if the item repeats the verification without a time.
-fn keep_proofs(identifiers: &mut [Identifier], found: &[Identifier], now: Millis) {
+fn keep_verify_times(identifiers: &mut [Identifier], found: &[Identifier], now: Millis) {
     for identifier in identifiers {
         let before = found.iter().find(|one| one.canonical == identifier.canonical);
         let had = before.and_then(|before| before.verification.as_ref());
@@ -135,9 +136,9 @@ mod tests {
             (text("5"), "7", text("7")),
             (AttributeValue::Strings(Vec::new()), "7", text("7")),
         ] {
-            assert_eq!(of_same_type(&had, text(new)), expected, "{had:?}");
+            assert_eq!(coerce_type(&had, text(new)), expected, "{had:?}");
         }
         let number = AttributeValue::Int64(7);
-        assert_eq!(of_same_type(&text("5"), number.clone()), number);
+        assert_eq!(coerce_type(&text("5"), number.clone()), number);
     }
 }

@@ -1,24 +1,25 @@
 //! The operations of [`Privacy`].
 
 use super::{consent, delete, purge, reinstate};
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult};
 use crate::{ChangeKind, Privacy, View, retention};
 
-pub(crate) fn privacy<V: View>(draft: &mut Draft<'_, V>, change: &Privacy) -> Result<Effect, Stop<V::Error>> {
+pub(crate) fn privacy<V: View>(draft: &mut Draft<'_, V>, change: &Privacy) -> OpResult<Effect, V> {
     match change {
-        Privacy::Consent(new) => consent::record(draft, new),
-        Privacy::GiveUp(lost) => super::give_up::give_up(draft, *lost),
-        Privacy::Retain => retain(draft, true),
-        Privacy::ExpireAttributes => retain(draft, false),
-        Privacy::PurgeAgain => purge::purge_again(draft),
-        Privacy::WithdrawAgain(key) => consent::withdraw_again(draft, *key),
+        Privacy::Consent(new) => consent::record_decision(draft, new),
+        Privacy::GiveUp(lost) => super::discard_secrets::discard(draft, *lost),
+        Privacy::Retain => apply_retention(draft, true),
+        Privacy::ExpireAttributes => apply_retention(draft, false),
+        Privacy::PurgeAgain => purge::reapply_purge(draft),
+        Privacy::WithdrawAgain(key) => consent::reapply_withdrawal(draft, *key),
         Privacy::Reinstate(later) => reinstate::reinstate(draft, later),
     }
 }
 
-/// A scan of an earlier state selected the account, so it is checked again here.
-fn retain<V: View>(draft: &mut Draft<'_, V>, may_delete: bool) -> Result<Effect, Stop<V::Error>> {
-    let (before, ctx) = (super::existing(draft)?, draft.ctx);
+/// Applies the retention rules. A scan of an earlier state selected the account, so it is checked
+/// again here.
+fn apply_retention<V: View>(draft: &mut Draft<'_, V>, may_delete: bool) -> OpResult<Effect, V> {
+    let (before, ctx) = (super::read_existing(draft)?, draft.ctx);
     let rules = &ctx.realm.config.retention;
     if may_delete && retention::is_inactive(draft, &before)? {
         return Ok(delete(draft, None)?.because("the account was inactive for too long"));

@@ -2,21 +2,21 @@
 //! never reused. The claims on the account's identifiers are quarantined.
 //!
 //! Holdfast itself sends a purge when the deadline of the deletion has passed. The purge reads the
-//! row of that deadline, which is deleted with it, so a repeated purge changes nothing. A caller
-//! can also purge an account at once. Neither happens while there is a legal hold.
+//! row of that deadline, which is deleted with it, so a purge is idempotent. A caller can also
+//! purge an account at once. Neither happens while there is a legal hold.
 
 use holdfast_markers::reached;
 use holdfast_types::{Account, AccountState, Deletion, Millis, Refusal};
 
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult, Stop};
 use crate::identifiers::List;
-use crate::operation::create::bring_into_being;
+use crate::operation::create::create_account;
 use crate::{ChangeKind, DueAction, DueKey, NewAccount, RowKey, View, kind};
 
 /// Purges an account whose grace period is over.
-pub(crate) fn purge<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result<Effect, Stop<V::Error>> {
+pub(crate) fn purge<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> OpResult<Effect, V> {
     draft.check.finish()?;
-    let before = super::existing(draft)?;
+    let before = super::read_existing(draft)?;
     let due = DueKey {
         deadline,
         subject: before.id.clone(),
@@ -39,17 +39,14 @@ pub(crate) fn purge<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Resu
         purged: true,
         ..deletion
     });
-    erase(draft, before, deletion)
+    erase_data(draft, before, deletion)
 }
 
 /// Purges an account without a grace period.
-pub(super) fn purge_now<V: View>(
-    draft: &mut Draft<'_, V>,
-    etag: Option<&str>,
-) -> Result<Effect, Stop<V::Error>> {
-    draft.check.reason_given(&draft.request.actor.reason);
+pub(super) fn purge_now<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> OpResult<Effect, V> {
+    draft.check.require_reason(&draft.request.actor.reason);
     draft.check.finish()?;
-    let before = super::existing(draft)?;
+    let before = super::read_existing(draft)?;
     super::check_etag(draft, before.revision, etag)?;
     if !before.legal_holds.is_empty() {
         reached!("account.purge-blocked-by-a-hold");
@@ -63,11 +60,11 @@ pub(super) fn purge_now<V: View>(
         purge_time: now,
         purged: true,
     };
-    erase(draft, before, Some(deletion))
+    erase_data(draft, before, Some(deletion))
 }
 
 /// Re-applies a purge after a restore. A merged account is purged with its survivor.
-pub(super) fn purge_again<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Error>> {
+pub(super) fn reapply_purge<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Effect, V> {
     let now = draft.ctx.now;
     let deletion = Some(Deletion {
         request_time: now,
@@ -78,9 +75,9 @@ pub(super) fn purge_again<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, S
         Some(gone) if matches!(gone.state(), AccountState::Deleted | AccountState::Merged) => {
             Ok(Effect::none(gone))
         }
-        Some(before) => erase(draft, before, deletion),
+        Some(before) => erase_data(draft, before, deletion),
         None => {
-            let after = bring_into_being(draft, &NewAccount::default(), Vec::new())?.after;
+            let after = create_account(draft, &NewAccount::default(), Vec::new())?.after;
             Ok(Effect::new(
                 ChangeKind::Purged,
                 None,
@@ -91,17 +88,17 @@ pub(super) fn purge_again<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, S
 }
 
 /// Deletes everything but the id, the times and the deletion.
-fn erase<V: View>(
+fn erase_data<V: View>(
     draft: &mut Draft<'_, V>,
     before: Account,
     deletion: Option<Deletion>,
-) -> Result<Effect, Stop<V::Error>> {
+) -> OpResult<Effect, V> {
     let after = Account {
         identifiers: List::default().finish(draft, &before.identifiers)?,
         deletion,
         ..before.emptied()
     };
-    // Reading the credentials makes `settle` delete the claims on the account's passkeys.
+    // Reading the credentials makes `side_effects` delete the claims on the account's passkeys.
     draft.credentials()?;
     // These rows are deleted even if they do not exist now: a login could be recorded before this
     // plan is applied, and must not outlive the account.

@@ -11,29 +11,26 @@ use holdfast_types::{
     Millis, Passkey, PasswordUse, Refusal, Rejection, Restriction, Totp,
 };
 
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult, Stop};
 use crate::limits::{CLOCK_SKEW_MS_MAX, LOGIN_RESOLUTION_MS, RESTRICTIONS_MAX};
 use crate::{ChangeKind, Context, Login, Row, RowKey, Use, View, kind};
 
-/// The code of the restriction after too many failures.
+/// The code of the restriction that locks an account after too many failed logins.
 pub(crate) const LOCKED_OUT: &str = "login_failures";
-/// The actor that is recorded with that restriction.
-const HOLDFAST: &str = "holdfast";
+/// The actor that is recorded with a lockout.
+const LOCKOUT_ACTOR: &str = "holdfast";
 
-pub(crate) fn record_login<'a, V: View>(
-    draft: &mut Draft<'a, V>,
-    login: &'a Login,
-) -> Result<Effect, Stop<V::Error>> {
+pub(crate) fn record_login<'a, V: View>(draft: &mut Draft<'a, V>, login: &'a Login) -> OpResult<Effect, V> {
     // A failed login stores no session, so a session error cannot keep it from being counted.
     let stores = login.succeeded || planted!("failed-login-stores-its-session");
     let session = login.session.as_deref().filter(|_| stores);
-    draft.check.login(login);
+    draft.check.validate_login(login);
     if let Some(session) = session {
-        draft.check.transaction(session, false);
+        draft.check.validate_transaction(session, false);
     }
     draft.check.finish()?;
     let id = &draft.request.account;
-    let standing = super::require_existing(draft.standing(id)?)?;
+    let standing = super::require_existing(draft.account_header(id)?)?;
     let state = standing.state();
     if session.is_some() && state != AccountState::Active && !planted!("restricted-account-gets-a-session") {
         return Err(Refusal::StateForbids { state }.into());
@@ -52,7 +49,7 @@ pub(crate) fn record_login<'a, V: View>(
             last.time = attempt.time;
         }
     }
-    record(&mut activity, login.succeeded, attempt);
+    record_attempt(&mut activity, login.succeeded, attempt);
     let max = u64::from(draft.ctx.realm.config.login_failures_max);
     let is_too_many = activity.failures > before.failures && max > 0 && activity.failures.is_multiple_of(max);
     if activity != before {
@@ -63,15 +60,15 @@ pub(crate) fn record_login<'a, V: View>(
     let is_followed = draft.ctx.realm.config.mirror.is_some()
         && (login.used.as_ref()).is_some_and(|used| matches!(used.what, Use::RecoveryCode { .. }));
     let effect = if is_too_many {
-        let account = super::existing(draft)?;
-        match locked_out(draft.ctx, &account) {
+        let account = super::read_existing(draft)?;
+        match with_lockout(draft.ctx, &account) {
             Some(restricted) => {
                 Effect::new(ChangeKind::Updated, Some(account), restricted).because("too many failed logins")
             }
             None => Effect::none(account),
         }
     } else if is_followed {
-        let account = super::existing(draft)?;
+        let account = super::read_existing(draft)?;
         Effect::new(ChangeKind::CredentialsChanged, Some(account.clone()), account)
     } else {
         Effect::none(standing)
@@ -84,7 +81,7 @@ pub(crate) fn record_login<'a, V: View>(
 }
 
 /// The account with a lockout restriction for too many failures. `None` if it cannot be locked.
-fn locked_out(ctx: &Context<'_>, account: &Account) -> Option<Account> {
+fn with_lockout(ctx: &Context<'_>, account: &Account) -> Option<Account> {
     let config = &ctx.realm.config;
     // An account that waits for its purge cannot be used anyway.
     if !matches!(account.state(), AccountState::Active | AccountState::Suspended) {
@@ -98,16 +95,17 @@ fn locked_out(ctx: &Context<'_>, account: &Account) -> Option<Account> {
     let restriction = Restriction {
         code: LOCKED_OUT.into(),
         create_time: ctx.now,
-        // Restrictions expire by the sure time, which may lag. That must not extend a lockout.
+        // Restrictions expire by `Context::sure_time`, which lags while the log clock is
+        // unconfirmed. That lag must not extend a lockout.
         expire_time: Some(
             ctx.now
                 .minus(ctx.doubt.unconfirmed_ms)
                 .plus(config.login_lockout_ms),
         ),
-        actor: HOLDFAST.into(),
+        actor: LOCKOUT_ACTOR.into(),
         case_reference: String::new(),
     };
-    super::restriction::extend(&mut restricted, restriction).then_some(restricted)
+    super::restriction::add_or_extend(&mut restricted, restriction).then_some(restricted)
 }
 
 /// Marks the credentials that a login has used. Refuses the login if one was used up before.
@@ -116,7 +114,7 @@ fn use_credentials<V: View>(
     login: &Login,
     time: Millis,
     activity: &mut LoginActivity,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     if login.password.is_none() && login.used.is_none() {
         return Ok(());
     }
@@ -126,7 +124,7 @@ fn use_credentials<V: View>(
         let credential = credential.ok_or(Refusal::CredentialNotFound)?;
         super::check_etag(draft, credential.revision, used.etag.as_deref())?;
         let value = credential.value.clone();
-        use_up(draft, credential, used.what, time)?;
+        consume_credential(draft, credential, used.what, time)?;
         let is_recent = |last: Millis| time < last.plus(LOGIN_RESOLUTION_MS);
         if credential.value == value && credential.last_use_time.is_some_and(is_recent) {
             continue;
@@ -149,12 +147,12 @@ fn use_credentials<V: View>(
     Ok(())
 }
 
-fn use_up<V: View>(
+fn consume_credential<V: View>(
     draft: &Draft<'_, V>,
     credential: &mut Credential,
     what: Use,
     time: Millis,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     match (&mut credential.value, what) {
         (CredentialValue::PasswordHash(_), Use::Password) => {}
         (
@@ -165,7 +163,7 @@ fn use_up<V: View>(
                 user_verified,
             },
         ) => {
-            use_counter(
+            advance_sign_count(
                 passkey,
                 sign_count,
                 draft.ctx.realm.config.passkey_counter_may_reset,
@@ -180,13 +178,15 @@ fn use_up<V: View>(
                 return Err(Stop::Refused(Refusal::CredentialUsed));
             }
         }
-        (CredentialValue::Totp(totp), Use::Totp { time_step }) => use_step(totp, time_step, draft.ctx.now)?,
+        (CredentialValue::Totp(totp), Use::Totp { time_step }) => {
+            consume_totp_step(totp, time_step, draft.ctx.now)?
+        }
         _ => return Err(Stop::Refused(Refusal::CredentialNotFound)),
     }
     Ok(())
 }
 
-fn use_counter(passkey: &mut Passkey, sign_count: u32, may_reset: bool) -> Result<(), Refusal> {
+fn advance_sign_count(passkey: &mut Passkey, sign_count: u32, may_reset: bool) -> Result<(), Refusal> {
     // An authenticator without a counter always sends 0 (Web Authentication, 6.1.1).
     if sign_count == 0 && (passkey.sign_count == 0 || may_reset) {
         return Ok(());
@@ -198,11 +198,11 @@ fn use_counter(passkey: &mut Passkey, sign_count: u32, may_reset: bool) -> Resul
     Ok(())
 }
 
-fn use_step<E>(totp: &mut Totp, step: u64, now: Millis) -> Result<(), Stop<E>> {
+fn consume_totp_step<E>(totp: &mut Totp, step: u64, now: Millis) -> Result<(), Stop<E>> {
     let period = u64::from(totp.period_seconds);
     let begin_s = step.saturating_mul(period);
-    // All earlier steps would count as used, which would lock the owner out until then. Login
-    // services accept the step after the current one, too.
+    // A time step in the future would mark all earlier steps as used, which would lock the owner
+    // out until then. Login services accept the step after the current one, too.
     if step == 0 || begin_s > now.plus(CLOCK_SKEW_MS_MAX).0 / 1_000 + period {
         let otherwise = "is missing or in the future; send the seconds since 1970 divided by the period";
         let violation = FieldViolation::new("totp.time_step", otherwise);
@@ -215,9 +215,9 @@ fn use_step<E>(totp: &mut Totp, step: u64, now: Millis) -> Result<(), Stop<E>> {
     Ok(())
 }
 
-/// Adds an attempt. A failure counts unless a later success is known. A success ends the count
-/// unless a later failure is known.
-fn record(activity: &mut LoginActivity, succeeded: bool, attempt: LoginAttempt) {
+/// Records a login attempt. A failure counts unless a later success is known. A success resets the
+/// count of failures unless a later failure is known.
+fn record_attempt(activity: &mut LoginActivity, succeeded: bool, attempt: LoginAttempt) {
     let LoginActivity {
         last_success,
         last_failure,
@@ -235,7 +235,7 @@ fn record(activity: &mut LoginActivity, succeeded: bool, attempt: LoginAttempt) 
     }
     let (last, is_newest) = match succeeded {
         true => {
-            let is_kept = ends_count || !follows_closely(&attempt, last_success.as_ref());
+            let is_kept = ends_count || !is_recent_duplicate(&attempt, last_success.as_ref());
             (last_success, after_success && is_kept)
         }
         false => (last_failure, after_failure),
@@ -248,7 +248,7 @@ fn record(activity: &mut LoginActivity, succeeded: bool, attempt: LoginAttempt) 
 /// Whether an attempt uses the same method as the last one, and follows it within a short time.
 /// Then nothing is written, so that frequent logins to one account do not rewrite its row each
 /// time.
-fn follows_closely(attempt: &LoginAttempt, last: Option<&LoginAttempt>) -> bool {
+fn is_recent_duplicate(attempt: &LoginAttempt, last: Option<&LoginAttempt>) -> bool {
     last.is_some_and(|last| {
         last.method == attempt.method && attempt.time < last.time.plus(LOGIN_RESOLUTION_MS)
     })

@@ -5,15 +5,12 @@
 use holdfast_types::{CaseId, LegalHold};
 
 use super::{credentials, restriction};
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult};
 use crate::identifiers::List;
 use crate::{ChangeKind, Reinstatement, View};
 
-pub(super) fn reinstate<V: View>(
-    draft: &mut Draft<'_, V>,
-    later: &Reinstatement,
-) -> Result<Effect, Stop<V::Error>> {
-    let before = super::existing(draft)?;
+pub(super) fn reinstate<V: View>(draft: &mut Draft<'_, V>, later: &Reinstatement) -> OpResult<Effect, V> {
+    let before = super::read_existing(draft)?;
     let mut after = before.clone();
     after.deletion = later.deletion.unwrap_or(before.deletion);
     let holds = &mut after.legal_holds;
@@ -32,7 +29,7 @@ pub(super) fn reinstate<V: View>(
     }
     holds.sort_by(|one, other| one.case_reference.cmp(&other.case_reference));
     for one in &later.restrictions {
-        restriction::extend(&mut after, one.clone());
+        restriction::add_or_extend(&mut after, one.clone());
     }
     let has_revoked = !later.revoked.is_empty();
     if has_revoked {

@@ -11,10 +11,10 @@ use std::fmt;
 use holdfast_markers::reached;
 use holdfast_types::{Account, AccountId, AccountState, Deletion, Merge, Millis, Refusal};
 
-use crate::check::{Check, Wanted};
-use crate::draft::{Draft, Effect, Stop};
+use crate::check::{Check, IdentifierToAdd};
+use crate::draft::{Draft, Effect, OpResult, Stop};
 use crate::limits::{CLOCK_SKEW_MS_MAX, DELETION_GRACE_MS_MAX};
-use crate::operation::create::bring_into_being;
+use crate::operation::create::create_account;
 use crate::{ChangeKind, NewAccount, NewSecrets, Past, View};
 
 pub(crate) fn restore<'a, V: View>(
@@ -22,14 +22,14 @@ pub(crate) fn restore<'a, V: View>(
     skip_existing: bool,
     new: &'a NewAccount,
     past: &Past,
-) -> Result<Effect, Stop<V::Error>> {
+) -> OpResult<Effect, V> {
     let now = draft.ctx.now;
-    let identifiers = draft.check.restored_account(new);
+    let identifiers = draft.check.validate_restored(new);
     // Attribute names are valid from here on, so they can be part of a violation's path.
     draft.check.finish()?;
     check_times(&mut draft.check, now, past);
-    draft.check.restored_holds(&past.legal_holds);
-    draft.check.restored_actors(&past.restriction_actors);
+    draft.check.validate_holds(&past.legal_holds);
+    draft.check.validate_actors(&past.restriction_actors);
     if let Some(deletion) = &past.deletion {
         check_deletion(&mut draft.check, past, deletion);
     }
@@ -43,7 +43,7 @@ pub(crate) fn restore<'a, V: View>(
             _ => Ok(Effect::none(found)),
         };
     }
-    let mut effect = bring_into_being(draft, new, identifiers.clone())?;
+    let mut effect = create_account(draft, new, identifiers.clone())?;
     let account = &mut effect.after;
     account.deletion = past.deletion;
     account.create_time = match (past.create_time, past.deletion) {
@@ -51,7 +51,7 @@ pub(crate) fn restore<'a, V: View>(
         (None, Some(deletion)) => deletion.request_time.min(now),
         (None, None) => now,
     };
-    date_parts(account, &identifiers, past);
+    restore_times(account, &identifiers, past);
     account.legal_holds.clone_from(&past.legal_holds);
     account.merge = past.merged_into.clone().map(|survivor| Merge {
         survivor,
@@ -67,7 +67,7 @@ pub(crate) fn restore<'a, V: View>(
 }
 
 /// Sets the times and actors of identifiers, attributes and restrictions from `past`.
-pub(super) fn date_parts(account: &mut Account, identifiers: &[Wanted<'_>], past: &Past) {
+pub(super) fn restore_times(account: &mut Account, identifiers: &[IdentifierToAdd<'_>], past: &Past) {
     let identifier_times: BTreeMap<Vec<u8>, Millis> = identifiers
         .iter()
         .filter_map(|wanted| {

@@ -6,21 +6,21 @@
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, Millis, Refusal, Restriction};
 
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult, Stop};
 use crate::limits::RESTRICTIONS_MAX;
 use crate::{ChangeKind, DueAction, DueKey, NewRestriction, RestrictionEnd, View, kind};
 
-pub(super) fn add<V: View>(draft: &mut Draft<'_, V>, new: &NewRestriction) -> Result<Effect, Stop<V::Error>> {
-    draft.check.new_restriction(new);
+pub(super) fn add<V: View>(draft: &mut Draft<'_, V>, new: &NewRestriction) -> OpResult<Effect, V> {
+    draft.check.validate_restriction(new);
     draft.check.finish()?;
     let etag = new
         .etag
         .as_deref()
         .filter(|_| !planted!("etag-of-restriction-ignored"));
-    let before = restrictable(draft, etag)?;
+    let before = read_restrictable(draft, etag)?;
     let now = draft.ctx.now;
     let mut after = before.clone();
-    put(
+    upsert(
         &mut after,
         Restriction {
             code: new.code.clone(),
@@ -41,10 +41,10 @@ pub(super) fn remove<V: View>(
     draft: &mut Draft<'_, V>,
     code: &str,
     etag: Option<&str>,
-) -> Result<Effect, Stop<V::Error>> {
-    draft.check.restriction_code(code);
+) -> OpResult<Effect, V> {
+    draft.check.validate_code(code);
     draft.check.finish()?;
-    let before = restrictable(draft, etag)?;
+    let before = read_restrictable(draft, etag)?;
     let mut after = before.clone();
     after.restrictions.retain(|restriction| restriction.code != code);
     if after.restrictions.len() == before.restrictions.len() {
@@ -56,18 +56,18 @@ pub(super) fn remove<V: View>(
 /// The account to restrict. A pending deletion is no obstacle if the caller sends the etag, and so
 /// knows of it. The caller can then restrict the account before undeleting it, so that it is never
 /// active in between.
-fn restrictable<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> Result<Account, Stop<V::Error>> {
+fn read_restrictable<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> OpResult<Account, V> {
     if etag.is_none() {
-        return super::changeable(draft, None);
+        return super::read_changeable(draft, None);
     }
-    let account = super::existing(draft)?;
+    let account = super::read_existing(draft)?;
     super::check_etag(draft, account.revision, etag)?;
     Ok(account)
 }
 
-pub(super) fn end<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result<Effect, Stop<V::Error>> {
+pub(super) fn remove_expired<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> OpResult<Effect, V> {
     draft.check.finish()?;
-    let before = super::existing(draft)?;
+    let before = super::read_existing(draft)?;
     let due = DueKey {
         deadline,
         subject: before.id.clone(),
@@ -80,7 +80,7 @@ pub(super) fn end<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result
         }));
     }
     let mut after = before.clone();
-    let stands = |restriction: &Restriction| restriction.stands_at(sure_time);
+    let stands = |restriction: &Restriction| restriction.is_in_force(sure_time);
     after.restrictions.retain(stands);
     reached!("account.restriction-ended");
     Ok(Effect::new(ChangeKind::Updated, Some(before), after))
@@ -88,7 +88,7 @@ pub(super) fn end<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result
 
 /// Adds a restriction. If the account already has a restriction with this code, replaces its terms
 /// and keeps its creation time.
-fn put(account: &mut Account, new: Restriction) {
+fn upsert(account: &mut Account, new: Restriction) {
     let restrictions = &mut account.restrictions;
     match restrictions.iter_mut().find(|old| old.code == new.code) {
         Some(old) => {
@@ -106,7 +106,7 @@ fn put(account: &mut Account, new: Restriction) {
 
 /// Adds a restriction, unless the account has one with this code that lasts at least as long.
 /// Returns whether it did. Only a caller that names a restriction may shorten it.
-pub(super) fn extend(account: &mut Account, new: Restriction) -> bool {
+pub(super) fn add_or_extend(account: &mut Account, new: Restriction) -> bool {
     // A restriction without an expiry outlasts all others.
     let end = |one: &Restriction| one.expire_time.unwrap_or(Millis(u64::MAX));
     let mut stands = account.restrictions.iter();
@@ -114,6 +114,6 @@ pub(super) fn extend(account: &mut Account, new: Restriction) -> bool {
     if is_covered && !planted!("restriction-shortened") {
         return false;
     }
-    put(account, new);
+    upsert(account, new);
     true
 }

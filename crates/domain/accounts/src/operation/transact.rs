@@ -3,7 +3,7 @@
 //! A condition that fails is a refusal, and so is recorded. Unlike the etag of an account, it could
 //! hold later: an absent item can be created, and an existing one can expire.
 //!
-//! Each account in the transaction is a [`Party`]. All parties complete a stage before any starts
+//! Each account in the transaction is a [`Participant`]. All parties complete a stage before any starts
 //! the next, and their rows are written in one plan.
 
 mod sessions;
@@ -13,7 +13,7 @@ use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, AccountId, AccountState, FieldViolation, ItemObstacle, Refusal, Rejection};
 
 use self::steps::Progress;
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult, Stop};
 use crate::evaluate::check_limits;
 use crate::items::require_usable;
 use crate::{
@@ -23,25 +23,26 @@ use crate::{
 /// The maximum bytes that one transaction may replace or delete under a legal hold. The copies are
 /// part of its log entry, which delays all other writes.
 const HELD_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// The maximum bytes that one transaction may rewrite, for the same reason: values that it takes or
-/// whose expiry it changes, and the records of the accounts that its parts update.
+/// The maximum bytes that one transaction may rewrite, because a large log entry delays all other
+/// writes. It counts values that it takes or whose expiry it changes, and the records of the
+/// accounts that its parts update.
 const REWRITTEN_BYTES_MAX: usize = 1024 * 1024;
 
 pub(crate) fn transact<'a, V: View>(
     draft: &mut Draft<'a, V>,
     transaction: &'a Transaction,
-) -> Result<Effect, Stop<V::Error>> {
+) -> OpResult<Effect, V> {
     let identifiers = draft
         .check
-        .transaction(transaction, draft.request.account.is_realm());
+        .validate_transaction(transaction, draft.request.account.is_realm());
     draft.check.finish()?;
-    let (parties, mut progress) = (parties(draft, transaction)?, Progress::default());
+    let (parties, mut progress) = (participants(draft, transaction)?, Progress::default());
     // Read all rows before anything can be refused, so that disk reads are batched.
-    each(&parties, |party| party.read(draft))?;
-    each(&parties, |party| party.check(draft))?;
+    run_stage(&parties, |party| party.read_rows(draft))?;
+    run_stage(&parties, |party| party.check(draft))?;
     // Deletes and takes come first, so that a unique key can go from one account to another.
     for deletes in [true, false] {
-        each(&parties, |party| party.act(draft, deletes, &mut progress))?;
+        run_stage(&parties, |party| party.run_steps(draft, deletes, &mut progress))?;
     }
     for key in std::mem::take(&mut progress.logins) {
         draft.make_room_for(&key)?;
@@ -49,14 +50,14 @@ pub(crate) fn transact<'a, V: View>(
     super::at_most(HELD_BYTES_MAX, "held_bytes", draft.held_item_bytes() as usize)?;
     // Limits are checked after all steps, so that a transaction may add one item and delete
     // another.
-    each(&parties, |party| {
+    run_stage(&parties, |party| {
         Ok(party
             .steps()
             .try_for_each(|(_, step, key)| steps::check_limits(draft, step, key))?)
     })?;
     if !transaction.parts.is_empty() {
         reached!("items.transaction-with-parts");
-        each(&parties, |party| party.update(draft, &mut progress))?;
+        run_stage(&parties, |party| party.update(draft, &mut progress))?;
     }
     super::at_most(
         REWRITTEN_BYTES_MAX,
@@ -75,21 +76,21 @@ pub(crate) fn transact<'a, V: View>(
     // Create the account last, so that an invalid invitation does not reveal which identifiers are
     // in use.
     let effect = if let Some((party, new)) = creation {
-        super::create(draft, new).map_err(|stop| party.named_in(stop))?
+        super::create(draft, new).map_err(|stop| party.tag_refusal(stop))?
     } else if transaction.changes_account() {
-        let before = super::changeable(draft, None)?;
+        let before = super::read_changeable(draft, None)?;
         let mut after = before.clone();
         let mut kind = ChangeKind::Updated;
         if let Some(update) = &transaction.update {
             super::update::apply(draft, update, &mut after);
         }
         if let Some(changes) = identifiers {
-            after.identifiers = super::change_identifiers::changed(draft, changes, &before)?;
+            after.identifiers = super::change_identifiers::apply_changes(draft, changes, &before)?;
             kind = ChangeKind::IdentifiersChanged;
         }
         Effect::new(kind, Some(before), after)
     } else {
-        Effect::none(parties[0].standing(draft)?.clone())
+        Effect::none(parties[0].account_header(draft)?.clone())
     };
     Ok(Effect {
         items: Some(progress.done),
@@ -98,39 +99,39 @@ pub(crate) fn transact<'a, V: View>(
 }
 
 /// The accounts of a transaction, at least one.
-fn parties<'t, V: View>(
+fn participants<'t, V: View>(
     draft: &mut Draft<'_, V>,
     transaction: &'t Transaction,
-) -> Result<Vec<Party<'t>>, Stop<V::Error>> {
+) -> OpResult<Vec<Participant<'t>>, V> {
     if transaction.parts.is_empty() {
         let id = match transaction.steps.first().filter(|_| transaction.by_key) {
-            Some(step) => owner(draft, step)?,
+            Some(step) => find_owner(draft, step)?,
             None => draft.request.account.clone(),
         };
-        return Ok(vec![Party::new(None, id, transaction)]);
+        return Ok(vec![Participant::new(None, id, transaction)]);
     }
-    let mut parties: Vec<Party<'_>> = Vec::with_capacity(transaction.parts.len());
+    let mut parties: Vec<Participant<'_>> = Vec::with_capacity(transaction.parts.len());
     for (at, part) in (0..).zip(&transaction.parts) {
         // Only the stored ids show that two spellings of a UUID are one account.
-        let id = draft.stored(part.account.as_ref().unwrap_or(&draft.request.account))?;
+        let id = draft.stored_id(part.account.as_ref().unwrap_or(&draft.request.account))?;
         if let Some(first) = parties.iter().position(|party| party.id == id) {
             let why = format!("is the account of parts[{first}]; give each account one part");
             let violation = FieldViolation::new(format!("parts[{at}].name"), why);
             return Err(Rejection::Invalid(vec![violation]).into());
         }
-        parties.push(Party::new(Some(at), id, &part.transaction));
+        parties.push(Participant::new(Some(at), id, &part.transaction));
     }
     Ok(parties)
 }
 
 /// The owner of an item whose name has no account: the realm, or the account with its unique key.
-fn owner<V: View>(draft: &mut Draft<'_, V>, step: &ItemStep) -> Result<AccountId, Stop<V::Error>> {
+fn find_owner<V: View>(draft: &mut Draft<'_, V>, step: &ItemStep) -> OpResult<AccountId, V> {
     let rules = draft.ctx.realm.config.collections.get(&step.place.collection);
     if rules.is_some_and(|rules| rules.of_realm.is_some()) {
         return Ok(AccountId::realm());
     }
     if let Some(owner) = draft.key_owner(&step.place)? {
-        draft.require_items_at_rest(&owner)?;
+        draft.require_not_moving(&owner)?;
         let is_visible = !draft.inventory(&owner).is_set_aside
             && draft.item(&ItemKey::new(&owner, &step.place))?.is_some();
         // A delete also applies to hidden keys, because an undone merge or a clock correction would
@@ -143,19 +144,19 @@ fn owner<V: View>(draft: &mut Draft<'_, V>, step: &ItemStep) -> Result<AccountId
     Err(Refusal::Item { index, obstacle }.into())
 }
 
-/// Runs one stage for all parties. A refusal names its part.
-fn each<E>(
-    parties: &[Party<'_>],
-    mut stage: impl FnMut(&Party<'_>) -> Result<(), Stop<E>>,
+/// Runs one stage for all participants. A refusal names its part of the transaction.
+fn run_stage<E>(
+    parties: &[Participant<'_>],
+    mut stage: impl FnMut(&Participant<'_>) -> Result<(), Stop<E>>,
 ) -> Result<(), Stop<E>> {
     parties
         .iter()
-        .try_for_each(|party| stage(party).map_err(|stop| party.named_in(stop)))
+        .try_for_each(|party| stage(party).map_err(|stop| party.tag_refusal(stop)))
 }
 
 /// One account, and what a transaction does in it.
-struct Party<'t> {
-    /// Its position, if the transaction has parts.
+struct Participant<'t> {
+    /// The position of this account's part, if the transaction has parts.
     part: Option<u32>,
     /// The account's id in its stored spelling.
     id: AccountId,
@@ -164,14 +165,14 @@ struct Party<'t> {
     keys: Vec<ItemKey>,
 }
 
-impl<'t> Party<'t> {
+impl<'t> Participant<'t> {
     fn new(part: Option<u32>, id: AccountId, transaction: &'t Transaction) -> Self {
         let keys = transaction
             .steps
             .iter()
             .map(|step| ItemKey::new(&id, &step.place))
             .collect();
-        Party {
+        Participant {
             part,
             id,
             transaction,
@@ -180,7 +181,7 @@ impl<'t> Party<'t> {
     }
 
     /// Adds this part's position to a refusal.
-    fn named_in<E>(&self, stop: Stop<E>) -> Stop<E> {
+    fn tag_refusal<E>(&self, stop: Stop<E>) -> Stop<E> {
         match (stop, self.part) {
             (Stop::Refused(refusal), Some(part)) => {
                 let refusal = Box::new(refusal);
@@ -195,7 +196,7 @@ impl<'t> Party<'t> {
         steps.map(|((index, step), key)| (index, step, key))
     }
 
-    fn read<V: View>(&self, draft: &mut Draft<'_, V>) -> Result<(), Stop<V::Error>> {
+    fn read_rows<V: View>(&self, draft: &mut Draft<'_, V>) -> OpResult<(), V> {
         for key in self.keys.iter().filter(|key| !key.place.key.is_empty()) {
             draft.item_row(key)?;
         }
@@ -203,18 +204,18 @@ impl<'t> Party<'t> {
     }
 
     /// The account before the transaction, perhaps without its personal data.
-    fn standing<'d, V: View>(&self, draft: &'d mut Draft<'_, V>) -> Result<&'d Account, Stop<V::Error>> {
+    fn account_header<'d, V: View>(&self, draft: &'d mut Draft<'_, V>) -> OpResult<&'d Account, V> {
         Ok(draft.open_items(&self.id)?.ok_or(Refusal::AccountNotFound)?)
     }
 
     /// Checks the account's state, its etag and the conditions.
-    fn check<V: View>(&self, draft: &mut Draft<'_, V>) -> Result<(), Stop<V::Error>> {
+    fn check<V: View>(&self, draft: &mut Draft<'_, V>) -> OpResult<(), V> {
         if self.transaction.create.is_some() {
             return draft
                 .open_items(&self.id)?
                 .map_or(Ok(()), |_| Err(Refusal::AccountExists.into()));
         }
-        let (standing, transaction) = (self.standing(draft)?, self.transaction);
+        let (standing, transaction) = (self.account_header(draft)?, self.transaction);
         let state = standing.state();
         // A merged account is accepted only when deleting a key that the merge has set aside.
         if !(transaction.by_key && state == AccountState::Merged) {
@@ -239,10 +240,10 @@ impl<'t> Party<'t> {
             super::require_changeable(standing)?;
         }
         let current = standing.revision;
-        draft.require_items_at_rest(&self.id)?;
+        draft.require_not_moving(&self.id)?;
         match super::check_etag(draft, current, transaction.etag.as_deref()) {
-            // Only a refusal can name its part, so use one instead of a rejection. Callers see the
-            // same error.
+            // Only a refusal can name its part, so use a refusal instead of a rejection. Callers
+            // see the same error.
             Err(_) if self.part.is_some() => return Err(Refusal::EtagAhead { current }.into()),
             checked => checked?,
         }
@@ -256,7 +257,7 @@ impl<'t> Party<'t> {
                     }
                     _ => draft.item(key)?,
                 };
-                steps::require(&step.condition, item.as_ref())
+                steps::check_condition(&step.condition, item.as_ref())
                     .map_err(|obstacle| Refusal::Item { index, obstacle })?;
             }
         }
@@ -264,39 +265,35 @@ impl<'t> Party<'t> {
     }
 
     /// Runs the deletes and takes if `deletes` is set, otherwise all other steps.
-    fn act<V: View>(
+    fn run_steps<V: View>(
         &self,
         draft: &mut Draft<'_, V>,
         deletes: bool,
         progress: &mut Progress,
-    ) -> Result<(), Stop<V::Error>> {
+    ) -> OpResult<(), V> {
         for step @ (_, ItemStep { action, .. }, key) in self.steps() {
             if matches!(action, ItemAction::Delete | ItemAction::Take) != deletes {
                 continue;
             }
-            let session = sessions::admit(draft, step, progress)?;
+            let session = sessions::authorize_write(draft, step, progress)?;
             if planted!("half-a-transfer") && self.part == Some(1) && matches!(action, ItemAction::Add { .. })
             {
                 let before = draft.item(key)?;
-                steps::act(draft, step, session, progress)?;
+                steps::run_step(draft, step, session, progress)?;
                 draft.replace_item(key, before)?;
             } else {
-                steps::act(draft, step, session, progress)?;
+                steps::run_step(draft, step, session, progress)?;
             }
         }
         Ok(())
     }
 
     /// Changes the fields of a part's account, and records the part's result.
-    fn update<V: View>(
-        &self,
-        draft: &mut Draft<'_, V>,
-        progress: &mut Progress,
-    ) -> Result<(), Stop<V::Error>> {
+    fn update<V: View>(&self, draft: &mut Draft<'_, V>, progress: &mut Progress) -> OpResult<(), V> {
         // At this point, an account is absent only if the transaction creates it.
         let mut revision = draft.open_items(&self.id)?.map_or(1, |account| account.revision);
         if let Some(update) = &self.transaction.update {
-            let before = draft.account_named(&self.id)?.ok_or(Refusal::AccountNotFound)?;
+            let before = draft.account_by_id(&self.id)?.ok_or(Refusal::AccountNotFound)?;
             let mut after = before.clone();
             super::update::apply(draft, update, &mut after);
             check_limits(Some(&before), &after, draft.record_bytes_max())?;

@@ -3,15 +3,12 @@
 use holdfast_markers::reached;
 use holdfast_types::{Account, Millis, Refusal};
 
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult};
 use crate::{ChangeKind, View};
 
-pub(crate) fn undelete<V: View>(
-    draft: &mut Draft<'_, V>,
-    etag: Option<&str>,
-) -> Result<Effect, Stop<V::Error>> {
+pub(crate) fn undelete<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> OpResult<Effect, V> {
     draft.check.finish()?;
-    let before = super::existing(draft)?;
+    let before = super::read_existing(draft)?;
     require_undeletable(&before, draft.ctx.sure_time())?;
     super::check_etag(draft, before.revision, etag)?;
     let mut after = before.clone();
@@ -19,8 +16,7 @@ pub(crate) fn undelete<V: View>(
     Ok(Effect::new(ChangeKind::Undeleted, Some(before), after))
 }
 
-/// Once the purge is due, it may happen at any moment. So a deletion can be undone only before
-/// then.
+/// Once the purge is due, it may happen at any time. So a deletion can be undone only before then.
 pub(super) fn require_undeletable(account: &Account, sure_time: Millis) -> Result<(), Refusal> {
     match account.deletion {
         Some(deletion) if sure_time < deletion.purge_time => return Ok(()),

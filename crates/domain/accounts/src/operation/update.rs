@@ -2,13 +2,13 @@
 
 use holdfast_types::Account;
 
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult};
 use crate::{ChangeKind, Update, View};
 
-pub(crate) fn update<V: View>(draft: &mut Draft<'_, V>, update: &Update) -> Result<Effect, Stop<V::Error>> {
-    draft.check.update(update);
+pub(crate) fn update<V: View>(draft: &mut Draft<'_, V>, update: &Update) -> OpResult<Effect, V> {
+    draft.check.validate_update(update);
     draft.check.finish()?;
-    let before = super::changeable(draft, update.etag.as_deref())?;
+    let before = super::read_changeable(draft, update.etag.as_deref())?;
     let mut after = before.clone();
     apply(draft, update, &mut after);
     Ok(Effect::new(ChangeKind::Updated, Some(before), after))
@@ -31,12 +31,12 @@ pub(super) fn apply<V: View>(draft: &Draft<'_, V>, update: &Update, after: &mut 
     }
     if let Some(codes) = &update.restrictions {
         let terms = &update.restriction_terms;
-        after.restrictions = super::restrictions(draft, codes, terms, &after.restrictions);
+        after.restrictions = super::build_restrictions(draft, codes, terms, &after.restrictions);
     }
     for name in &update.remove_attributes {
         after.attributes.remove(name);
     }
     after
         .attributes
-        .extend(super::attributes(&update.set_attributes, now));
+        .extend(super::build_attributes(&update.set_attributes, now));
 }

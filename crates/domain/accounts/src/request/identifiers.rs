@@ -38,7 +38,7 @@ pub struct NewVerificationCode {
 pub struct Redemption {
     /// The code.
     pub code: Secret<String>,
-    /// The purpose that it must have.
+    /// The purpose that the code must have.
     pub purpose: CodePurpose,
     /// The hash of a new password, with the id that it gets if the account has no password yet.
     pub password: Option<(CredentialId, Secret<String>)>,

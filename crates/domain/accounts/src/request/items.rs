@@ -19,14 +19,14 @@ pub struct Transaction {
     pub create: Option<Box<NewAccount>>,
     /// The change of the account's fields. Its etag is ignored.
     pub update: Option<Box<Update>>,
-    /// The change of its identifiers. Its etag is ignored.
+    /// The change of the account's identifiers. Its etag is ignored.
     pub identifiers: Option<ChangeIdentifiers>,
     /// The steps. All their conditions are checked before the first action.
     pub steps: Vec<ItemStep>,
     /// Whether the single step names no account: its item belongs to the realm, or has a unique
     /// key.
     pub by_key: bool,
-    /// The accounts of a transaction that names several. Its other fields are empty then.
+    /// The per-account parts of a multi-account transaction. The other fields are empty then.
     pub parts: Vec<Part>,
 }
 
@@ -45,19 +45,19 @@ impl Transaction {
         self.update.is_some() || self.identifiers.is_some() || self.create.is_some()
     }
 
-    /// Whether one of its parts creates an account.
+    /// Whether one of the transaction's parts creates an account.
     pub fn creates(&self) -> bool {
         self.parts.iter().any(|part| part.transaction.create.is_some())
     }
 
-    /// Whether it may store new data.
+    /// Whether the transaction may store new data.
     pub fn adds_data(&self) -> bool {
         self.changes_account()
             || self.steps.iter().any(ItemStep::writes)
             || self.parts.iter().any(|part| part.transaction.adds_data())
     }
 
-    /// Its own steps and those of its parts.
+    /// The transaction's own steps and those of its parts.
     pub fn all_steps(&self) -> impl Iterator<Item = &ItemStep> {
         self.steps
             .iter()
@@ -79,7 +79,7 @@ pub struct ItemStep {
 }
 
 impl ItemStep {
-    /// Whether it may store an item.
+    /// Whether the step may store an item.
     pub fn writes(&self) -> bool {
         matches!(
             self.action,
@@ -103,7 +103,7 @@ impl ItemStep {
         }
     }
 
-    /// The path of the field that has this value.
+    /// The path of the request field that has the item's value.
     pub fn value_field(&self) -> String {
         let field = if matches!(self.value(), Some(ItemValue::Json(_))) {
             "json"
@@ -122,9 +122,9 @@ impl ItemStep {
 pub enum StepPath {
     /// The step is the whole request.
     Alone,
-    /// At this position of `conditions`.
+    /// The step is at this position of `conditions`.
     Condition(usize),
-    /// At this position of `writes`.
+    /// The step is at this position of `writes`.
     Write(usize),
     /// The step is the `session` of a login.
     Session,
@@ -176,13 +176,13 @@ pub enum ItemAction {
     Put {
         /// The value.
         value: ItemValue,
-        /// When it expires.
+        /// When the item expires.
         expiry: Expiry,
         /// The item's update time, if it is restored from an export.
         restored: Option<Millis>,
         /// The account's session stamp, which is needed to create a session.
         stamp: Option<SessionStamp>,
-        /// Whether to treat the session as a login's, although the request is not a login.
+        /// Whether to treat the session as created by a login, although the request is not a login.
         is_login: bool,
     },
     /// Updates an existing item. Omitted fields are unchanged.
@@ -198,20 +198,20 @@ pub enum ItemAction {
     Take,
     /// Adds to the item's value as a counter.
     Add {
-        /// What is added.
+        /// The amount to add.
         delta: i64,
         /// The allowed range of the result. `None`: unbounded.
         bounds: Option<RangeInclusive<i64>>,
-        /// When it expires, if it is new.
+        /// When the counter expires, if this step creates it.
         expiry: Expiry,
     },
-    /// All items of its collection are deleted.
+    /// Deletes all items of the collection.
     Clear,
     /// An action that applies only to sessions.
     Session(SessionAction),
 }
 
-/// What happens to a session. Each is the only step of its transaction.
+/// What happens to a session. Each action is the only step of its transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SessionAction {
     /// Extends the session, which was in use at this time.
@@ -226,7 +226,7 @@ pub enum SessionAction {
     /// The session with this ID ends. The leader finds its key with a scan, because the rules read
     /// only single rows.
     End {
-        /// `None`: the caller's text is not a valid ID.
+        /// The session's ID. `None`: the caller's text is not a valid ID.
         id: Option<SessionId>,
         /// The key that the scan has found.
         key: Option<String>,
@@ -235,7 +235,8 @@ pub enum SessionAction {
     },
 }
 
-// These matches have no catch-all, so that a new action must state its rights and its feature.
+// The matches in these methods have no catch-all, so that a new action must state its rights and
+// its feature.
 impl ItemAction {
     /// Whether the caller must have the right to read the collection.
     pub fn needs_read_right(&self) -> bool {
@@ -261,8 +262,8 @@ impl ItemAction {
         }
     }
 
-    /// What all members must support before a step at `path` with this action is proposed.
-    /// `by_key` is [`Transaction::by_key`].
+    /// The feature that all members must support before a step at `path` with this action is
+    /// proposed. `by_key` is [`Transaction::by_key`].
     pub fn feature(&self, path: StepPath, by_key: bool) -> Feature {
         let is_alone = path == StepPath::Alone;
         match self {

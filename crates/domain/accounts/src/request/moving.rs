@@ -1,4 +1,4 @@
-//! The requests that migrate whole accounts from another database.
+//! The requests of a live migration from another database.
 
 use holdfast_types::{Consents, LoginActivity, Millis, Secret};
 
@@ -9,7 +9,7 @@ use super::{NewAccount, Past};
 pub struct Mirroring {
     /// The generation that the realm's mirror must have. `None`: only compare.
     pub generation: Option<u64>,
-    /// What the source has.
+    /// The account's row in the source database.
     pub row: SourceRow,
 }
 
@@ -18,7 +18,7 @@ pub struct Mirroring {
 pub enum SourceRow {
     /// The account exists. Only the times in its `Past` are used.
     Present(Box<(NewAccount, Past)>),
-    /// No such user.
+    /// The source has no such user.
     Absent,
     /// A row that cannot be imported.
     Unreadable,
@@ -37,13 +37,13 @@ pub struct NewSecrets {
     pub key_seed: Option<Secret<[u8; 32]>>,
 }
 
-/// The times of a credential, as far as they are known.
+/// The times of an imported credential, as far as they are known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CredentialTimes {
-    /// When it was added.
+    /// When the credential was added.
     pub create: Option<Millis>,
-    /// When it was last replaced.
+    /// When the credential was last replaced.
     pub update: Option<Millis>,
-    /// When a login last used it.
+    /// When a login last used the credential.
     pub last_use: Option<Millis>,
 }

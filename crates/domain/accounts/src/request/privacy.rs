@@ -9,7 +9,7 @@ use holdfast_types::{
 /// A change that protects a person's data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Privacy {
-    /// Records a decision of the person.
+    /// Records a grant or withdrawal of consent.
     Consent(NewConsent),
     /// Applies the realm's rules for retention. Holdfast sends this without a request id.
     Retain,
@@ -44,15 +44,15 @@ pub struct Reinstatement {
 /// The data of an account that can no longer be decrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lost {
-    /// Its credentials.
+    /// The account's credentials.
     Credentials,
-    /// Its consent decisions and purpose keys.
+    /// The account's consent decisions and purpose keys.
     Consents,
-    /// Its items. Only the inventory changes, so the caller deletes their rows.
+    /// The account's items. Only the inventory changes, so the caller deletes their rows.
     Items,
 }
 
-/// A decision to record.
+/// A consent decision to record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewConsent {
     /// The purpose.

@@ -19,9 +19,9 @@ use holdfast_accounts::testing::invented_hash;
 use holdfast_accounts::*;
 use holdfast_types::*;
 
-use super::{START, World, duration, new_account};
+use super::{START, ScriptRunner, new_account, parse_duration};
 
-impl World {
+impl ScriptRunner {
     pub(super) fn credential_operation(
         &self,
         command: &str,
@@ -33,8 +33,8 @@ impl World {
             "add-credential" => Operation::AddCredential {
                 id: CredentialId::of_request(request?),
                 new: NewCredential {
-                    display_name: option(content, "name").unwrap_or_default().into(),
-                    value: value(content).unwrap(),
+                    display_name: option_value(content, "name").unwrap_or_default().into(),
+                    value: parse_credential(content).unwrap(),
                 },
                 etag: None,
                 kept_session: None,
@@ -43,8 +43,8 @@ impl World {
             "replace-credential" => Operation::ReplaceCredential(ReplaceCredential {
                 id: self.credential_id(content[0]),
                 etag,
-                display_name: option(content, "name").unwrap_or_default().into(),
-                value: value(&content[1..]),
+                display_name: option_value(content, "name").unwrap_or_default().into(),
+                value: parse_credential(&content[1..]),
                 kept_session: None,
                 same_password: false,
             }),
@@ -76,16 +76,16 @@ impl World {
             ("with", &|_| Use::Password),
         ];
         let used = uses.iter().find_map(|(kind, what)| {
-            let (credential, number) = option(words, kind)?.split_once(':').unwrap();
+            let (credential, number) = option_value(words, kind)?.split_once(':').unwrap();
             Some(UsedCredential {
                 id: self.credential_id(credential),
                 etag: etag.clone(),
                 what: what(number.parse().unwrap()),
             })
         });
-        let time = option(words, "time").map(|time| match time.split_at(1) {
-            ("-", ago) => self.wall.minus(duration(ago)),
-            (_, ahead) => self.wall.plus(duration(ahead)),
+        let time = option_value(words, "time").map(|time| match time.split_at(1) {
+            ("-", ago) => self.wall.minus(parse_duration(ago)),
+            (_, ahead) => self.wall.plus(parse_duration(ahead)),
         });
         Login {
             succeeded: words[0] == "success",
@@ -102,12 +102,16 @@ impl World {
             .get::<kind::Credentials>(&AccountId::new(id).unwrap())
             .unwrap()
         {
-            Some(row) => row.value.iter().map(|one| self.credential(one)).collect(),
+            Some(row) => row
+                .value
+                .iter()
+                .map(|one| self.describe_credential(one))
+                .collect(),
             None => vec!["none".into()],
         }
     }
 
-    fn credential(&self, credential: &Credential) -> String {
+    fn describe_credential(&self, credential: &Credential) -> String {
         // The last byte counts the credentials of one import.
         let added = |request: &RequestId| request.as_bytes()[..15] == credential.id.as_bytes()[..15];
         let (name, _) = self.requests.iter().find(|(_, request)| added(request)).unwrap();
@@ -183,7 +187,7 @@ pub(super) fn imported_account(content: &[&str], request: Option<RequestId>) -> 
     let (credentials, rest): (Vec<&str>, Vec<&str>) = content
         .iter()
         .copied()
-        .partition(|word| value(&[*word]).is_some());
+        .partition(|word| parse_credential(&[*word]).is_some());
     let imported = |(at, word): (usize, &&str)| {
         let mut id = *request.unwrap().as_bytes();
         id[15] = id[15].wrapping_add(at as u8);
@@ -191,7 +195,7 @@ pub(super) fn imported_account(content: &[&str], request: Option<RequestId>) -> 
             id: CredentialId::from_bytes(id),
             new: NewCredential {
                 display_name: String::new(),
-                value: value(&[*word]).unwrap(),
+                value: parse_credential(&[*word]).unwrap(),
             },
         }
     };
@@ -202,19 +206,19 @@ pub(super) fn imported_account(content: &[&str], request: Option<RequestId>) -> 
 }
 
 /// The value in `name=value`.
-pub(super) fn option<'w>(words: &[&'w str], name: &str) -> Option<&'w str> {
+pub(super) fn option_value<'w>(words: &[&'w str], name: &str) -> Option<&'w str> {
     words
         .iter()
         .find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
 }
 
-fn value(words: &[&str]) -> Option<CredentialValue> {
-    let invented = option(words, "password").map(invented_hash);
-    if let Some(hash) = invented.or_else(|| option(words, "hash").map(str::to_owned)) {
+fn parse_credential(words: &[&str]) -> Option<CredentialValue> {
+    let invented = option_value(words, "password").map(invented_hash);
+    if let Some(hash) = invented.or_else(|| option_value(words, "hash").map(str::to_owned)) {
         return Some(CredentialValue::PasswordHash(Secret(hash)));
     }
-    if let Some(key) = option(words, "passkey") {
-        let count = option(words, "count").map_or(0, |count| count.parse().unwrap());
+    if let Some(key) = option_value(words, "passkey") {
+        let count = option_value(words, "count").map_or(0, |count| count.parse().unwrap());
         return Some(CredentialValue::Passkey(Passkey {
             raw_id: key.into(),
             public_key: vec![0xa5],
@@ -223,21 +227,21 @@ fn value(words: &[&str]) -> Option<CredentialValue> {
             details: Box::default(),
         }));
     }
-    if let Some(secret) = option(words, "totp") {
+    if let Some(secret) = option_value(words, "totp") {
         return Some(CredentialValue::Totp(Totp {
             secret: Secret(secret.into()),
             algorithm: TotpAlgorithm::Sha1,
             digits: 6,
-            period_seconds: option(words, "period").map_or(30, |period| period.parse().unwrap()),
+            period_seconds: option_value(words, "period").map_or(30, |period| period.parse().unwrap()),
             used_until_s: 0,
         }));
     }
-    let lists = option(words, "codes")?.split('+');
+    let lists = option_value(words, "codes")?.split('+');
     let codes = lists.flat_map(|count| 0..count.parse::<u32>().unwrap());
     let code = |number: u32| RecoveryCode {
         hash: Secret(invented_hash(&format!(
             "{}{number}",
-            option(words, "set").unwrap_or_default()
+            option_value(words, "set").unwrap_or_default()
         ))),
         use_time: None,
     };

@@ -11,10 +11,10 @@
 use holdfast_accounts::*;
 use holdfast_types::*;
 
-use super::credentials::option;
-use super::{World, duration, reference};
+use super::credentials::option_value;
+use super::{ScriptRunner, parse_duration, parse_reference};
 
-impl World {
+impl ScriptRunner {
     pub(super) fn identifier_operation(
         &self,
         command: &str,
@@ -22,7 +22,7 @@ impl World {
         content: &[&str],
         request: Option<RequestId>,
     ) -> Option<Operation> {
-        let purpose = match option(content, "for") {
+        let purpose = match option_value(content, "for") {
             None => CodePurpose::Verify,
             Some("log-in") => CodePurpose::LogIn,
             Some("set-password") => CodePurpose::SetPassword,
@@ -31,19 +31,19 @@ impl World {
             Some(other) => panic!("no purpose: {other}"),
         };
         let operation = match command {
-            "release" => IdentifierOperation::Release(reference(content[0])),
+            "release" => IdentifierOperation::Release(parse_reference(content[0])),
             "create-code" => IdentifierOperation::CreateCode(NewVerificationCode {
                 seed: Secret(request?),
-                identifier: reference(content[0]),
-                method: option(content, "method").unwrap_or("link").into(),
-                lifetime_ms: duration(option(content, "ttl").unwrap()),
+                identifier: parse_reference(content[0]),
+                method: option_value(content, "method").unwrap_or("link").into(),
+                lifetime_ms: parse_duration(option_value(content, "ttl").unwrap()),
                 purpose,
-                replaced: option(content, "replaces").map(reference),
+                replaced: option_value(content, "replaces").map(parse_reference),
             }),
             "redeem-code" => IdentifierOperation::RedeemCode(Redemption {
                 code: self.code(account, content[0]),
                 purpose,
-                password: option(content, "password")
+                password: option_value(content, "password")
                     .zip(request)
                     .map(|(password, request)| {
                         (
@@ -66,7 +66,7 @@ impl World {
     }
 
     pub(super) fn check(&self, word: &str) -> Vec<String> {
-        let typed = reference(word);
+        let typed = parse_reference(word);
         let named = normalize::recognize(&typed, &self.realm.config).unwrap();
         let found = availability(&self.view, &typed, &named, &self.realm, self.view.log_clock());
         vec![match found.unwrap() {

@@ -10,9 +10,9 @@
 use holdfast_accounts::*;
 use holdfast_types::*;
 
-use super::{World, duration};
+use super::{ScriptRunner, parse_duration};
 
-impl World {
+impl ScriptRunner {
     pub(super) fn lifecycle_operation(
         &self,
         command: &str,
@@ -27,10 +27,10 @@ impl World {
         let case_reference = option("case").unwrap_or_default();
         Some(Operation::Lifecycle(match command {
             "restrict" => {
-                let lasts = option("for").map(|time| RestrictionEnd::After(duration(&time)));
+                let lasts = option("for").map(|time| RestrictionEnd::After(parse_duration(&time)));
                 let until = option("until").map(|time| match time.split_at(1) {
-                    ("-", ago) => RestrictionEnd::At(self.wall.minus(duration(ago))),
-                    (_, ahead) => RestrictionEnd::At(self.wall.plus(duration(ahead))),
+                    ("-", ago) => RestrictionEnd::At(self.wall.minus(parse_duration(ago))),
+                    (_, ahead) => RestrictionEnd::At(self.wall.plus(parse_duration(ahead))),
                 });
                 Lifecycle::AddRestriction(NewRestriction {
                     code: content[0].into(),

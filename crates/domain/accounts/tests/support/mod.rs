@@ -31,7 +31,7 @@ use holdfast_accounts::testing::MemoryView;
 use holdfast_accounts::*;
 use holdfast_types::*;
 
-pub(crate) struct World {
+pub(crate) struct ScriptRunner {
     realm: Realm,
     view: MemoryView,
     wall: Millis,
@@ -42,7 +42,7 @@ pub(crate) struct World {
 
 const START: Millis = Millis(1_800_000_000_000);
 
-impl World {
+impl ScriptRunner {
     pub(crate) fn new() -> Self {
         let mut view = MemoryView::default();
         view.tick(START);
@@ -58,7 +58,7 @@ impl World {
             session_seed: [0; 16],
             code_generation: 0,
         };
-        World {
+        ScriptRunner {
             realm,
             view,
             wall: START,
@@ -71,18 +71,18 @@ impl World {
     /// Runs one line and returns what happened, one fact per line.
     pub(crate) fn run(&mut self, line: &str) -> Vec<String> {
         if let Some(both) = line.strip_prefix("race: ") {
-            return self.race(both);
+            return self.run_concurrently(both);
         }
-        let words = words(line);
+        let words = split_words(line);
         let rest = &words[1..];
         match words[0].as_str() {
             "wait" => {
-                self.wall = self.wall.plus(duration(&rest[0]));
+                self.wall = self.wall.plus(parse_duration(&rest[0]));
                 self.view.tick(self.wall);
                 vec![]
             }
             "ahead" => {
-                self.wall = self.wall.plus(duration(&rest[0]));
+                self.wall = self.wall.plus(parse_duration(&rest[0]));
                 vec![]
             }
             "realm" => {
@@ -115,8 +115,11 @@ impl World {
         }
     }
 
-    fn race(&mut self, both: &str) -> Vec<String> {
-        let requests: Vec<Request> = both.split(" / ").map(|line| self.request(&words(line))).collect();
+    fn run_concurrently(&mut self, both: &str) -> Vec<String> {
+        let requests: Vec<Request> = both
+            .split(" / ")
+            .map(|line| self.request(&split_words(line)))
+            .collect();
         let evaluations: Vec<_> = requests.iter().map(|request| self.evaluate(request)).collect();
         let mut out = Vec::new();
         for (request, evaluation) in requests.iter().zip(evaluations) {
@@ -148,15 +151,17 @@ impl World {
         evaluation: Result<Evaluation, EvaluateError<std::convert::Infallible>>,
     ) -> Vec<String> {
         let plan = match evaluation {
-            Err(EvaluateError::Rejected(rejection)) => return rejected(&rejection),
+            Err(EvaluateError::Rejected(rejection)) => return describe_rejection(&rejection),
             Err(error) => return vec![format!("error: {error}")],
-            Ok(Evaluation::Replay(record)) => return vec![format!("replayed: {}", outcome(&record.outcome))],
+            Ok(Evaluation::Replay(record)) => {
+                return vec![format!("replayed: {}", describe_outcome(&record.outcome))];
+            }
             Ok(Evaluation::Propose(plan)) => plan,
         };
         if let Err(key) = self.view.apply(&plan, self.wall) {
-            return vec![format!("guard failed: {}", self.key(&key))];
+            return vec![format!("guard failed: {}", self.describe_key(&key))];
         }
-        let mut result = outcome(&plan.outcome);
+        let mut result = describe_outcome(&plan.outcome);
         if self.is_brief {
             plan.rights
                 .iter()
@@ -164,13 +169,13 @@ impl World {
             return vec![result];
         }
         let guards = plan.guards.iter().map(|(key, expect)| match expect {
-            Expect::Absent => format!("no {}", self.key(key)),
-            Expect::Stamp(_) => self.key(key),
+            Expect::Absent => format!("no {}", self.describe_key(key)),
+            Expect::Stamp(_) => self.describe_key(key),
         });
         let writes = plan.writes.iter().map(|(key, row)| match row {
-            None => format!("delete {}", self.key(key)),
-            Some(Row::Claim(claim)) => format!("{} {}", self.key(key), self.claim(claim)),
-            Some(_) => self.key(key),
+            None => format!("delete {}", self.describe_key(key)),
+            Some(Row::Claim(claim)) => format!("{} {}", self.describe_key(key), self.describe_claim(claim)),
+            Some(_) => self.describe_key(key),
         });
         let mut out = vec![
             result,
@@ -196,7 +201,7 @@ impl World {
         out
     }
 
-    fn key(&self, key: &RowKey) -> String {
+    fn describe_key(&self, key: &RowKey) -> String {
         match key {
             RowKey::Account(id) => format!("account {id}"),
             RowKey::Claim(identifier) => format!("claim {}", identifier.text),
@@ -236,7 +241,7 @@ impl World {
         self.view.held().map(line).collect()
     }
 
-    fn claim(&self, claim: &Claim) -> String {
+    fn describe_claim(&self, claim: &Claim) -> String {
         let owner = &claim.owner;
         match claim.state {
             ClaimState::Held { verified: true } => format!("held by {owner}, verified"),
@@ -332,14 +337,14 @@ impl World {
             format!(
                 "{issuer}{}{text} {}",
                 if issuer.is_empty() { "" } else { " " },
-                self.claim(claim)
+                self.describe_claim(claim)
             )
         };
         self.view.claims().map(line).collect()
     }
 
     fn lookup(&self, word: &str, login_only: bool) -> Vec<String> {
-        let typed = reference(word);
+        let typed = parse_reference(word);
         let named = normalize::recognize(&typed, &self.realm.config).unwrap();
         match look_up(&self.view, &self.view, &typed, &named, login_only, &self.realm).unwrap() {
             LookedUp::Found(account, matched) => {
@@ -355,20 +360,20 @@ impl World {
         let (name, value) = word.split_once('=').unwrap();
         let config = &mut self.realm.config;
         match name {
-            "quarantine" => config.quarantine_ms = duration(value),
+            "quarantine" => config.quarantine_ms = parse_duration(value),
             "phones" => drop(
                 config
                     .quarantine_by_kind_ms
-                    .insert(IdentifierKind::Phone, duration(value)),
+                    .insert(IdentifierKind::Phone, parse_duration(value)),
             ),
             "reset" => config.passkey_counter_may_reset = value == "yes",
-            "grace" => config.deletion_grace_ms = duration(value),
-            "window" => config.request_window_ms = duration(value),
+            "grace" => config.deletion_grace_ms = parse_duration(value),
+            "window" => config.request_window_ms = parse_duration(value),
             "bytes" => config.max_record_bytes = value.parse().unwrap(),
             "region" => config.default_phone_region = value.into(),
             "case" => config.email_local_part_case_insensitive = value == "insensitive",
             "failures" => config.login_failures_max = value.parse().unwrap(),
-            "lockout" => config.login_lockout_ms = duration(value),
+            "lockout" => config.login_lockout_ms = parse_duration(value),
             "displace" => config.displace_unverified = value == "yes",
             "unverified" => {
                 config.unverified = match value {
@@ -415,16 +420,16 @@ impl World {
                 edit: Default::default(),
             },
             "restore" => {
-                let past = self.past(&mut content);
+                let past = self.take_past(&mut content);
                 Operation::Restore {
                     skip_existing: mode == Some("skip"),
                     account: new_account(&content),
                     past,
                 }
             }
-            "update" => Operation::Update(update(&content, etag)),
+            "update" => Operation::Update(parse_update(&content, etag)),
             "change" => {
-                let changes = content.iter().map(|word| change(word)).collect();
+                let changes = content.iter().map(|word| parse_change(word)).collect();
                 Operation::ChangeIdentifiers(ChangeIdentifiers { etag, changes })
             }
             "delete" => Operation::Delete { etag },
@@ -453,8 +458,8 @@ impl World {
         }
     }
 
-    /// Takes the words about an account's past out of the command, and returns what they say.
-    fn past(&self, content: &mut Vec<&str>) -> Past {
+    /// Removes the arguments about an account's past from the command, and parses them.
+    fn take_past(&self, content: &mut Vec<&str>) -> Past {
         let mut times: BTreeMap<&str, Millis> = BTreeMap::new();
         let mut merged_into = None;
         content.retain(|word| match word.split_once('=') {
@@ -465,8 +470,8 @@ impl World {
             Some((name @ ("created" | "deleted" | "purge" | "purged" | "since"), time)) => {
                 let (sign, distance) = time.split_at(1);
                 let time = match sign {
-                    "-" => self.wall.minus(duration(distance)),
-                    _ => self.wall.plus(duration(distance)),
+                    "-" => self.wall.minus(parse_duration(distance)),
+                    _ => self.wall.plus(parse_duration(distance)),
                 };
                 times.insert(name, time);
                 false
@@ -503,15 +508,15 @@ impl World {
         let name = name.map_or_else(|| format!("#{}", self.fresh), |name| (*name).to_owned());
         let birth = match born.map(|born| born.split_at(1)) {
             None => self.wall,
-            Some(("-", ago)) => self.wall.minus(duration(ago)),
-            Some((_, ahead)) => self.wall.plus(duration(ahead)),
+            Some(("-", ago)) => self.wall.minus(parse_duration(ago)),
+            Some((_, ahead)) => self.wall.plus(parse_duration(ahead)),
         };
         let id = RequestId::from_parts(birth, [self.fresh; 10]);
         *self.requests.entry(name).or_insert(id)
     }
 }
 
-fn outcome(outcome: &Outcome) -> String {
+fn describe_outcome(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Done {
             account,
@@ -528,7 +533,7 @@ fn outcome(outcome: &Outcome) -> String {
     }
 }
 
-fn rejected(rejection: &Rejection) -> Vec<String> {
+fn describe_rejection(rejection: &Rejection) -> Vec<String> {
     match rejection {
         Rejection::Invalid(violations) => {
             let line =
@@ -556,14 +561,14 @@ fn new_account(words: &[&str]) -> NewAccount {
                 new.labels.insert(name.into(), value.into());
             }
             Some(("attr", name)) => {
-                new.attributes.insert(name.into(), attribute(value));
+                new.attributes.insert(name.into(), parse_attribute(value));
             }
             _ => match name {
                 "name" => new.display_name = unescaped(value),
                 "locale" => new.locale = value.into(),
                 "zone" => new.time_zone = value.into(),
-                "restrict" => new.restrictions = codes(value),
-                _ => new.identifiers.push(identifier(word)),
+                "restrict" => new.restrictions = parse_codes(value),
+                _ => new.identifiers.push(parse_identifier(word)),
             },
         }
     }
@@ -572,7 +577,7 @@ fn new_account(words: &[&str]) -> NewAccount {
 
 /// Replaces `\u{202e}` by that character, which would make the script itself hard to read.
 fn unescaped(text: &str) -> String {
-    if let Some(text) = repeated(text) {
+    if let Some(text) = expand_repetition(text) {
         return text;
     }
     let mut parts = text.split("\\u{");
@@ -585,7 +590,7 @@ fn unescaped(text: &str) -> String {
     out
 }
 
-fn update(words: &[&str], etag: Option<String>) -> Update {
+fn parse_update(words: &[&str], etag: Option<String>) -> Update {
     let mut update = Update {
         etag,
         ..Update::default()
@@ -600,7 +605,7 @@ fn update(words: &[&str], etag: Option<String>) -> Update {
                     .insert(name.into(), value.into());
             }
             Some(("set", name)) => {
-                update.set_attributes.insert(name.into(), attribute(value));
+                update.set_attributes.insert(name.into(), parse_attribute(value));
             }
             Some(("unset", name)) => {
                 update.remove_attributes.insert(name.into());
@@ -609,7 +614,7 @@ fn update(words: &[&str], etag: Option<String>) -> Update {
                 "name" => update.display_name = Some(unescaped(value)),
                 "locale" => update.locale = Some(value.into()),
                 "zone" => update.time_zone = Some(value.into()),
-                "restrict" => update.restrictions = Some(codes(value)),
+                "restrict" => update.restrictions = Some(parse_codes(value)),
                 other => panic!("unknown field {other}"),
             },
         }
@@ -617,11 +622,11 @@ fn update(words: &[&str], etag: Option<String>) -> Update {
     update
 }
 
-fn change(word: &str) -> IdentifierChange {
+fn parse_change(word: &str) -> IdentifierChange {
     let (what, identifier_word) = word.split_once(':').unwrap();
     match what {
-        "add" => IdentifierChange::Add(identifier(identifier_word)),
-        "remove" => IdentifierChange::Remove(reference(identifier_word)),
+        "add" => IdentifierChange::Add(parse_identifier(identifier_word)),
+        "remove" => IdentifierChange::Remove(parse_reference(identifier_word)),
         "replace" => {
             let (old, new) = identifier_word.split_once('>').unwrap();
             let (kind, _) = old.split_once('=').unwrap();
@@ -633,22 +638,22 @@ fn change(word: &str) -> IdentifierChange {
             };
             let old = format!("{plain}={}", old.split_once('=').unwrap().1);
             IdentifierChange::Replace {
-                old: reference(&old),
-                new: identifier(&new),
+                old: parse_reference(&old),
+                new: parse_identifier(&new),
             }
         }
         "move" => {
             let (identifier_word, from) = identifier_word.split_once('<').unwrap();
             IdentifierChange::Move {
                 from: AccountId::new(from).unwrap(),
-                identifier: reference(identifier_word),
+                identifier: parse_reference(identifier_word),
             }
         }
         other => panic!("unknown change {other}"),
     }
 }
 
-fn identifier(word: &str) -> NewIdentifier {
+fn parse_identifier(word: &str) -> NewIdentifier {
     let (kind, _) = word
         .split_once('=')
         .unwrap_or_else(|| panic!("{word} is no identifier"));
@@ -656,7 +661,7 @@ fn identifier(word: &str) -> NewIdentifier {
         kind: named,
         issuer,
         value,
-    } = reference(word);
+    } = parse_reference(word);
     NewIdentifier {
         kind: named,
         issuer,
@@ -675,7 +680,7 @@ fn identifier(word: &str) -> NewIdentifier {
     }
 }
 
-fn reference(word: &str) -> IdentifierRef {
+fn parse_reference(word: &str) -> IdentifierRef {
     let (kind, value) = word.split_once('=').unwrap();
     let kind = kind.trim_end_matches(['!', '?', '~', '^']);
     let (kind, issuer) = match kind.split_once(':') {
@@ -695,13 +700,13 @@ fn reference(word: &str) -> IdentifierRef {
 }
 
 /// `8*100` means a text of one hundred eights.
-fn repeated(text: &str) -> Option<String> {
+fn expand_repetition(text: &str) -> Option<String> {
     let (text, times) = text.split_once('*')?;
     Some(text.repeat(times.parse().unwrap()))
 }
 
-fn attribute(value: &str) -> NewAttribute {
-    let value = match repeated(value) {
+fn parse_attribute(value: &str) -> NewAttribute {
+    let value = match expand_repetition(value) {
         Some(text) => AttributeValue::String(text),
         None => value
             .parse()
@@ -713,7 +718,7 @@ fn attribute(value: &str) -> NewAttribute {
     }
 }
 
-fn codes(value: &str) -> BTreeSet<String> {
+fn parse_codes(value: &str) -> BTreeSet<String> {
     value
         .split(',')
         .filter(|code| !code.is_empty())
@@ -721,7 +726,7 @@ fn codes(value: &str) -> BTreeSet<String> {
         .collect()
 }
 
-fn duration(text: &str) -> u64 {
+fn parse_duration(text: &str) -> u64 {
     let (number, unit) = text.split_at(text.len() - 1);
     let unit_ms = match unit {
         "s" => 1_000,
@@ -734,7 +739,7 @@ fn duration(text: &str) -> u64 {
 }
 
 /// Splits at spaces outside double quotes.
-fn words(line: &str) -> Vec<String> {
+fn split_words(line: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let mut quoted = false;
     for c in line.chars() {

@@ -10,24 +10,25 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use holdfast_types::Family;
 
-use super::{ApplyError, Reply, mutate};
+use super::{ApplyError, Reply, apply_mutation};
 use crate::{Sequenced, State, Tables};
 
-/// A log index above all real ones, so that new events sort after stored ones that are replaced.
-const LATE: u64 = 1 << 62;
+/// A log index above all real ones, so that new events sort after any stored events that the
+/// command replaces.
+const HIGH_LOG_INDEX: u64 = 1 << 62;
 
 /// Rows by their keys. `None`: deleted.
 type Rows = BTreeMap<(Family, Bytes), Option<Bytes>>;
 
 /// An overlay that buffers writes without changing the underlying tables.
-struct Trial<'t, T> {
+struct Overlay<'t, T> {
     tables: &'t T,
     rows: Rows,
 }
 
-impl<'t, T> Trial<'t, T> {
+impl<'t, T> Overlay<'t, T> {
     fn on(tables: &'t T) -> Self {
-        Trial {
+        Overlay {
             tables,
             rows: Rows::new(),
         }
@@ -44,7 +45,7 @@ impl<'t, T> Trial<'t, T> {
     }
 }
 
-impl<T: Tables> Tables for Trial<'_, T> {
+impl<T: Tables> Tables for Overlay<'_, T> {
     type Error = T::Error;
 
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, T::Error> {
@@ -72,18 +73,18 @@ impl<T: Tables> Tables for Trial<'_, T> {
 /// # Panics
 /// If a change was evaluated on rows that differ from the current ones, or if the command's rows do
 /// not match its changes.
-pub(crate) fn check<T: Tables>(
+pub(crate) fn verify_rows<T: Tables>(
     sequenced: &Sequenced,
     state: &State,
     tables: &T,
 ) -> Result<(), ApplyError<T::Error>> {
-    let mut one_by_one = Trial::on(tables);
-    // The numbers take the place of log indexes, so that the events keep their order.
+    let mut one_by_one = Overlay::on(tables);
+    // These numbers stand in for log indexes, so that the events keep their order.
     for (number, change) in (1..).zip(&sequenced.evaluated) {
-        let reply = mutate(
+        let reply = apply_mutation(
             state,
             &mut one_by_one,
-            LATE + number,
+            HIGH_LOG_INDEX + number,
             change.stamp,
             &change.mutation,
         )?;
@@ -93,8 +94,8 @@ pub(crate) fn check<T: Tables>(
             change.mutation.guards
         );
     }
-    let mut at_once = Trial::on(tables);
-    sequenced.write(state.shard, &mut at_once, LATE)?;
+    let mut at_once = Overlay::on(tables);
+    sequenced.write(state.shard, &mut at_once, HIGH_LOG_INDEX)?;
     assert!(
         one_by_one.into_parts() == at_once.into_parts(),
         "the rows of a sequenced command are not those of its changes"

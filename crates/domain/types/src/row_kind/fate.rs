@@ -3,20 +3,20 @@
 
 use super::RowKind;
 
-/// What becomes of a row that is about a purged account.
+/// What becomes of a row when its account is purged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// The purge deletes it, or takes the personal data out of it.
+    /// The purge deletes the row, or removes the personal data from it.
     Deleted,
-    /// Cleanup deletes it after the purge. Erasure compaction waits for that.
+    /// Cleanup deletes the row after the purge. Erasure compaction waits for that.
     Tidied,
-    /// Its free text is redacted before erasure compaction.
+    /// The row's free text is redacted before erasure compaction.
     Redacted,
-    /// It contains only a keyed hash, or no account, and is deleted when it expires.
+    /// The row contains only a keyed hash, or no account, and is deleted when it expires.
     Expires,
-    /// Erasure compaction removes it from a node's files.
+    /// Erasure compaction removes the row from a node's files.
     Rewritten,
-    /// It has nothing about a person but the account's id and times.
+    /// The row stays. It has nothing about a person but the account's id and times.
     Kept,
 }
 
@@ -28,7 +28,8 @@ impl RowKind {
             Account | Credentials | VerificationCodes | Remains | Consents | Activity => {
                 (Fate::Deleted, true)
             }
-            // These have only secrets, what a legal hold keeps, and copies of the account's fields.
+            // A personal data export leaves these rows out. They have only secrets, revisions under
+            // legal hold, and copies of the account's fields.
             Retired | Held | Index | Indexed => (Fate::Deleted, false),
             Item => (Fate::Tidied, true),
             Inventory | SessionDue => (Fate::Tidied, false),
@@ -58,7 +59,7 @@ mod tests {
                 is_plain || kind.privacy().0 != Fate::Kept || *kind == RowKind::Realm,
                 "{kind:?}"
             );
-            // `is_sealed` looks only at these two families.
+            // `is_sealed` checks only these two families.
             if (kind.owner(), kind.record_content()) == (Owner::Account, Content::Secret) {
                 assert!(
                     [Family::Credential, Family::Activity].contains(&kind.family()),

@@ -42,7 +42,7 @@ fn field<'a>(message: &'a DescriptorProto, name: &str) -> Option<&'a FieldDescri
     message.field.iter().find(|field| field.name() == name)
 }
 
-fn snake(name: &str) -> String {
+fn to_snake_case(name: &str) -> String {
     let mut snake = String::new();
     for c in name.chars() {
         if c.is_ascii_uppercase() && !snake.is_empty() {
@@ -98,7 +98,7 @@ fn enums_begin_with_unspecified_and_carry_their_prefix() {
         .collect();
     assert!(enums.len() > 8);
     for the_enum in enums {
-        let prefix = snake(the_enum.name()).to_uppercase() + "_";
+        let prefix = to_snake_case(the_enum.name()).to_uppercase() + "_";
         let first = &the_enum.value[0];
         assert_eq!(
             (first.name(), first.number()),
@@ -173,7 +173,7 @@ fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
             match (service.name(), method.name()) {
                 // Returns what this node knows, regardless of other nodes.
                 (_, "GetStatus" | "GetOverview" | "GetPrivacyStatus" | "ListNodes") => continue,
-                // It carries the requests of other methods.
+                // A batch carries the requests of other methods.
                 ("BatchService", "Batch") => continue,
                 // The request's start and the cursors say which changes the stream has.
                 ("ChangeService", "WatchAccounts") => {
@@ -187,14 +187,15 @@ fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
                     assert!(field(options, "import_id").is_some() && field(options, "context").is_some());
                     continue;
                 }
-                // Each change of the batch has both.
+                // Each change of the batch has its own request id and context.
                 (_, "BatchChangeAccounts" | "BatchTransact") => {}
                 // Keys are never read stale, and a consumer's position only moves forward.
                 (_, "BatchGetPurposeKeys" | "AcknowledgeChanges") => {}
                 (_, _) if is_read => assert!(has("consistency", Type::Message), "{what}"),
                 // A login is not a change, so no change event records its actor.
                 (_, "RecordLogin" | "CompleteLogin") => assert!(has("request_id", Type::String), "{what}"),
-                // Nor is the use of a session, whose collection has no feed.
+                // Using a session is not a change either, because its collection has no change
+                // feed.
                 (_, "SlideSession" | "RotateSession") => assert!(has("request_id", Type::String), "{what}"),
                 (
                     "AccountService" | "CredentialService" | "IdentifierService" | "ItemService"
@@ -212,11 +213,12 @@ fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
                     | "RecordBackup" | "ReleaseState" | "Forget" | "RotateKeys" | "DeleteConsumer"
                     | "InitCluster" | "GiveUpSecrets" | "ConfirmTime" | "EndRealmSessions",
                 ) => assert!(has("context", Type::Message), "{what}"),
-                // Repeating it changes nothing, and no other change of the rules may delay it.
+                // These calls are idempotent, and no other change of the rules may delay them.
                 ("AccessService", "RevokeCertificate" | "StopCaller") => {
                     assert!(has("context", Type::Message), "{what}")
                 }
-                // These do not build on rules that the caller has read.
+                // These calls do not depend on rules that the caller has read, so they have no
+                // etag.
                 (_, "CreateRealm" | "DeleteRealm" | "UndeleteRealm") => {
                     assert!(
                         has("context", Type::Message) && has("validate_only", Type::Bool),

@@ -13,10 +13,10 @@ fn method(verb: &str) -> &'static Method {
     found.unwrap_or_else(|| panic!("there is no method {verb}"))
 }
 
-/// Operators have given out roles by this table. A change of it locks programs out, or lets them
-/// see more than was meant. A new method needs no entry.
+/// Operators have given out roles by this table. Changing it locks programs out, or lets them see
+/// more than was meant. A new method needs no entry.
 #[rustfmt::skip]
-const PROMISED: [(Callers, Audit, &str); 13] = [
+const RELEASED_ROLES: [(Callers, Audit, &str); 13] = [
     (Callers::All, Audit::Refusals, "GetCaller ListNodes"),
     (Callers::With(&[Reader, Support, Pipeline, Application, Login]), Audit::Refusals,
         "GetAccount BatchGetAccounts LookupAccount BatchLookupAccounts SearchAccounts ListAccountChanges \
@@ -40,7 +40,7 @@ const PROMISED: [(Callers, Audit, &str); 13] = [
 
 #[test]
 fn methods_keep_their_roles_and_their_audit() {
-    for (callers, audit, verbs) in PROMISED {
+    for (callers, audit, verbs) in RELEASED_ROLES {
         for method in verbs.split(' ').map(method) {
             assert_eq!(
                 (method.callers, method.audit),
@@ -108,7 +108,7 @@ fn every_write_and_every_read_is_forwarded() {
     for method in ALL {
         let fits = match method.permit {
             Permit::Write => method.route == Route::Leader && method.effect != Effect::Read,
-            // These say how the node that was asked knows the caller, and the other nodes.
+            // These methods report how the called node sees the caller and the other nodes.
             Permit::Read if ["GetCaller", "ListNodes"].contains(&method.service_and_verb().1) => {
                 method.route == Route::AnyNode
             }
@@ -152,8 +152,8 @@ fn every_request_about_accounts_names_its_realm() {
             .get_message_by_name(&format!("holdfast.v1.{verb}Request"))
             .unwrap();
         let names = ["parent", "name", "account"].map(|field| request.get_field_by_name(field).is_some());
-        // An import names it in its first message, and a batch in each call. The list of nodes has
-        // no accounts.
+        // An import names its realm in its first message, and a batch in each call. The list of
+        // nodes has no accounts.
         let needs_none = matches!(verb, "ImportAccounts" | "Batch" | "ListNodes");
         assert!(names.contains(&true) || needs_none, "{verb}");
     }

@@ -10,26 +10,26 @@ use std::path::{Path, PathBuf};
 use prost::Message as _;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 
-fn root() -> &'static Path {
+fn repository_root() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.."))
 }
 
 /// Everything that a program or a stored record can rely on: a key that identifies it, and its
 /// guaranteed properties.
-type Promises = BTreeMap<String, String>;
+type ApiSurface = BTreeMap<String, String>;
 
-fn promises(set: &FileDescriptorSet) -> Promises {
-    let mut found = Promises::new();
+fn api_surface(set: &FileDescriptorSet) -> ApiSurface {
+    let mut found = ApiSurface::new();
     for file in &set.file {
         let package = file.package();
         if !package.starts_with("holdfast.") {
             continue;
         }
         for message in &file.message_type {
-            of_message(&format!("{package}.{}", message.name()), message, &mut found);
+            add_message(&format!("{package}.{}", message.name()), message, &mut found);
         }
         for one in &file.enum_type {
-            of_enum(&format!("{package}.{}", one.name()), one, &mut found);
+            add_enum(&format!("{package}.{}", one.name()), one, &mut found);
         }
         for service in &file.service {
             for method in &service.method {
@@ -53,7 +53,7 @@ fn promises(set: &FileDescriptorSet) -> Promises {
     found
 }
 
-fn of_message(name: &str, message: &DescriptorProto, found: &mut Promises) {
+fn add_message(name: &str, message: &DescriptorProto, found: &mut ApiSurface) {
     found.insert(format!("message {name}"), String::new());
     for field in &message.field {
         // `optional` is represented as a oneof with a single field.
@@ -73,14 +73,14 @@ fn of_message(name: &str, message: &DescriptorProto, found: &mut Promises) {
         found.insert(format!("field {name} = {}", field.number()), promise);
     }
     for nested in &message.nested_type {
-        of_message(&format!("{name}.{}", nested.name()), nested, found);
+        add_message(&format!("{name}.{}", nested.name()), nested, found);
     }
     for one in &message.enum_type {
-        of_enum(&format!("{name}.{}", one.name()), one, found);
+        add_enum(&format!("{name}.{}", one.name()), one, found);
     }
 }
 
-fn of_enum(name: &str, one: &EnumDescriptorProto, found: &mut Promises) {
+fn add_enum(name: &str, one: &EnumDescriptorProto, found: &mut ApiSurface) {
     for value in &one.value {
         found.insert(
             format!("enum {name} = {}", value.number()),
@@ -90,7 +90,7 @@ fn of_enum(name: &str, one: &EnumDescriptorProto, found: &mut Promises) {
 }
 
 /// The incompatible differences.
-fn broken(then: &Promises, today: &Promises) -> Vec<String> {
+fn breaking_changes(then: &ApiSurface, today: &ApiSurface) -> Vec<String> {
     let differs = |(name, promise): (&String, &String)| match today.get(name) {
         Some(now) if now == promise => None,
         Some(now) => Some(format!("{name}: {promise} became {now}")),
@@ -99,8 +99,8 @@ fn broken(then: &Promises, today: &Promises) -> Vec<String> {
     then.iter().filter_map(differs).collect()
 }
 
-fn released() -> Vec<(PathBuf, FileDescriptorSet)> {
-    let folders = std::fs::read_dir(root().join("tests/released")).unwrap();
+fn released_descriptors() -> Vec<(PathBuf, FileDescriptorSet)> {
+    let folders = std::fs::read_dir(repository_root().join("tests/released")).unwrap();
     let files = folders.map(|folder| folder.unwrap().path().join("proto.binpb"));
     let read = |path: PathBuf| {
         let set = FileDescriptorSet::decode(std::fs::read(&path).unwrap().as_slice()).unwrap();
@@ -109,8 +109,8 @@ fn released() -> Vec<(PathBuf, FileDescriptorSet)> {
     files.filter(|path| path.exists()).map(read).collect()
 }
 
-fn todays() -> FileDescriptorSet {
-    let proto = root().join("proto");
+fn current_descriptors() -> FileDescriptorSet {
+    let proto = repository_root().join("proto");
     let mut files = Vec::new();
     for package in ["v1", "internal/v1", "storage/v1"] {
         for entry in std::fs::read_dir(proto.join("holdfast").join(package)).unwrap() {
@@ -125,21 +125,21 @@ fn todays() -> FileDescriptorSet {
 
 #[test]
 fn nothing_is_removed_renumbered_or_retyped() {
-    let today = promises(&todays());
-    let released = released();
+    let today = api_surface(&current_descriptors());
+    let released = released_descriptors();
     assert!(!released.is_empty());
     for (path, then) in released {
-        let then = promises(&then);
+        let then = api_surface(&then);
         assert!(then.len() > 300, "{}: {}", path.display(), then.len());
-        let broken = broken(&then, &today);
+        let broken = breaking_changes(&then, &today);
         assert!(broken.is_empty(), "since {}: {broken:#?}", path.display());
     }
 }
 
 #[test]
 fn a_change_of_each_kind_is_noticed() {
-    let set = released().remove(0).1;
-    let then = promises(&set);
+    let set = released_descriptors().remove(0).1;
+    let then = api_surface(&set);
     let with = |change: fn(&mut DescriptorProto)| {
         let mut set = set.clone();
         let mut messages = set.file.iter_mut().flat_map(|file| &mut file.message_type);
@@ -148,7 +148,7 @@ fn a_change_of_each_kind_is_noticed() {
                 .find(|message| message.name() == "GetAccountRequest")
                 .unwrap(),
         );
-        broken(&then, &promises(&set)).len()
+        breaking_changes(&then, &api_surface(&set)).len()
     };
     assert_eq!(with(|_| ()), 0);
     assert_eq!(with(|message| drop(message.field.remove(0))), 1, "removed");
@@ -180,12 +180,15 @@ fn a_change_of_each_kind_is_noticed() {
 #[ignore = "run it for a new release only, with HOLDFAST_RELEASE=NAME"]
 fn keep_the_protocols() {
     let name = std::env::var("HOLDFAST_RELEASE").unwrap();
-    let mut set = todays();
+    let mut set = current_descriptors();
     set.file.sort_by(|one, other| one.name().cmp(other.name()));
     for file in &mut set.file {
-        // Comments are no part of the promise.
+        // Comments are not part of the compatibility promise.
         file.source_code_info = None;
     }
-    let path = root().join("tests/released").join(name).join("proto.binpb");
+    let path = repository_root()
+        .join("tests/released")
+        .join(name)
+        .join("proto.binpb");
     std::fs::write(path, set.encode_to_vec()).unwrap();
 }

@@ -44,7 +44,7 @@ fn seconds(value: &Value) -> f64 {
         .unwrap()
 }
 
-fn by_method() -> BTreeMap<String, Value> {
+fn config_by_method() -> BTreeMap<String, Value> {
     let config = config();
     let mut methods = BTreeMap::new();
     for entry in config["methodConfig"].as_array().unwrap() {
@@ -65,7 +65,7 @@ fn by_method() -> BTreeMap<String, Value> {
 
 #[test]
 fn every_method_has_its_deadline() {
-    let config = by_method();
+    let config = config_by_method();
     assert_eq!(config.keys().cloned().collect::<BTreeSet<_>>(), methods());
     for (method, entry) in config {
         assert!(seconds(&entry["timeout"]) > 0.0, "{method}");
@@ -74,7 +74,7 @@ fn every_method_has_its_deadline() {
 
 #[test]
 fn only_what_is_safe_to_repeat_is_retried() {
-    for (method, entry) in by_method() {
+    for (method, entry) in config_by_method() {
         let name = method.rsplit_once('/').unwrap().1;
         // Reads, and mutations with a request id. Streams have their own way to resume.
         let is_read = [
@@ -126,7 +126,7 @@ fn drained_nodes_are_left_alone() {
 
 #[test]
 fn attempts_outlast_an_election() {
-    for (method, entry) in by_method() {
+    for (method, entry) in config_by_method() {
         let retry = &entry["retryPolicy"];
         if retry.is_null() {
             continue;
@@ -147,7 +147,7 @@ fn attempts_outlast_an_election() {
 #[test]
 fn a_wrong_address_is_not_waited_for_all_day() {
     // A call that waits for a connection fails at its deadline, not when connecting fails.
-    for (method, entry) in by_method() {
+    for (method, entry) in config_by_method() {
         let waits = entry["waitForReady"].as_bool().unwrap_or(false);
         assert_eq!(waits, seconds(&entry["timeout"]) <= 30.0, "{method}");
     }

@@ -4,30 +4,30 @@ use std::collections::BTreeMap;
 
 use prost_reflect::{DescriptorPool, EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
 
-use super::text::{self, cell, paragraphs};
-use crate::schema::{OUTPUT_ONLY, REQUIRED, behaves};
+use super::text::{self, paragraphs, table_cell};
+use crate::schema::{OUTPUT_ONLY, REQUIRED, has_behavior};
 
 const PACKAGE: &str = "holdfast.v1.";
 
 /// The enums that have a page of their own.
-const WITH_A_PAGE: [(&str, &str); 2] = [("Reason", "errors.md"), ("AlarmKind", "alarms.md")];
+const ENUMS_WITH_OWN_PAGE: [(&str, &str); 2] = [("Reason", "errors.md"), ("AlarmKind", "alarms.md")];
 
-const HEAD: &str = "\
+const PAGE_INTRO: &str = "\
 # Types
 
 The messages and enums that the [methods](methods.md) use. [Data model](../data-model.md) explains how they fit together.
 ";
 
 /// The page with all types that a request or a response contains, sorted by name.
-pub(super) fn types(api: &DescriptorPool) -> String {
+pub(super) fn types_page(api: &DescriptorPool) -> String {
     let mut sections = BTreeMap::new();
     for service in api.services() {
         for method in service.methods() {
-            collect(&method.input(), &mut sections);
-            collect(&method.output(), &mut sections);
+            collect_sections(&method.input(), &mut sections);
+            collect_sections(&method.output(), &mut sections);
         }
     }
-    let mut page = HEAD.to_owned();
+    let mut page = PAGE_INTRO.to_owned();
     for (name, section) in sections {
         page += &format!("\n## {name}\n\n{section}");
     }
@@ -35,29 +35,29 @@ pub(super) fn types(api: &DescriptorPool) -> String {
 }
 
 /// Adds a section for each type that is nested in this message.
-fn collect(message: &MessageDescriptor, sections: &mut BTreeMap<String, String>) {
+fn collect_sections(message: &MessageDescriptor, sections: &mut BTreeMap<String, String>) {
     for field in message.fields() {
         let kind = value_kind(&field);
         let Some(name) = own_name(&kind) else { continue };
-        if sections.contains_key(&name) || described_elsewhere(&kind, &name).is_some() {
+        if sections.contains_key(&name) || external_link(&kind, &name).is_some() {
             continue;
         }
         if let Some(choices) = kind.as_enum() {
-            sections.insert(name, values(choices));
+            sections.insert(name, enum_section(choices));
         } else if let Some(inner) = kind.as_message() {
             let about = paragraphs(&inner.parent_file(), inner.path());
             sections.insert(name, format!("{about}\n\n{}", table(inner)));
-            collect(inner, sections);
+            collect_sections(inner, sections);
         }
     }
 }
 
-fn values(choices: &EnumDescriptor) -> String {
+fn enum_section(choices: &EnumDescriptor) -> String {
     let file = choices.parent_file();
     let about = paragraphs(&file, choices.path());
     let mut section = format!("{about}\n\n| value | meaning |\n|---|---|\n");
     for value in choices.values() {
-        section += &format!("| `{}` | {} |\n", value.name(), cell(&file, value.path()));
+        section += &format!("| `{}` | {} |\n", value.name(), table_cell(&file, value.path()));
     }
     section
 }
@@ -70,14 +70,14 @@ pub(super) fn table(message: &MessageDescriptor) -> String {
     let file = message.parent_file();
     let mut table = "| field | type | meaning |\n|---|---|---|\n".to_owned();
     for field in message.fields() {
-        let behavior = if behaves(&field, REQUIRED) {
+        let behavior = if has_behavior(&field, REQUIRED) {
             ", required"
-        } else if behaves(&field, OUTPUT_ONLY) {
+        } else if has_behavior(&field, OUTPUT_ONLY) {
             ", output only"
         } else {
             ""
         };
-        let (name, meaning) = (field.name(), cell(&file, field.path()));
+        let (name, meaning) = (field.name(), table_cell(&file, field.path()));
         table += &format!("| `{name}` | {}{behavior} | {meaning} |\n", type_of(&field));
     }
     // The compiler turns each `optional` field into a oneof with a single field.
@@ -92,7 +92,7 @@ pub(super) fn table(message: &MessageDescriptor) -> String {
 fn type_of(field: &FieldDescriptor) -> String {
     let kind = value_kind(field);
     let name = match (own_name(&kind), &kind) {
-        (Some(name), _) => described_elsewhere(&kind, &name).unwrap_or_else(|| text::link(&name, "types.md")),
+        (Some(name), _) => external_link(&kind, &name).unwrap_or_else(|| text::link(&name, "types.md")),
         (None, Kind::Message(known)) => known.name().to_owned(),
         (None, scalar) => format!("{scalar:?}"),
     };
@@ -124,15 +124,15 @@ fn own_name(kind: &Kind) -> Option<String> {
 }
 
 /// A link to a type that is not on the page of types, such as a request inside a batch.
-fn described_elsewhere(kind: &Kind, name: &str) -> Option<String> {
-    if let Some((_, page)) = WITH_A_PAGE.iter().find(|(known, _)| *known == name) {
+fn external_link(kind: &Kind, name: &str) -> Option<String> {
+    if let Some((_, page)) = ENUMS_WITH_OWN_PAGE.iter().find(|(known, _)| *known == name) {
         return Some(format!("[{name}]({page})"));
     }
     let message = kind.as_message()?;
     message.parent_pool().services().find_map(|service| {
         let mut methods = service.methods();
         let method = methods.find(|method| [method.input(), method.output()].contains(message))?;
-        let (page, anchor) = (text::file_of(service.name()), method.name().to_lowercase());
+        let (page, anchor) = (text::page_file(service.name()), method.name().to_lowercase());
         Some(format!("[{name}]({page}#{anchor})"))
     })
 }

@@ -5,7 +5,7 @@ use prost_reflect::{DescriptorPool, EnumDescriptor};
 use super::advice;
 use super::text::{self, paragraphs};
 
-const REASONS_HEAD: &str = "\
+const REASONS_INTRO: &str = "\
 # Errors
 
 Each error has a gRPC code and one of these reasons. [Clients](../clients.md#errors) says where to find the reason and its metadata.
@@ -14,7 +14,7 @@ If the [outcome](#outcome) of a change is `UNKNOWN`, send the same request with 
 email, a corrected request needs a new ID. Later releases may add reasons, so handle an unknown one by its code.
 ";
 
-const ALARMS_HEAD: &str = "\
+const ALARMS_INTRO: &str = "\
 # Alarms
 
 `holdfast cluster status` and the console show the active alarms, each with its cause. A node logs an alarm when it begins, every hour, and when
@@ -22,12 +22,12 @@ it ends. The metric `holdfast_alarms` has the name in its label `kind`. [Monitor
 ";
 
 /// The page of reasons.
-pub(super) fn reasons(api: &DescriptorPool) -> Result<String, String> {
-    let reasons = sections(&named(api, "Reason")?, "REASON_", advice::REASONS)?;
-    let outcome = named(api, "Outcome")?;
+pub(super) fn reasons_page(api: &DescriptorPool) -> Result<String, String> {
+    let reasons = sections(&find_enum(api, "Reason")?, "REASON_", advice::REASONS)?;
+    let outcome = find_enum(api, "Outcome")?;
     let file = outcome.parent_file();
     let about = paragraphs(&file, outcome.path());
-    let mut page = format!("{REASONS_HEAD}{reasons}\n## Outcome\n\n{about}\n\n");
+    let mut page = format!("{REASONS_INTRO}{reasons}\n## Outcome\n\n{about}\n\n");
     for value in outcome.values().skip(1) {
         let name = value.name().trim_start_matches("OUTCOME_");
         page += &format!("- `{name}`: {}\n", paragraphs(&file, value.path()));
@@ -36,12 +36,12 @@ pub(super) fn reasons(api: &DescriptorPool) -> Result<String, String> {
 }
 
 /// The page of alarms.
-pub(super) fn alarms(api: &DescriptorPool) -> Result<String, String> {
-    let alarms = sections(&named(api, "AlarmKind")?, "ALARM_KIND_", advice::ALARMS)?;
-    Ok(format!("{ALARMS_HEAD}{alarms}"))
+pub(super) fn alarms_page(api: &DescriptorPool) -> Result<String, String> {
+    let alarms = sections(&find_enum(api, "AlarmKind")?, "ALARM_KIND_", advice::ALARMS)?;
+    Ok(format!("{ALARMS_INTRO}{alarms}"))
 }
 
-fn named(api: &DescriptorPool, name: &str) -> Result<EnumDescriptor, String> {
+fn find_enum(api: &DescriptorPool, name: &str) -> Result<EnumDescriptor, String> {
     api.get_enum_by_name(&format!("holdfast.v1.{name}"))
         .ok_or_else(|| format!("the API has no enum {name}"))
 }
@@ -49,10 +49,13 @@ fn named(api: &DescriptorPool, name: &str) -> Result<EnumDescriptor, String> {
 /// A sorted list of links, and a section for each value. The sections keep the order of the
 /// protocol file, because some comments refer to the one above.
 fn sections(choices: &EnumDescriptor, prefix: &str, advice: &[(&str, &str)]) -> Result<String, String> {
-    const PLACE: &str = "crates/protocol/openapi/src/reference/advice.rs";
+    const ADVICE_FILE: &str = "crates/protocol/openapi/src/reference/advice.rs";
     let is_unknown = |name: &str| choices.get_value_by_name(&format!("{prefix}{name}")).is_none();
     if let Some((name, _)) = advice.iter().find(|(name, _)| is_unknown(name)) {
-        return Err(format!("{PLACE} has {name}, which is no {}", choices.name()));
+        return Err(format!(
+            "{ADVICE_FILE} has {name}, which is no {}",
+            choices.name()
+        ));
     }
     let mut links = Vec::new();
     let mut sections = String::new();
@@ -61,7 +64,7 @@ fn sections(choices: &EnumDescriptor, prefix: &str, advice: &[(&str, &str)]) -> 
         let (_, what_to_do) = advice
             .iter()
             .find(|(known, _)| *known == name)
-            .ok_or_else(|| format!("say in {PLACE} what to do about {}", value.name()))?;
+            .ok_or_else(|| format!("say in {ADVICE_FILE} what to do about {}", value.name()))?;
         let meaning = paragraphs(&value.parent_file(), value.path());
         links.push(text::link(name, ""));
         sections += &format!("\n## {name}\n\n{meaning}\n\n**What to do:** {what_to_do}\n");
@@ -78,8 +81,8 @@ mod tests {
 
     #[test]
     fn advice_that_is_missing_or_left_over_is_an_error() {
-        let api = crate::compiled(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../proto")).unwrap();
-        let alarms = named(&api, "AlarmKind").unwrap();
+        let api = crate::compile_api(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../proto")).unwrap();
+        let alarms = find_enum(&api, "AlarmKind").unwrap();
         let missing = sections(&alarms, "ALARM_KIND_", &advice::ALARMS[1..]).unwrap_err();
         assert!(missing.contains("ALARM_KIND_DISK_FULL"), "{missing}");
         let left_over = sections(&alarms, "ALARM_KIND_", &[("GONE", "Nothing.")]).unwrap_err();

@@ -8,7 +8,7 @@ use holdfast_types::Role;
 
 use super::text;
 
-const HEAD: &str = "\
+const PAGE_INTRO: &str = "\
 # Roles of each method
 
 [Roles and audit log](../access.md) explains the roles, and lists the effects that need a further one.
@@ -24,11 +24,11 @@ pub(super) fn page() -> String {
         let service = service.trim_start_matches("holdfast.v1.");
         let admitted = Role::ALL.map(|role| method.callers.include(role));
         let row = rows.entry((method.port, service, Reverse(admitted)));
-        row.or_default().push(text::link(verb, &text::file_of(service)));
+        row.or_default().push(text::link(verb, &text::page_file(service)));
     }
     let roles = Role::ALL.map(|role| format!(" `{}` |", role.name())).concat();
     let mut table = format!(
-        "{HEAD}| service | methods |{roles}\n|---|---|{}\n",
+        "{PAGE_INTRO}| service | methods |{roles}\n|---|---|{}\n",
         ":-:|".repeat(Role::ALL.len())
     );
     for ((_, service, Reverse(admitted)), verbs) in rows {

@@ -7,7 +7,7 @@ use prost_reflect::{DescriptorPool, MethodDescriptor, ServiceDescriptor};
 use super::fields;
 use super::text::{self, paragraphs};
 
-const HEAD: &str = "\
+const PAGE_INTRO: &str = "\
 # Methods
 
 Each method leads to its roles, deadline and fields. [Clients](../clients.md) explains how to call them. With JSON, a method is a `POST` to
@@ -20,9 +20,9 @@ See also [types](types.md), [errors](errors.md), and the [table of roles](roles.
 pub(super) fn index(api: &DescriptorPool) -> String {
     let mut services: Vec<ServiceDescriptor> = api.services().collect();
     services.sort_by_key(|service| (!is_on_client_port(service), service.name().to_owned()));
-    let mut page = HEAD.to_owned();
+    let mut page = PAGE_INTRO.to_owned();
     for service in services {
-        let (name, file) = (service.name(), text::file_of(service.name()));
+        let (name, file) = (service.name(), text::page_file(service.name()));
         page += &format!(
             "\n## {name}\n\n[{name}]({file}) is on the {} port.\n\n",
             port(&service)
@@ -65,15 +65,19 @@ pub(super) fn page(service: &ServiceDescriptor) -> Result<String, String> {
         let mut all = methods::ALL.iter();
         let declared = all.find(|one| one.service_and_verb() == (service.full_name(), method.name()));
         let declared = declared.ok_or_else(|| format!("{} has no rules", method.full_name()))?;
-        page += &section(&method, declared);
+        page += &method_section(&method, declared);
     }
     Ok(page)
 }
 
-fn section(method: &MethodDescriptor, declared: &Method) -> String {
+fn method_section(method: &MethodDescriptor, declared: &Method) -> String {
     let about = paragraphs(&method.parent_file(), method.path());
     let about = with_links_to_reasons(&about, method.parent_pool());
-    let mut section = format!("\n## {}\n\n{about}\n\n{}", method.name(), rules(declared));
+    let mut section = format!(
+        "\n## {}\n\n{about}\n\n{}",
+        method.name(),
+        describe_rules(declared)
+    );
     for (title, message, is_stream) in [
         ("Request", method.input(), method.is_client_streaming()),
         ("Response", method.output(), method.is_server_streaming()),
@@ -86,7 +90,7 @@ fn section(method: &MethodDescriptor, declared: &Method) -> String {
 }
 
 /// What the option `method_rules` declares, as a list.
-fn rules(method: &Method) -> String {
+fn describe_rules(method: &Method) -> String {
     let roles = if method.callers == Callers::All {
         "none needed".to_owned()
     } else {
@@ -116,7 +120,7 @@ fn rules(method: &Method) -> String {
     let batch = match method.is_batchable {
         true => format!(
             "- **Can be sent in:** {}\n",
-            text::link("Batch", &text::file_of("BatchService"))
+            text::link("Batch", &text::page_file("BatchService"))
         ),
         false => String::new(),
     };

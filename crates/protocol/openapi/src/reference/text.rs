@@ -9,8 +9,8 @@ pub(super) fn paragraphs(file: &FileDescriptor, path: &[i32]) -> String {
     markdown(raw_comment(file, path))
 }
 
-/// The same on one line, for a cell of a table.
-pub(super) fn cell(file: &FileDescriptor, path: &[i32]) -> String {
+/// The comment above a definition, on one line for a table cell.
+pub(super) fn table_cell(file: &FileDescriptor, path: &[i32]) -> String {
     let text = paragraphs(file, path);
     text.replace('|', "\\|").replace('\n', "<br>")
 }
@@ -28,8 +28,8 @@ fn markdown(comment: &str) -> String {
     text
 }
 
-/// The page of a service: `privacy-admin-service.md` for `PrivacyAdminService`.
-pub(super) fn file_of(service: &str) -> String {
+/// The file name of a service's page: `privacy-admin-service.md` for `PrivacyAdminService`.
+pub(super) fn page_file(service: &str) -> String {
     let mut name = String::new();
     for letter in service.chars() {
         if letter.is_ascii_uppercase() && !name.is_empty() {
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn names_become_files_and_anchors() {
-        assert_eq!(file_of("PrivacyAdminService"), "privacy-admin-service.md");
+        assert_eq!(page_file("PrivacyAdminService"), "privacy-admin-service.md");
         assert_eq!(link("Outer.Inner", "a.md"), "[Outer.Inner](a.md#outerinner)");
     }
 }

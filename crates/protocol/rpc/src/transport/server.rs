@@ -15,8 +15,8 @@ use super::{Error, NamedService};
 use crate::codegen::http::uri::PathAndQuery;
 use crate::codegen::{BoxMessageStream, RequestExt, Service};
 use crate::connection::{Connection, KeepAlive, Side};
-use crate::network::{self, Said};
-use crate::pipe::{Answer, Asked, Call, arrive, request, strip, strip_status};
+use crate::network::{self, MessageKind};
+use crate::pipe::{Call, RequestBody, ResponseFrame, await_arrival, request, strip_response, strip_status};
 use crate::{Request, Response, Status};
 
 /// Settings of a server.
@@ -26,12 +26,12 @@ pub struct Server {
     pong: Option<Duration>,
 }
 
-/// The request and response types of a service.
-type Asking = (PathAndQuery, Request<BoxMessageStream>);
-type Answering = BoxFuture<'static, Result<Response<BoxMessageStream>, Status>>;
+/// The request type of a service.
+type RoutedCall = (PathAndQuery, Request<BoxMessageStream>);
+type CallFuture = BoxFuture<'static, Result<Response<BoxMessageStream>, Status>>;
 
 /// The handler of a named service.
-type Handler = Arc<parking_lot::Mutex<dyn FnMut(Asking) -> Answering + Send>>;
+type Handler = Arc<parking_lot::Mutex<dyn FnMut(RoutedCall) -> CallFuture + Send>>;
 
 impl Server {
     /// The default settings.
@@ -60,7 +60,7 @@ impl Server {
     /// A server with this service. More can be added.
     pub fn add_service<S>(&mut self, service: S) -> Router
     where
-        S: Service<Asking, Response = Response<BoxMessageStream>, Error = Status, Future = Answering>
+        S: Service<RoutedCall, Response = Response<BoxMessageStream>, Error = Status, Future = CallFuture>
             + NamedService
             + Send
             + 'static,
@@ -84,7 +84,7 @@ impl Router {
     #[must_use]
     pub fn add_service<S>(mut self, mut service: S) -> Self
     where
-        S: Service<Asking, Response = Response<BoxMessageStream>, Error = Status, Future = Answering>
+        S: Service<RoutedCall, Response = Response<BoxMessageStream>, Error = Status, Future = CallFuture>
             + NamedService
             + Send
             + 'static,
@@ -112,7 +112,7 @@ impl Router {
         stop: impl Future<Output = ()>,
     ) -> Result<(), Error> {
         let mut accepted = network::listen(address, madsim::plugin::node());
-        let serving = Arc::new(Serving {
+        let serving = Arc::new(RunningServer {
             address,
             services: self.services,
             under_way: AtomicUsize::new(0),
@@ -129,8 +129,8 @@ impl Router {
                 biased;
                 () = &mut stop => break,
                 next = accepted.recv() => {
-                    // Another process took the port. This one has been killed and does not know it
-                    // yet.
+                    // Another process took the port. This process has been killed and does not know
+                    // it yet.
                     let Some((kept, calls)) = next else { break };
                     let connection = Arc::clone(kept.connection());
                     connections.retain(|connection| Arc::strong_count(connection) > 1);
@@ -140,7 +140,7 @@ impl Router {
                         tokio::select! {
                             biased;
                             () = kept.watch(keep_alive) => {}
-                            () = serving.take_up(connection, calls) => {}
+                            () = serving.serve_calls(connection, calls) => {}
                         }
                     });
                 }
@@ -150,7 +150,7 @@ impl Router {
         for connection in &connections {
             connection.drain();
         }
-        serving.idle().await;
+        serving.wait_until_idle().await;
         for connection in &connections {
             connection.finish(Side::Server);
         }
@@ -159,7 +159,7 @@ impl Router {
 }
 
 /// A running server.
-struct Serving {
+struct RunningServer {
     address: SocketAddr,
     services: BTreeMap<&'static str, Handler>,
     under_way: AtomicUsize,
@@ -167,18 +167,18 @@ struct Serving {
 }
 
 /// Counts one open call until it is dropped.
-struct UnderWay(Arc<Serving>);
+struct InFlightGuard(Arc<RunningServer>);
 
-impl Drop for UnderWay {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.0.under_way.fetch_sub(1, Ordering::SeqCst);
         self.0.fewer.notify_waiters();
     }
 }
 
-impl Serving {
+impl RunningServer {
     /// Waits until no calls are open.
-    async fn idle(&self) {
+    async fn wait_until_idle(&self) {
         loop {
             let fewer = self.fewer.notified();
             if self.under_way.load(Ordering::SeqCst) == 0 {
@@ -189,27 +189,31 @@ impl Serving {
     }
 
     /// Runs the calls of one connection.
-    async fn take_up(self: Arc<Self>, connection: Arc<Connection>, mut calls: mpsc::UnboundedReceiver<Call>) {
+    async fn serve_calls(
+        self: Arc<Self>,
+        connection: Arc<Connection>,
+        mut calls: mpsc::UnboundedReceiver<Call>,
+    ) {
         loop {
             let call = tokio::select! {
                 biased;
-                () = connection.over(Side::Server) => return,
+                () = connection.closed(Side::Server) => return,
                 call = calls.recv() => call,
             };
             let Some(call) = call else { return };
             self.under_way.fetch_add(1, Ordering::SeqCst);
-            let (under_way, connection) = (UnderWay(Arc::clone(&self)), Arc::clone(&connection));
+            let (under_way, connection) = (InFlightGuard(Arc::clone(&self)), Arc::clone(&connection));
             madsim::task::spawn(async move {
                 let caller = Arc::clone(&call.caller);
                 let gone = async {
-                    caller.gone().await;
-                    network::travel(connection.client, connection.server).await;
+                    caller.finished().await;
+                    network::await_delivery(connection.client, connection.server).await;
                 };
                 tokio::select! {
                     biased;
-                    () = connection.over(Side::Server) => {}
+                    () = connection.closed(Side::Server) => {}
                     () = gone => {}
-                    () = under_way.0.answer(&connection, call) => {}
+                    () = under_way.0.handle_call(&connection, call) => {}
                 }
                 drop(under_way);
             });
@@ -217,7 +221,7 @@ impl Serving {
     }
 
     /// Handles one call.
-    async fn answer(&self, connection: &Connection, call: Call) {
+    async fn handle_call(&self, connection: &Connection, call: Call) {
         let Call {
             path,
             metadata,
@@ -226,10 +230,10 @@ impl Serving {
             arrives,
             ..
         } = call;
-        arrive(connection, Side::Client, arrives).await;
+        await_arrival(connection, Side::Client, arrives).await;
         let messages: BoxMessageStream = match asked {
-            Asked::One(message) => stream::iter([Ok(message)]).boxed(),
-            Asked::Many(receiver) => stream::unfold(Some(receiver), |receiver| async {
+            RequestBody::One(message) => stream::iter([Ok(message)]).boxed(),
+            RequestBody::Many(receiver) => stream::unfold(Some(receiver), |receiver| async {
                 let mut receiver = receiver?;
                 match receiver.receive().await {
                     Ok(Some(message)) => Some((Ok(message), Some(receiver))),
@@ -252,26 +256,28 @@ impl Serving {
             Some(handling) => handling.await,
             None => Err(Status::unimplemented(format!("unknown service {name}"))),
         };
-        let say = |said| network::say(connection.server, connection.client, &path, said);
+        let say = |said| network::notify_listener(connection.server, connection.client, &path, said);
         // If the caller has gone, the response is dropped.
         let _ = match response {
             Err(status) => {
-                say(Said::Refuses(status.code()));
-                answers.send(Answer::Head(Err(strip_status(&status)))).await
+                say(MessageKind::Refuses(status.code()));
+                answers
+                    .send(ResponseFrame::Head(Err(strip_status(&status))))
+                    .await
             }
             Ok(response) => {
-                let (metadata, mut messages) = strip(response);
+                let (metadata, mut messages) = strip_response(response);
                 let sending = async {
-                    answers.send(Answer::Head(Ok(metadata))).await?;
+                    answers.send(ResponseFrame::Head(Ok(metadata))).await?;
                     while let Some(message) = messages.next().await {
                         say(match &message {
-                            Ok(_) => Said::Answers,
-                            Err(status) => Said::Refuses(status.code()),
+                            Ok(_) => MessageKind::Answers,
+                            Err(status) => MessageKind::Refuses(status.code()),
                         });
                         let message = message.map_err(|status| strip_status(&status));
-                        answers.send(Answer::Message(message)).await?;
+                        answers.send(ResponseFrame::Message(message)).await?;
                     }
-                    answers.send(Answer::End).await
+                    answers.send(ResponseFrame::End).await
                 };
                 sending.await
             }

@@ -1,4 +1,4 @@
-//! Converts the rules that give callers their roles, in both directions.
+//! Converts access rules between protobuf and the domain types.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use holdfast_types::{
 
 use super::accounts::realm_name;
 use super::check::{Check, shown};
-use super::reads::{Freshness, freshness};
+use super::reads::{Freshness, read_freshness};
 use super::time;
 use crate::v1;
 
@@ -19,21 +19,21 @@ pub const CALLER_BYTES_MAX: usize = 255;
 /// Reads a GetCaller request.
 pub fn get_caller(message: v1::GetCallerRequest) -> Result<Freshness, Rejection> {
     let mut check = Check::new();
-    let freshness = freshness(&mut check, message.consistency);
+    let freshness = read_freshness(&mut check, message.consistency);
     check.finish(Some(freshness))
 }
 
 /// Reads a GetAccess request.
 pub fn get_access(message: v1::GetAccessRequest) -> Result<Freshness, Rejection> {
     let mut check = Check::new();
-    let freshness = freshness(&mut check, message.consistency);
+    let freshness = read_freshness(&mut check, message.consistency);
     check.finish(Some(freshness))
 }
 
 /// An UpdateAccess request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpdateAccess {
-    /// The change.
+    /// The change of the access rules.
     pub change: AccessChange,
     /// The etag that the rules must have.
     pub etag: String,
@@ -49,16 +49,16 @@ pub fn update_access(message: v1::UpdateAccessRequest) -> Result<UpdateAccess, R
     let mut rules = BTreeMap::new();
     for (at, rule) in message.rules.into_iter().enumerate() {
         let field = format!("rules[{at}]");
-        caller_or_pattern(&mut check, &format!("{field}.caller"), &rule.caller);
+        check_rule_caller(&mut check, &format!("{field}.caller"), &rule.caller);
         let roles = match rule.roles == [i32::from(v1::Role::None)] {
             true => BTreeSet::from([Role::None]),
-            false => roles(&mut check, &format!("{field}.roles"), &rule.caller, &rule.roles),
+            false => read_roles(&mut check, &format!("{field}.roles"), &rule.caller, &rule.roles),
         };
         if rules.insert(rule.caller, roles).is_some() {
             check.wrong(format!("{field}.caller"), "occurs twice");
         }
     }
-    let realm_rules = realm_rules(&mut check, message.realm_rules);
+    let realm_rules = read_realm_rules(&mut check, message.realm_rules);
     match (message.remove_all, rules.is_empty() && realm_rules.is_empty()) {
         (true, false) => check.wrong("rules", "must be empty if `remove_all` is set"),
         (false, true) => check.wrong(
@@ -85,12 +85,12 @@ pub fn update_access(message: v1::UpdateAccessRequest) -> Result<UpdateAccess, R
     }))
 }
 
-fn realm_rules(check: &mut Check, messages: Vec<v1::RealmRule>) -> RealmRoles {
+fn read_realm_rules(check: &mut Check, messages: Vec<v1::RealmRule>) -> RealmRoles {
     let mut rules = RealmRoles::new();
     for (at, rule) in messages.into_iter().enumerate() {
         let field = format!("realm_rules[{at}]");
-        caller_or_pattern(check, &format!("{field}.caller"), &rule.caller);
-        let roles = roles(check, &format!("{field}.roles"), &rule.caller, &rule.roles);
+        check_rule_caller(check, &format!("{field}.caller"), &rule.caller);
+        let roles = read_roles(check, &format!("{field}.roles"), &rule.caller, &rule.roles);
         if let Some(realm) = check.realm_name(&format!("{field}.realm"), &rule.realm)
             && rules
                 .entry(rule.caller)
@@ -143,16 +143,16 @@ pub fn stop_caller(message: v1::StopCallerRequest) -> Result<v1::StopCallerReque
 
 /// Checks the caller name or pattern in a rule. It rejects names that no certificate can have,
 /// because such a rule would have no effect.
-fn caller_or_pattern(check: &mut Check, field: &str, name: &str) {
+fn check_rule_caller(check: &mut Check, field: &str, name: &str) {
     let pattern = name.strip_prefix(PATTERN);
     match pattern.map(CallerPattern::parse) {
         Some(Err(why)) => check.wrong(field, why),
-        _ => caller(check, field, pattern.unwrap_or(name)),
+        _ => check_caller(check, field, pattern.unwrap_or(name)),
     }
 }
 
 /// Checks a single caller name, where patterns are not allowed.
-pub(super) fn caller(check: &mut Check, field: &str, name: &str) {
+pub(super) fn check_caller(check: &mut Check, field: &str, name: &str) {
     let is_host = name
         .bytes()
         .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'*' | b'_'));
@@ -177,7 +177,7 @@ pub(super) fn caller(check: &mut Check, field: &str, name: &str) {
     }
 }
 
-pub(super) fn roles(check: &mut Check, field: &str, caller: &str, roles: &[i32]) -> BTreeSet<Role> {
+pub(super) fn read_roles(check: &mut Check, field: &str, caller: &str, roles: &[i32]) -> BTreeSet<Role> {
     let is_for_many = caller == OTHER_CALLERS || caller.starts_with(PATTERN);
     let mut read = BTreeSet::new();
     for (at, role) in roles.iter().enumerate() {
@@ -286,7 +286,7 @@ pub fn role_to_message(role: Role) -> v1::Role {
 mod tests {
     use super::*;
 
-    fn update(rules: &[(&str, &[v1::Role])]) -> v1::UpdateAccessRequest {
+    fn update_request(rules: &[(&str, &[v1::Role])]) -> v1::UpdateAccessRequest {
         let rules = rules.iter().map(|(caller, roles)| v1::AccessRule {
             caller: (*caller).to_owned(),
             roles: roles.iter().map(|role| (*role).into()).collect(),
@@ -298,7 +298,7 @@ mod tests {
         }
     }
 
-    fn wrong(request: v1::UpdateAccessRequest) -> Vec<String> {
+    fn wrong_fields(request: v1::UpdateAccessRequest) -> Vec<String> {
         match update_access(request) {
             Err(Rejection::Invalid(violations)) => {
                 violations.into_iter().map(|violation| violation.field).collect()
@@ -309,7 +309,7 @@ mod tests {
 
     #[test]
     fn rules_come_back() {
-        let request = update(&[
+        let request = update_request(&[
             ("*", &[v1::Role::Reader, v1::Role::Support, v1::Role::Pipeline]),
             ("CN=Billing Service", &[v1::Role::Application, v1::Role::Login]),
             ("ops.example", &[v1::Role::Operator]),
@@ -327,7 +327,7 @@ mod tests {
         assert_eq!((message.etag.as_str(), message.rules), ("7", request.rules));
         let remove = v1::UpdateAccessRequest {
             remove_all: true,
-            ..update(&[])
+            ..update_request(&[])
         };
         assert_eq!(update_access(remove).unwrap().change, AccessChange::RemoveAll);
     }
@@ -342,20 +342,27 @@ mod tests {
             "a\nb",
             &"x".repeat(256),
         ] {
-            assert_eq!(wrong(update(&[(name, &[])])), ["rules[0].caller"], "{name:?}");
+            assert_eq!(
+                wrong_fields(update_request(&[(name, &[])])),
+                ["rules[0].caller"],
+                "{name:?}"
+            );
         }
-        assert_eq!(wrong(update(&[("a", &[]), ("a", &[])])), ["rules[1].caller"]);
+        assert_eq!(
+            wrong_fields(update_request(&[("a", &[]), ("a", &[])])),
+            ["rules[1].caller"]
+        );
         let roles = [v1::Role::Operator, v1::Role::Unspecified];
         assert_eq!(
-            wrong(update(&[("*", &roles)])),
+            wrong_fields(update_request(&[("*", &roles)])),
             ["rules[0].roles[0]", "rules[0].roles[1]"]
         );
-        assert_eq!(wrong(update(&[])), ["rules"]);
+        assert_eq!(wrong_fields(update_request(&[])), ["rules"]);
         let both = v1::UpdateAccessRequest {
             remove_all: true,
             etag: String::new(),
-            ..update(&[("a", &[])])
+            ..update_request(&[("a", &[])])
         };
-        assert_eq!(wrong(both), ["rules", "etag"]);
+        assert_eq!(wrong_fields(both), ["rules", "etag"]);
     }
 }

@@ -153,11 +153,11 @@ fn attribute_to_message(attribute: Attribute) -> v1::Attribute {
 /// with the others.
 pub fn from_message(message: v1::Account) -> Result<(RealmId, Account), Rejection> {
     let mut check = Check::new();
-    let account = read(&mut check, message);
+    let account = read_account(&mut check, message);
     check.finish(account)
 }
 
-fn read(check: &mut Check, message: v1::Account) -> Option<(RealmId, Account)> {
+fn read_account(check: &mut Check, message: v1::Account) -> Option<(RealmId, Account)> {
     let name = check.account_name("name", &message.name);
     let said_state = message.state();
     let create_time = required_time(check, "create_time", message.create_time);
@@ -383,11 +383,11 @@ pub(super) fn identifier_ref(
             "is only for LookupAccount; leave it out here",
         );
     }
-    looked_up(check, path, message)
+    read_lookup(check, path, message)
 }
 
 /// Reads the identifier of a lookup.
-pub(super) fn looked_up(
+pub(super) fn read_lookup(
     check: &mut Check,
     path: &str,
     message: v1::IdentifierReference,
@@ -462,7 +462,7 @@ fn new_attribute(
 
 /// Reads the states that a list or an export includes. If none are given, all states except
 /// DELETED.
-pub(super) fn states(check: &mut Check, field: &str, states: &[i32]) -> BTreeSet<AccountState> {
+pub(super) fn read_states(check: &mut Check, field: &str, states: &[i32]) -> BTreeSet<AccountState> {
     use AccountState::{Active, Deleted, Merged, PendingDeletion, Suspended};
     if states.is_empty() {
         return [Active, Suspended, PendingDeletion, Merged].into_iter().collect();

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_types::{AccountId, AuditEntry, AuditKind, AuditPlace, AuditedCall, Millis, Rejection};
+use holdfast_types::{AccountId, AuditEntry, AuditKind, AuditPosition, AuditedCall, Millis, Rejection};
 
 use super::accounts::account_name;
 use super::check::Check;
-use super::reads::{Freshness, freshness, page_size};
-use super::sealed::{self, DAMAGED, take};
+use super::opaque::{self, INVALID_TOKEN, take};
+use super::reads::{Freshness, read_freshness, read_page_size};
 use super::time;
 use crate::v1;
 
@@ -74,7 +74,7 @@ impl Filter {
         hasher
             .update(&self.since.0.to_be_bytes())
             .update(&self.until.0.to_be_bytes());
-        sealed::digest(&hasher.finalize())
+        opaque::digest(&hasher.finalize())
     }
 }
 
@@ -82,7 +82,7 @@ impl Filter {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Start {
     /// The row with the first record.
-    pub place: AuditPlace,
+    pub place: AuditPosition,
     /// The number of this row's records that earlier pages returned.
     pub skipped: u32,
 }
@@ -94,32 +94,32 @@ impl Start {
         bytes.extend_from_slice(&self.place.node.to_be_bytes());
         bytes.push(self.place.kind as u8);
         bytes.extend_from_slice(&self.skipped.to_be_bytes());
-        sealed::to_page_token(filter.digest(), &bytes)
+        opaque::to_page_token(filter.digest(), &bytes)
     }
 
     fn decode(filter: &Filter, token: &str) -> Result<Self, &'static str> {
-        const FOREIGN: &str =
+        const WRONG_LIST: &str =
             "belongs to another list; the other fields must be the same as for the previous page";
-        let position = sealed::of_page_token(filter.digest(), token, FOREIGN)?;
-        read(&position).ok_or(DAMAGED)
+        let position = opaque::from_page_token(filter.digest(), token, WRONG_LIST)?;
+        decode_start(&position).ok_or(INVALID_TOKEN)
     }
 }
 
-fn read(mut rest: &[u8]) -> Option<Start> {
+fn decode_start(mut rest: &[u8]) -> Option<Start> {
     let time = Millis(u64::from_be_bytes(take(&mut rest)?));
     let node = u64::from_be_bytes(take(&mut rest)?);
     let [kind] = take(&mut rest)?;
     let kind = AuditKind::from_u8(kind)?;
     let skipped = u32::from_be_bytes(take(&mut rest)?);
-    let place = AuditPlace { time, node, kind };
+    let place = AuditPosition { time, node, kind };
     rest.is_empty().then_some(Start { place, skipped })
 }
 
 /// Reads a ListAuditRecords request.
 pub fn list_audit_records(message: v1::ListAuditRecordsRequest) -> Result<ListAuditRecords, Rejection> {
     let mut check = Check::new();
-    let page_size = page_size(&mut check, message.page_size);
-    let kinds = kinds(&mut check, &message.kinds);
+    let page_size = read_page_size(&mut check, message.page_size);
+    let kinds = read_kinds(&mut check, &message.kinds);
     let mut account = String::new();
     if !message.account.is_empty()
         && let Some((realm, id)) = check.account_name("account", &message.account)
@@ -144,7 +144,7 @@ pub fn list_audit_records(message: v1::ListAuditRecordsRequest) -> Result<ListAu
             Err(problem) => check.wrong("page_token", problem),
         }
     }
-    let freshness = freshness(&mut check, message.consistency);
+    let freshness = read_freshness(&mut check, message.consistency);
     check.finish(Some(ListAuditRecords {
         filter,
         page_size,
@@ -153,7 +153,7 @@ pub fn list_audit_records(message: v1::ListAuditRecordsRequest) -> Result<ListAu
     }))
 }
 
-fn kinds(check: &mut Check, kinds: &[i32]) -> BTreeSet<AuditKind> {
+fn read_kinds(check: &mut Check, kinds: &[i32]) -> BTreeSet<AuditKind> {
     if kinds.is_empty() {
         return AuditKind::ALL.into_iter().collect();
     }
@@ -178,7 +178,7 @@ fn kinds(check: &mut Check, kinds: &[i32]) -> BTreeSet<AuditKind> {
 }
 
 /// Converts a record for a response.
-pub fn to_message(place: AuditPlace, call: &AuditedCall, entry: AuditEntry) -> v1::AuditRecord {
+pub fn to_message(place: AuditPosition, call: &AuditedCall, entry: AuditEntry) -> v1::AuditRecord {
     let kind = match place.kind {
         AuditKind::Act => v1::AuditKind::Act,
         AuditKind::Export => v1::AuditKind::Export,
@@ -221,7 +221,7 @@ mod tests {
         };
         let list = list_audit_records(first.clone()).unwrap();
         let start = Start {
-            place: AuditPlace {
+            place: AuditPosition {
                 time: Millis(77),
                 node: 3,
                 kind: AuditKind::Act,

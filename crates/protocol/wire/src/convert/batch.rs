@@ -6,11 +6,11 @@
 use holdfast_accounts::IdentifierRef;
 use holdfast_types::{FieldViolation, RealmId, Rejection};
 
-use super::accounts::looked_up;
+use super::accounts::read_lookup;
 use super::check::Check;
 use super::mutations::{self, WriteRequest};
 use super::read_mask::{ReadMask, read_mask};
-use super::reads::{Freshness, freshness};
+use super::reads::{Freshness, read_freshness};
 use super::time::duration;
 use crate::status::{MESSAGE, OUTCOME_KEY, Problem, VIOLATIONS_BYTES_MAX, reason_name};
 use crate::v1;
@@ -44,22 +44,22 @@ pub struct WantedIdentifier {
 pub fn look_up_accounts(message: v1::BatchLookupAccountsRequest) -> Result<BatchLookup, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
-    let freshness = freshness(&mut check, message.consistency);
+    let freshness = read_freshness(&mut check, message.consistency);
     let mask = read_mask(&mut check, message.read_mask);
     check_count(&mut check, "identifiers", message.identifiers.len());
     let (realm, freshness, mask) = check.finish(realm.map(|realm| (realm, freshness, mask)))?;
     Ok(BatchLookup {
         realm,
-        identifiers: message.identifiers.into_iter().map(identifier).collect(),
+        identifiers: message.identifiers.into_iter().map(read_identifier).collect(),
         freshness,
         mask,
     })
 }
 
-fn identifier(message: v1::IdentifierReference) -> Result<WantedIdentifier, Rejection> {
+fn read_identifier(message: v1::IdentifierReference) -> Result<WantedIdentifier, Rejection> {
     let mut check = Check::new();
     let login_only = message.login_only;
-    let identifier = looked_up(&mut check, "identifier", message);
+    let identifier = read_lookup(&mut check, "identifier", message);
     check.finish(identifier.map(|identifier| WantedIdentifier {
         identifier,
         login_only,
@@ -75,10 +75,10 @@ pub fn changes(
     check_count(&mut check, "changes", message.changes.len());
     let realm = check.finish(realm)?;
     let changes = message.changes.into_iter();
-    Ok(changes.map(|change| one_change(&realm, change)).collect())
+    Ok(changes.map(|change| read_change(&realm, change)).collect())
 }
 
-fn one_change(realm: &RealmId, message: v1::BatchedChange) -> Result<WriteRequest, Rejection> {
+fn read_change(realm: &RealmId, message: v1::BatchedChange) -> Result<WriteRequest, Rejection> {
     use v1::batched_change::Change;
     let wrong = |why: &str| Rejection::Invalid(vec![FieldViolation::new(MESSAGE, why)]);
     let mutation = match message.change {

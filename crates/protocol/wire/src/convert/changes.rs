@@ -10,8 +10,8 @@ use holdfast_types::{
 use super::accounts::{self, account_name};
 use super::check::Check;
 use super::cursor::{self, Cursor};
-use super::reads::{Freshness, freshness, page_size};
-use super::{sealed, time};
+use super::reads::{Freshness, read_freshness, read_page_size};
+use super::{opaque, time};
 use crate::v1;
 
 /// The fields of an account that a change can name, besides single attributes and collections.
@@ -60,17 +60,17 @@ pub struct WatchAccounts {
 /// Where a stream begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Start {
-    /// With the next change.
+    /// The stream begins with the next change.
     Now,
-    /// After this position. The node checks that the cursor belongs to this cluster, and reports
-    /// [`CURSOR_FIELD`] if not.
+    /// The stream begins after this position. The node checks that the cursor belongs to this
+    /// cluster, and reports [`CURSOR_FIELD`] if not.
     Cursor(Cursor),
-    /// After the position of this token. The node checks it in the same way, and reports
-    /// [`TOKEN_FIELD`].
+    /// The stream begins after the position of this token. The node checks that the token belongs
+    /// to this cluster, and reports [`TOKEN_FIELD`] if not.
     Token(ConsistencyToken),
-    /// With the first change at or after this time.
+    /// The stream begins with the first change at or after this time.
     Time(Millis),
-    /// With a snapshot of all accounts.
+    /// The stream begins with a snapshot of all accounts.
     Snapshot,
 }
 
@@ -105,7 +105,7 @@ impl Filter {
         if self.items {
             hasher.update(b"/i");
         }
-        sealed::digest(&hasher.finalize())
+        opaque::digest(&hasher.finalize())
     }
 
     /// Whether an account in this state belongs to a snapshot.
@@ -150,8 +150,8 @@ pub fn watch_accounts(message: v1::WatchAccountsRequest) -> Result<WatchAccounts
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
     let (kinds, fields) = (
-        kinds(&mut check, &message.kinds),
-        fields(&mut check, message.fields),
+        read_kinds(&mut check, &message.kinds),
+        read_fields(&mut check, message.fields),
     );
     let names_items =
         kinds.contains(&ChangeKind::ItemsChanged) || fields.iter().any(|field| field.starts_with("items"));
@@ -161,18 +161,19 @@ pub fn watch_accounts(message: v1::WatchAccountsRequest) -> Result<WatchAccounts
         fields,
         states: match &message.states[..] {
             [] => BTreeSet::new(),
-            states => accounts::states(&mut check, "states", states),
+            states => accounts::read_states(&mut check, "states", states),
         },
     };
-    let start = start(&mut check, &filter, message.start);
+    let start = read_start(&mut check, &filter, message.start);
     let consumer = message.consumer;
-    if !consumer.is_empty() && !is_consumer(&consumer) {
+    if !consumer.is_empty() && !is_consumer_name(&consumer) {
         check.wrong(
             "consumer",
             "must be 1 to 63 lower-case letters, digits, `-` and `_`, or empty",
         );
     }
-    // Only checked here. The audit log reads the actor and the reason from the message.
+    // The context is only validated here. The audit log reads the actor and the reason from the
+    // message.
     check.actor(message.context);
     let watch = realm.zip(start).map(|(realm, start)| WatchAccounts {
         realm,
@@ -189,12 +190,12 @@ pub fn watch_accounts(message: v1::WatchAccountsRequest) -> Result<WatchAccounts
 }
 
 /// Whether a consumer may have this name.
-pub(super) fn is_consumer(name: &str) -> bool {
+pub(super) fn is_consumer_name(name: &str) -> bool {
     let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_');
     (1..=63).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
-fn start(
+fn read_start(
     check: &mut Check,
     filter: &Filter,
     start: Option<v1::watch_accounts_request::Start>,
@@ -215,7 +216,7 @@ fn start(
     }
 }
 
-fn kinds(check: &mut Check, kinds: &[i32]) -> BTreeSet<ChangeKind> {
+fn read_kinds(check: &mut Check, kinds: &[i32]) -> BTreeSet<ChangeKind> {
     let mut read = BTreeSet::new();
     for (at, kind) in kinds.iter().enumerate() {
         let kind = match v1::ChangeKind::try_from(*kind) {
@@ -245,7 +246,7 @@ fn kinds(check: &mut Check, kinds: &[i32]) -> BTreeSet<ChangeKind> {
     read
 }
 
-fn fields(check: &mut Check, fields: Vec<String>) -> BTreeSet<String> {
+fn read_fields(check: &mut Check, fields: Vec<String>) -> BTreeSet<String> {
     if fields.len() > FIELDS_MAX {
         check.wrong("fields", format!("must have at most {FIELDS_MAX} names"));
         return BTreeSet::new();
@@ -273,7 +274,7 @@ fn fields(check: &mut Check, fields: Vec<String>) -> BTreeSet<String> {
 /// A ListAccountChanges request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListAccountChanges {
-    /// Names the list. Page tokens are valid only for the same name.
+    /// The resource name of the list. Page tokens are valid only for the same name.
     pub name: String,
     /// Whether to list the changes of the account's items instead of those of the account itself.
     pub of_items: bool,
@@ -296,7 +297,7 @@ pub fn list_account_changes(message: v1::ListAccountChangesRequest) -> Result<Li
         true => check.owner_name("name", &message.name),
         false => check.account_name("name", &message.name),
     };
-    let page_size = page_size(&mut check, message.page_size);
+    let page_size = read_page_size(&mut check, message.page_size);
     let name = if message.of_items {
         format!("{}/collections", message.name)
     } else {
@@ -309,7 +310,7 @@ pub fn list_account_changes(message: v1::ListAccountChangesRequest) -> Result<Li
             Err(problem) => check.wrong("page_token", problem),
         }
     }
-    let freshness = freshness(&mut check, message.consistency);
+    let freshness = read_freshness(&mut check, message.consistency);
     check.finish(named.map(|(realm, account)| ListAccountChanges {
         name,
         of_items: message.of_items,

@@ -4,7 +4,7 @@ use holdfast_types::{AccountId, Actor, FieldViolation, RealmId, Rejection, Reque
 
 use crate::v1;
 
-/// The violations found so far.
+/// Collects the violations of one request.
 #[derive(Debug, Default)]
 pub struct Check {
     violations: Vec<FieldViolation>,
@@ -23,7 +23,7 @@ impl Check {
 
     /// Reads the element at index `at` of a list, and prefixes its violations with the element's
     /// path.
-    pub(super) fn within<T>(&mut self, list: &str, at: usize, read: impl FnOnce(&mut Self) -> T) -> T {
+    pub(super) fn in_element<T>(&mut self, list: &str, at: usize, read: impl FnOnce(&mut Self) -> T) -> T {
         let first = self.violations.len();
         let value = read(self);
         for violation in &mut self.violations[first..] {

@@ -12,7 +12,7 @@ use super::transactions::ttl_ms;
 use crate::v1;
 
 /// Reads the map of collections in `field`.
-pub(super) fn collections(
+pub(super) fn read_collections(
     check: &mut Check,
     field: &str,
     all: &BTreeMap<String, v1::Collection>,
@@ -20,16 +20,16 @@ pub(super) fn collections(
     let read = |(name, message): (&String, &v1::Collection)| {
         let field = entry(field, name);
         check.collection(&field, name);
-        (name.clone(), collection(check, &field, message))
+        (name.clone(), read_collection(check, &field, message))
     };
     all.iter().map(read).collect()
 }
 
-fn collection(check: &mut Check, field: &str, message: &v1::Collection) -> Collection {
+fn read_collection(check: &mut Check, field: &str, message: &v1::Collection) -> Collection {
     let unset = Collection::default();
     let mut roles = |name: &str, roles: &[i32], unset: BTreeSet<Role>| match roles {
         [] => unset,
-        roles => access::roles(check, &format!("{field}.{name}"), "", roles),
+        roles => access::read_roles(check, &format!("{field}.{name}"), "", roles),
     };
     let read_roles = roles("read_roles", &message.read_roles, unset.read_roles);
     let write_roles = roles("write_roles", &message.write_roles, unset.write_roles);
@@ -39,11 +39,11 @@ fn collection(check: &mut Check, field: &str, message: &v1::Collection) -> Colle
             "cannot have READER or PIPELINE, which change nothing",
         );
     }
-    let callers = callers(check, field, &message.callers);
+    let callers = read_callers(check, field, &message.callers);
     if message.value_bytes_max > ITEM_VALUE_BYTES_MAX {
         check.wrong(format!("{field}.value_bytes_max"), "must be at most 262,144");
     }
-    let of_realm = of_realm(check, field, message);
+    let of_realm = read_realm_owner(check, field, message);
     Collection {
         of_realm,
         read_roles,
@@ -82,9 +82,9 @@ fn collection(check: &mut Check, field: &str, message: &v1::Collection) -> Colle
     }
 }
 
-/// Fills in the rules that the request `said` leaves unset, from the old rules or from the defaults
-/// for sessions.
-pub(super) fn complete(rules: &mut Collection, said: &v1::Collection, old: Option<&Collection>) {
+/// Fills in the rules that the request's message (`said`) leaves unset, from the old rules or from
+/// the defaults for sessions.
+pub(super) fn fill_unset_rules(rules: &mut Collection, said: &v1::Collection, old: Option<&Collection>) {
     if let Some(old) = old {
         rules.sessions = said.sessions.unwrap_or(old.sessions);
         rules.session_rules.evicts = said.evict_oldest.unwrap_or(old.session_rules.evicts);
@@ -108,7 +108,7 @@ pub(super) fn complete(rules: &mut Collection, said: &v1::Collection, old: Optio
     }
 }
 
-fn of_realm(check: &mut Check, field: &str, message: &v1::Collection) -> Option<OfRealm> {
+fn read_realm_owner(check: &mut Check, field: &str, message: &v1::Collection) -> Option<OfRealm> {
     let why = match v1::CollectionOwner::try_from(message.owner) {
         Ok(v1::CollectionOwner::Realm) => {
             return Some(OfRealm {
@@ -127,7 +127,7 @@ fn of_realm(check: &mut Check, field: &str, message: &v1::Collection) -> Option<
 }
 
 /// Reads the field `callers` of the message in `field`.
-pub(super) fn callers(check: &mut Check, field: &str, names: &[String]) -> BTreeSet<String> {
+pub(super) fn read_callers(check: &mut Check, field: &str, names: &[String]) -> BTreeSet<String> {
     if names.len() > COLLECTION_CALLERS_MAX {
         check.wrong(
             format!("{field}.callers"),
@@ -136,7 +136,7 @@ pub(super) fn callers(check: &mut Check, field: &str, names: &[String]) -> BTree
     }
     for (at, name) in names.iter().enumerate().take(COLLECTION_CALLERS_MAX) {
         let field = format!("{field}.callers[{at}]");
-        access::caller(check, &field, name);
+        access::check_caller(check, &field, name);
         if name == OTHER_CALLERS {
             check.wrong(field, "cannot be `*`; name each caller");
         }
@@ -178,7 +178,7 @@ pub fn to_message(collection: &Collection) -> v1::Collection {
 
 /// Reads the per-caller quotas in `field`. Unlike roles, quotas also apply to callers without a
 /// certificate.
-pub(super) fn caller_shares(
+pub(super) fn read_quotas(
     check: &mut Check,
     field: &str,
     all: &BTreeMap<String, v1::Share>,
@@ -193,18 +193,18 @@ pub(super) fn caller_shares(
         );
     }
     all.iter()
-        .map(|(name, one)| (name.clone(), share(*one)))
+        .map(|(name, one)| (name.clone(), read_quota(*one)))
         .collect()
 }
 
-pub(super) fn share(message: v1::Share) -> Share {
+pub(super) fn read_quota(message: v1::Share) -> Share {
     Share {
         requests_per_second_max: message.requests_per_second_max,
         stored_bytes_max: message.stored_bytes_max,
     }
 }
 
-pub(super) fn share_to_message(share: Share) -> v1::Share {
+pub(super) fn quota_to_message(share: Share) -> v1::Share {
     v1::Share {
         requests_per_second_max: share.requests_per_second_max,
         stored_bytes_max: share.stored_bytes_max,

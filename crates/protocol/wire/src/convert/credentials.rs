@@ -20,7 +20,7 @@ use super::check::{Check, etag};
 use super::lifecycle::restriction_to_message;
 use super::mutations::{WriteRequest, finish};
 use super::read_mask::{ReadMask, read_mask};
-use super::reads::{Freshness, freshness};
+use super::reads::{Freshness, read_freshness};
 use super::time;
 use crate::v1;
 
@@ -152,7 +152,7 @@ pub struct ListCredentials {
 pub fn list_credentials(message: v1::ListCredentialsRequest) -> Result<ListCredentials, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
-    let freshness = freshness(&mut check, message.consistency);
+    let freshness = read_freshness(&mut check, message.consistency);
     check.finish(name.map(|(realm, account)| ListCredentials {
         realm,
         account,
@@ -192,13 +192,13 @@ pub struct GetLoginRecord {
 pub fn get_login_record(message: v1::GetLoginRecordRequest) -> Result<GetLoginRecord, Rejection> {
     let mut check = Check::new();
     let account = match (message.name.is_empty(), message.passkey_raw_id.is_empty()) {
-        (true, true) => typed_account(&mut check, &message),
-        (true, false) => owner_of_passkey(&mut check, &message),
-        (false, _) => known_account(&mut check, &message),
+        (true, true) => read_by_identifier(&mut check, &message),
+        (true, false) => read_by_passkey(&mut check, &message),
+        (false, _) => read_by_name(&mut check, &message),
     };
     let mask = message.read_mask.map(|mask| read_mask(&mut check, Some(mask)));
-    let kinds = kinds(&mut check, &message.credential_kinds);
-    let freshness = freshness(&mut check, message.consistency);
+    let kinds = read_kinds(&mut check, &message.credential_kinds);
+    let freshness = read_freshness(&mut check, message.consistency);
     let actor = check.actor(message.context);
     check.finish(account.map(|(realm, account)| GetLoginRecord {
         realm,
@@ -211,7 +211,7 @@ pub fn get_login_record(message: v1::GetLoginRecordRequest) -> Result<GetLoginRe
 }
 
 /// Checks that a request that finds its account by the field `by` has no identifier.
-fn without_identifier(check: &mut Check, message: &v1::GetLoginRecordRequest, by: &str) {
+fn reject_identifier(check: &mut Check, message: &v1::GetLoginRecordRequest, by: &str) {
     for (field, is_empty) in [
         ("identifier", message.identifier.is_empty()),
         ("identifier_kind", message.identifier_kind == 0),
@@ -223,12 +223,12 @@ fn without_identifier(check: &mut Check, message: &v1::GetLoginRecordRequest, by
     }
 }
 
-/// The realm and the account of a request with a `passkey_raw_id`.
-fn owner_of_passkey(
+/// Reads the realm and the account of a request with a `passkey_raw_id`.
+fn read_by_passkey(
     check: &mut Check,
     message: &v1::GetLoginRecordRequest,
 ) -> Option<(RealmId, LoginAccount)> {
-    without_identifier(check, message, "passkey_raw_id");
+    reject_identifier(check, message, "passkey_raw_id");
     if message.passkey_raw_id.len() > PASSKEY_ID_BYTES_MAX {
         check.wrong(
             "passkey_raw_id",
@@ -239,9 +239,9 @@ fn owner_of_passkey(
     Some((realm, LoginAccount::Passkey(message.passkey_raw_id.to_vec())))
 }
 
-/// The realm and the account of a request with a `name`.
-fn known_account(check: &mut Check, message: &v1::GetLoginRecordRequest) -> Option<(RealmId, LoginAccount)> {
-    without_identifier(check, message, "name");
+/// Reads the realm and the account of a request with a `name`.
+fn read_by_name(check: &mut Check, message: &v1::GetLoginRecordRequest) -> Option<(RealmId, LoginAccount)> {
+    reject_identifier(check, message, "name");
     if !message.passkey_raw_id.is_empty() {
         check.wrong("passkey_raw_id", "must be left out if `name` is set");
     }
@@ -252,8 +252,11 @@ fn known_account(check: &mut Check, message: &v1::GetLoginRecordRequest) -> Opti
     Some((realm, LoginAccount::Known(account)))
 }
 
-/// The realm and the account of a request with an `identifier`.
-fn typed_account(check: &mut Check, message: &v1::GetLoginRecordRequest) -> Option<(RealmId, LoginAccount)> {
+/// Reads the realm and the account of a request with an `identifier`.
+fn read_by_identifier(
+    check: &mut Check,
+    message: &v1::GetLoginRecordRequest,
+) -> Option<(RealmId, LoginAccount)> {
     let realm = check.realm_name("parent", &message.parent);
     if message.identifier.is_empty() {
         check.wrong(
@@ -286,7 +289,7 @@ fn typed_account(check: &mut Check, message: &v1::GetLoginRecordRequest) -> Opti
     Some((realm?, LoginAccount::Typed(name)))
 }
 
-fn kinds(check: &mut Check, kinds: &[i32]) -> BTreeSet<CredentialKind> {
+fn read_kinds(check: &mut Check, kinds: &[i32]) -> BTreeSet<CredentialKind> {
     let mut read = BTreeSet::new();
     for (at, kind) in kinds.iter().enumerate() {
         let kind = match v1::CredentialKind::try_from(*kind) {

@@ -1,5 +1,5 @@
 //! The cursor of WatchAccounts and the page token of ListAccountChanges. Both are opaque,
-//! checksummed positions in the format of `sealed`.
+//! checksummed positions in the format of the module `opaque`.
 //!
 //! The digest of a cursor is that of the filter. Its position has these parts, with big-endian
 //! numbers:
@@ -26,7 +26,7 @@ use holdfast_types::{
 };
 
 use super::changes::Filter;
-use super::sealed::{self, take};
+use super::opaque::{self, take};
 
 /// The position of a change stream, with the cluster, realm and shard that it belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub struct Cursor {
     pub shard: ShardId,
     /// The stream has delivered every purge between this stamp and its position.
     pub purges_after: Stamp,
-    /// What has been delivered.
+    /// The position up to which the stream has delivered.
     pub position: StreamPosition,
 }
 
@@ -68,27 +68,27 @@ impl Cursor {
                 bytes.extend_from_slice(&time.0.to_be_bytes());
             }
         }
-        sealed::seal(filter.digest(), &bytes).into()
+        opaque::encode(filter.digest(), &bytes).into()
     }
 
     /// Decodes the cursor of a stream with this filter. The error says what is wrong with it.
     pub fn decode(filter: &Filter, bytes: &[u8]) -> Result<Self, &'static str> {
-        const FOREIGN: &str =
+        const WRONG_SCOPE: &str =
             "belongs to a stream with another filter; `kinds`, `fields` and `states` must be the same";
-        let mut rest = sealed::open(filter.digest(), bytes, DAMAGED, FOREIGN)?;
-        read(&mut rest).ok_or(DAMAGED)
+        let mut rest = opaque::decode(filter.digest(), bytes, INVALID_CURSOR, WRONG_SCOPE)?;
+        decode_cursor(&mut rest).ok_or(INVALID_CURSOR)
     }
 
     /// Decodes the cursor of a stream with any filter.
     pub fn decode_any(bytes: &[u8]) -> Result<Self, &'static str> {
-        let (_, mut rest) = sealed::open_any(bytes).ok_or(DAMAGED)?;
-        read(&mut rest).ok_or(DAMAGED)
+        let (_, mut rest) = opaque::decode_any(bytes).ok_or(INVALID_CURSOR)?;
+        decode_cursor(&mut rest).ok_or(INVALID_CURSOR)
     }
 }
 
-const DAMAGED: &str = "is not a valid cursor; pass the cursor of an earlier message unchanged";
+const INVALID_CURSOR: &str = "is not a valid cursor; pass the cursor of an earlier message unchanged";
 
-fn read(rest: &mut &[u8]) -> Option<Cursor> {
+fn decode_cursor(rest: &mut &[u8]) -> Option<Cursor> {
     let cluster = take(rest)?;
     let realm = RealmNumber(u32::from_be_bytes(take(rest)?));
     let shard = ShardId(u32::from_be_bytes(take(rest)?));
@@ -132,17 +132,17 @@ pub fn encode_page(name: &str, place: OlderChange) -> String {
             bytes.extend_from_slice(&sequence.to_be_bytes());
         }
     }
-    sealed::to_page_token(digest(name), &bytes)
+    opaque::to_page_token(digest(name), &bytes)
 }
 
 /// Decodes the start of a page. The error says what is wrong with the token.
 pub fn decode_page(name: &str, token: &str) -> Result<OlderChange, &'static str> {
-    const FOREIGN: &str = "belongs to the changes of another account";
-    let position = sealed::of_page_token(digest(name), token, FOREIGN)?;
-    read_place(&position).ok_or(sealed::DAMAGED)
+    const WRONG_SCOPE: &str = "belongs to the changes of another account";
+    let position = opaque::from_page_token(digest(name), token, WRONG_SCOPE)?;
+    decode_position(&position).ok_or(opaque::INVALID_TOKEN)
 }
 
-fn read_place(mut rest: &[u8]) -> Option<OlderChange> {
+fn decode_position(mut rest: &[u8]) -> Option<OlderChange> {
     let place = match take::<1>(&mut rest)? {
         [0] => OlderChange::At(Stamp(u64::from_be_bytes(take(&mut rest)?))),
         [1] => OlderChange::Before {
@@ -155,7 +155,7 @@ fn read_place(mut rest: &[u8]) -> Option<OlderChange> {
 }
 
 fn digest(name: &str) -> [u8; 8] {
-    sealed::digest(&blake3::hash(name.as_bytes()))
+    opaque::digest(&blake3::hash(name.as_bytes()))
 }
 
 #[cfg(test)]
@@ -211,7 +211,7 @@ mod tests {
     fn a_cursor_of_an_earlier_release_has_the_same_form_and_no_gap() {
         let (place, epoch) = (b"cluster!\0\0\0\x01\0\0\0\0", b"\0\0\0\0\0\0\0\x01");
         let position = [&place[..], epoch, b"\0\0\0\0\0\0\0\x2c\0\0\0\x05\0"].concat();
-        let released = sealed::seal(Filter::default().digest(), &position);
+        let released = opaque::encode(Filter::default().digest(), &position);
         let cursor = Cursor::decode_any(&released).unwrap();
         assert_eq!(
             (cursor.purges_after.millis(), cursor.position.index),

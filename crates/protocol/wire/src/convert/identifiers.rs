@@ -9,13 +9,13 @@ use holdfast_types::{AccountId, CodePurpose, CredentialId, RealmId, Rejection, S
 use super::accounts::{account_name, identifier_ref};
 use super::check::Check;
 use super::mutations::{WriteRequest, finish, finish_masked};
-use super::reads::{Freshness, freshness};
+use super::reads::{Freshness, read_freshness};
 use super::realms::whole_ms;
 use super::time;
 use crate::v1;
 
 /// How long a verification code is valid if the request does not say.
-const CODE_MS: u64 = 86_400_000;
+const DEFAULT_CODE_TTL_MS: u64 = 86_400_000;
 /// The longest text that is accepted as a code.
 const CODE_BYTES_MAX: usize = 256;
 
@@ -35,8 +35,8 @@ pub struct CheckIdentifier {
 pub fn check_identifier(message: v1::CheckIdentifierRequest) -> Result<CheckIdentifier, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
-    let identifier = identifier(&mut check, message.identifier);
-    let freshness = freshness(&mut check, message.consistency);
+    let identifier = read_identifier(&mut check, message.identifier);
+    let freshness = read_freshness(&mut check, message.consistency);
     let read = realm.zip(identifier).map(|(realm, identifier)| CheckIdentifier {
         realm,
         identifier,
@@ -73,7 +73,7 @@ pub fn checked(realm: &RealmId, found: Availability) -> v1::CheckIdentifierRespo
 pub fn release_identifier(message: v1::ReleaseIdentifierRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
-    let identifier = identifier(&mut check, message.identifier);
+    let identifier = read_identifier(&mut check, message.identifier);
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
     let operation = identifier.map(IdentifierOperation::Release);
@@ -93,12 +93,12 @@ pub fn create_verification_code(
 ) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
-    let identifier = identifier(&mut check, message.identifier);
-    let purpose = purpose(&mut check, message.purpose);
+    let identifier = read_identifier(&mut check, message.identifier);
+    let purpose = read_purpose(&mut check, message.purpose);
     let replaced = message.replaced_identifier;
     let replaced = replaced.and_then(|replaced| identifier_ref(&mut check, "replaced_identifier", replaced));
     let lifetime_ms = match message.ttl {
-        None => Some(CODE_MS),
+        None => Some(DEFAULT_CODE_TTL_MS),
         ttl => {
             let (least, most) = (*VERIFICATION_CODE_MS.start(), *VERIFICATION_CODE_MS.end());
             whole_ms(&mut check, "ttl", ttl, least, most)
@@ -138,7 +138,7 @@ pub fn redeem_verification_code(
     let code = check.short("code", message.code, CODE_BYTES_MAX);
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
-    let purpose = purpose(&mut check, message.purpose);
+    let purpose = read_purpose(&mut check, message.purpose);
     let operation = request_id.map(|request_id| {
         let password =
             |password: v1::PasswordHash| (CredentialId::of_request(request_id), Secret(password.hash));
@@ -151,7 +151,7 @@ pub fn redeem_verification_code(
     finish_masked(check, name, request_id, actor, operation, message.read_mask)
 }
 
-fn purpose(check: &mut Check, number: i32) -> CodePurpose {
+fn read_purpose(check: &mut Check, number: i32) -> CodePurpose {
     match v1::CodePurpose::try_from(number) {
         Ok(v1::CodePurpose::Unspecified | v1::CodePurpose::Verify) => CodePurpose::Verify,
         Ok(v1::CodePurpose::LogIn) => CodePurpose::LogIn,
@@ -168,7 +168,7 @@ fn purpose(check: &mut Check, number: i32) -> CodePurpose {
     }
 }
 
-fn identifier(check: &mut Check, message: Option<v1::IdentifierReference>) -> Option<IdentifierRef> {
+fn read_identifier(check: &mut Check, message: Option<v1::IdentifierReference>) -> Option<IdentifierRef> {
     let message = check.required("identifier", message)?;
     identifier_ref(check, "identifier", message)
 }

@@ -77,7 +77,7 @@ pub fn options(message: v1::ImportOptions) -> Result<ImportOptions, Rejection> {
     check.finish(options)
 }
 
-/// Reads a mode. `None` if it is not specified.
+/// Reads an import mode. `None` if it is not specified.
 pub fn mode(message: v1::ImportMode) -> Option<ImportMode> {
     match message {
         v1::ImportMode::Create => Some(ImportMode::Create),
@@ -156,13 +156,15 @@ pub fn item(
     let lasting_id = item_request_id(import_id, message.index, import_id.birth());
     let index = message.index;
     let operation = match options.mode {
-        ImportMode::Mirror | ImportMode::Compare => source_row(&mut check, lasting_id, message).map(|row| {
-            Operation::Mirror(Mirroring {
-                generation: options.mirror_generation,
-                row,
+        ImportMode::Mirror | ImportMode::Compare => {
+            read_source_row(&mut check, lasting_id, message).map(|row| {
+                Operation::Mirror(Mirroring {
+                    generation: options.mirror_generation,
+                    row,
+                })
             })
-        }),
-        _ => operation(&mut check, options, lasting_id, message),
+        }
+        _ => read_operation(&mut check, options, lasting_id, message),
     };
     let mutation = (|| {
         Some(WriteRequest {
@@ -199,7 +201,7 @@ fn check_edit(check: &mut Check, mode: ImportMode, item: &v1::ImportItem) {
     }
 }
 
-fn operation(
+fn read_operation(
     check: &mut Check,
     options: &ImportOptions,
     id: RequestId,
@@ -214,18 +216,18 @@ fn operation(
             "cannot be imported with UPSERT or PATCH, because the account may have newer ones",
         );
     }
-    let beside = beside(check, id, item.credentials, item.secrets);
+    let beside = read_secrets(check, id, item.credentials, item.secrets);
     let account = check.required("account", item.account)?;
     if options.restore {
         return Some(Operation::Restore {
             skip_existing: options.mode == ImportMode::Skip,
-            past: restore::past(check, "account", &account),
-            account: whole(check, account, beside),
+            past: restore::read_past(check, "account", &account),
+            account: with_secrets(check, account, beside),
         });
     }
     match options.mode {
-        ImportMode::Patch => restore::state_is_reached(check, "account", &account),
-        _ => restore::state_is_kept(check, "account", &account),
+        ImportMode::Patch => restore::check_patch_state(check, "account", &account),
+        _ => restore::check_import_state(check, "account", &account),
     }
     Some(Operation::Import {
         mode: options.mode,
@@ -233,11 +235,11 @@ fn operation(
             etag: etag(item.etag),
             remove_attributes: item.remove_attributes.into_iter().collect(),
         },
-        account: whole(check, account, beside),
+        account: with_secrets(check, account, beside),
     })
 }
 
-fn source_row(check: &mut Check, id: RequestId, item: v1::ImportItem) -> Option<SourceRow> {
+fn read_source_row(check: &mut Check, id: RequestId, item: v1::ImportItem) -> Option<SourceRow> {
     use v1::AccountState::{Deleted, Merged, PendingDeletion};
     if item.account_id.is_empty() {
         check.wrong("account_id", "is required with the modes MIRROR and COMPARE");
@@ -252,23 +254,23 @@ fn source_row(check: &mut Check, id: RequestId, item: v1::ImportItem) -> Option<
     if matches!(account.state(), PendingDeletion | Deleted | Merged) {
         return Some(SourceRow::Absent);
     }
-    let beside = beside(check, id, item.credentials, item.secrets);
-    let past = restore::past(check, "account", &account);
+    let beside = read_secrets(check, id, item.credentials, item.secrets);
+    let past = restore::read_past(check, "account", &account);
     Some(SourceRow::Present(Box::new((
-        whole(check, account, beside),
+        with_secrets(check, account, beside),
         past,
     ))))
 }
 
 /// The credentials and secrets that an import item has besides the account's record.
-type Beside = (Vec<ImportedCredential>, Option<Box<NewSecrets>>);
+type ItemSecrets = (Vec<ImportedCredential>, Option<Box<NewSecrets>>);
 
-fn beside(
+fn read_secrets(
     check: &mut Check,
     id: RequestId,
     credentials: Vec<v1::Credential>,
     secrets: Option<v1::AccountSecrets>,
-) -> Beside {
+) -> ItemSecrets {
     let Some(secrets) = secrets else {
         return (imported_credentials(check, id, credentials), None);
     };
@@ -280,7 +282,7 @@ fn beside(
     (credentials, Some(Box::new(secrets)))
 }
 
-fn whole(check: &mut Check, account: v1::Account, (credentials, secrets): Beside) -> NewAccount {
+fn with_secrets(check: &mut Check, account: v1::Account, (credentials, secrets): ItemSecrets) -> NewAccount {
     NewAccount {
         credentials,
         secrets,
@@ -288,8 +290,8 @@ fn whole(check: &mut Check, account: v1::Account, (credentials, secrets): Beside
     }
 }
 
-/// Reads the credentials of an item. Their ids are derived from `item`, an id that does not depend
-/// on the birth.
+/// Reads the credentials of an item. Their ids are derived from `item`, an id that is the same
+/// whenever the item is sent.
 fn imported_credentials(
     check: &mut Check,
     item: RequestId,

@@ -1,6 +1,6 @@
 //! Converts the names of items, the requests that read them, and items for responses.
 
-use super::secret_position;
+use super::encrypted_position;
 use bytes::Bytes;
 use holdfast_accounts::limits::ITEM_KEY_BYTES_MAX;
 use holdfast_accounts::{ItemKey, is_collection_name};
@@ -11,15 +11,15 @@ use holdfast_types::{
 use super::batch::check_count;
 use super::check::Check;
 use super::read_mask::{ReadMask, read_mask};
-use super::reads::{Freshness, freshness, page_size};
-use super::{sealed, time};
+use super::reads::{Freshness, read_freshness, read_page_size};
+use super::{opaque, time};
 use crate::v1;
 
-/// Stands for all accounts or all collections in a list.
-const ALL: &str = "-";
+/// The wildcard for all accounts or all collections in a ListItems request.
+const WILDCARD: &str = "-";
 
 /// The parts of `realms/R/accounts/A/collections/C`, and the rest after the next `/`.
-fn split(name: &str) -> Option<([&str; 3], Option<&str>)> {
+fn split_name(name: &str) -> Option<([&str; 3], Option<&str>)> {
     let mut parts = name.splitn(7, '/');
     let mut after = |word: &str| {
         parts
@@ -34,7 +34,7 @@ fn split(name: &str) -> Option<([&str; 3], Option<&str>)> {
 impl Check {
     /// Reads the name of an item. Its account may be `-`, whose meaning depends on the collection.
     pub(super) fn item_name(&mut self, field: &str, name: &str) -> Option<(RealmId, ItemKey)> {
-        let parts = split(name).and_then(|(named, rest)| Some((named, rest?.strip_prefix("items/")?)));
+        let parts = split_name(name).and_then(|(named, rest)| Some((named, rest?.strip_prefix("items/")?)));
         let Some((named, key)) = parts else {
             self.wrong(
                 field,
@@ -43,17 +43,17 @@ impl Check {
             return None;
         };
         self.item_key(field, key);
-        self.place(field, named, key)
+        self.read_item_key(field, named, key)
     }
 
     /// Reads the name of an account's collection. The key of the result is empty.
     pub(super) fn collection_name(&mut self, field: &str, name: &str) -> Option<(RealmId, ItemKey)> {
         let named = self.collection_parts(field, name)?;
-        self.place(field, named, "")
+        self.read_item_key(field, named, "")
     }
 
     fn collection_parts<'n>(&mut self, field: &str, name: &'n str) -> Option<[&'n str; 3]> {
-        let Some((named, None)) = split(name) else {
+        let Some((named, None)) = split_name(name) else {
             self.wrong(
                 field,
                 "must have the form `realms/{realm}/accounts/{account}/collections/{collection}`",
@@ -63,7 +63,7 @@ impl Check {
         Some(named)
     }
 
-    fn place(
+    fn read_item_key(
         &mut self,
         field: &str,
         [realm, account, collection]: [&str; 3],
@@ -118,7 +118,7 @@ pub fn item_name(realm: &RealmId, account: &AccountId, place: &ItemPlace) -> Str
     .concat()
 }
 
-/// The name of the account, from that of one of its items or collections.
+/// The account's resource name, cut from the name of one of its items or collections.
 pub fn account_of(name: &str) -> &str {
     name.match_indices('/').nth(3).map_or(name, |(at, _)| &name[..at])
 }
@@ -156,7 +156,7 @@ pub fn get_collection(message: &v1::GetCollectionRequest) -> Result<(RealmId, Fr
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
     check.collection("collection", &message.collection);
-    let freshness = freshness(&mut check, message.consistency.clone());
+    let freshness = read_freshness(&mut check, message.consistency.clone());
     check.finish(realm.map(|realm| (realm, freshness)))
 }
 
@@ -175,7 +175,7 @@ pub struct GetItems {
 pub fn get_item(message: v1::GetItemRequest) -> Result<GetItems, Rejection> {
     let mut check = Check::new();
     let named = check.item_name("name", &message.name);
-    let freshness = freshness(&mut check, message.consistency);
+    let freshness = read_freshness(&mut check, message.consistency);
     check.finish(named.map(|(realm, key)| GetItems {
         realm,
         keys: vec![key],
@@ -203,7 +203,7 @@ pub fn lookup_item(message: &v1::LookupItemRequest) -> Result<LookupItem, Reject
     check.collection("collection", &message.collection);
     check.item_key("key", &message.key);
     let place = ItemPlace::new(&message.collection, &message.key);
-    let freshness = freshness(&mut check, message.consistency.clone());
+    let freshness = read_freshness(&mut check, message.consistency.clone());
     let mask = message
         .read_mask
         .clone()
@@ -232,7 +232,7 @@ pub fn batch_get_items(message: &v1::BatchGetItemsRequest) -> Result<GetItems, R
             Err(_) => drop(check.item_name(&format!("names[{at}]"), name)),
         }
     }
-    let freshness = freshness(&mut check, message.consistency.clone());
+    let freshness = read_freshness(&mut check, message.consistency.clone());
     check.finish(realm.map(|realm| GetItems {
         realm,
         keys,
@@ -270,7 +270,7 @@ pub struct ListItems {
 impl ListItems {
     /// The token of the page after this position.
     pub fn token_after(&self, realm: &Realm, position: &[u8]) -> String {
-        sealed::to_page_token(self.digest, &secret_position::hide(realm, position))
+        opaque::to_page_token(self.digest, &encrypted_position::encrypt(realm, position))
     }
 
     /// The position at which the previous page has ended.
@@ -282,7 +282,7 @@ impl ListItems {
             )])
         };
         let position = |hidden| {
-            secret_position::reveal(realm, hidden)
+            encrypted_position::decrypt(realm, hidden)
                 .map(Bytes::from)
                 .ok_or_else(foreign)
         };
@@ -292,15 +292,15 @@ impl ListItems {
 
 /// Whether a list with this `parent` is about all accounts.
 pub fn lists_all_accounts(parent: &str) -> bool {
-    split(parent).is_some_and(|([_, account, _], _)| account == ALL)
+    split_name(parent).is_some_and(|([_, account, _], _)| account == WILDCARD)
 }
 
 /// Reads a ListItems request.
 pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection> {
-    const FOREIGN: &str = "belongs to another list; `parent`, `prefix`, the range and the order must be the same as for the previous page";
+    const WRONG_LIST: &str = "belongs to another list; `parent`, `prefix`, the range and the order must be the same as for the previous page";
     let mut check = Check::new();
-    let page_size = page_size(&mut check, message.page_size);
-    let freshness = freshness(&mut check, message.consistency);
+    let page_size = read_page_size(&mut check, message.page_size);
+    let freshness = read_freshness(&mut check, message.consistency);
     let prefix = check.short("prefix", message.prefix, ITEM_KEY_BYTES_MAX);
     let start_key = check.short("start_key", message.start_key, ITEM_KEY_BYTES_MAX);
     let end_key = check.short("end_key", message.end_key, ITEM_KEY_BYTES_MAX);
@@ -316,16 +316,16 @@ pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection>
     if message.descending || !start_key.is_empty() || !end_key.is_empty() {
         named += &format!("\0{start_key}\0{end_key}\0{}", message.descending);
     }
-    let digest = sealed::digest(&blake3::hash(named.as_bytes()));
+    let digest = opaque::digest(&blake3::hash(named.as_bytes()));
     let token = Some(&message.page_token).filter(|token| !token.is_empty());
     let after = token.and_then(|token| {
-        let position = sealed::of_page_token(digest, token, FOREIGN);
+        let position = opaque::from_page_token(digest, token, WRONG_LIST);
         position.map_err(|why| check.wrong("page_token", why)).ok()
     });
     let list = check
         .collection_parts("parent", &message.parent)
         .and_then(|[realm, account, collection]| {
-            if ![ALL, HELD_ITEMS].contains(&collection) {
+            if ![WILDCARD, HELD_ITEMS].contains(&collection) {
                 check.collection("parent", collection);
             }
             // A key filter across all collections is refused, because its errors would reveal key
@@ -335,17 +335,17 @@ pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection>
                 ("start_key", &start_key),
                 ("end_key", &end_key),
             ] {
-                if collection == ALL && !key.is_empty() {
+                if collection == WILDCARD && !key.is_empty() {
                     check.wrong(field, "needs a `parent` that names one collection");
                 }
             }
             Some(ListItems {
                 realm: check.realm_id("parent", realm)?,
                 account: match account {
-                    ALL => None,
+                    WILDCARD => None,
                     id => Some(check.account_id("parent", id)?),
                 },
-                collection: (collection != ALL).then(|| collection.to_owned()),
+                collection: (collection != WILDCARD).then(|| collection.to_owned()),
                 prefix,
                 start_key,
                 end_key,

@@ -10,7 +10,7 @@ use holdfast_types::{AccountId, LegalHold, Merge, RealmId, Rejection, Restrictio
 use super::accounts::required_time;
 use super::check::{Check, etag};
 use super::mutations::{WriteRequest, finish_masked};
-use super::reads::{Freshness, freshness};
+use super::reads::{Freshness, read_freshness};
 use super::time;
 use crate::v1;
 
@@ -54,7 +54,7 @@ pub fn remove_restriction(message: v1::RemoveRestrictionRequest) -> Result<Write
         code: message.code,
         etag: etag(message.etag),
     };
-    mutation(
+    lifecycle_write(
         &message.name,
         &message.request_id,
         message.context,
@@ -68,7 +68,7 @@ pub fn place_legal_hold(message: v1::PlaceLegalHoldRequest) -> Result<WriteReque
     let change = Lifecycle::PlaceLegalHold {
         case_reference: message.case_reference,
     };
-    mutation(
+    lifecycle_write(
         &message.name,
         &message.request_id,
         message.context,
@@ -98,7 +98,7 @@ pub fn get_held_account(message: v1::GetHeldAccountRequest) -> Result<GetHeldAcc
         check.wrong("case_reference", "must name the case");
     }
     check.actor(message.context);
-    let freshness = freshness(&mut check, message.consistency);
+    let freshness = read_freshness(&mut check, message.consistency);
     check.finish(name.map(|(realm, account)| GetHeldAccount {
         realm,
         account,
@@ -112,7 +112,7 @@ pub fn lift_legal_hold(message: v1::LiftLegalHoldRequest) -> Result<WriteRequest
     let change = Lifecycle::LiftLegalHold {
         case_reference: message.case_reference,
     };
-    mutation(
+    lifecycle_write(
         &message.name,
         &message.request_id,
         message.context,
@@ -126,7 +126,7 @@ pub fn purge_account(message: v1::PurgeAccountRequest) -> Result<WriteRequest, R
     let change = Lifecycle::PurgeNow {
         etag: etag(message.etag),
     };
-    mutation(
+    lifecycle_write(
         &message.name,
         &message.request_id,
         message.context,
@@ -178,7 +178,7 @@ pub fn merge_accounts(message: v1::MergeAccountsRequest) -> Result<WriteRequest,
 
 /// Reads an UndoMerge request.
 pub fn undo_merge(message: v1::UndoMergeRequest) -> Result<WriteRequest, Rejection> {
-    mutation(
+    lifecycle_write(
         &message.name,
         &message.request_id,
         message.context,
@@ -187,7 +187,7 @@ pub fn undo_merge(message: v1::UndoMergeRequest) -> Result<WriteRequest, Rejecti
     )
 }
 
-fn mutation(
+fn lifecycle_write(
     name: &str,
     request_id: &str,
     context: Option<v1::RequestContext>,
@@ -218,7 +218,7 @@ fn whole_ms(check: &mut Check, field: &str, duration: prost_types::Duration) -> 
     ms
 }
 
-/// Reads the terms of the restrictions that a request sets all at once.
+/// Reads the expiry and case reference of the restrictions that a request sets all at once.
 pub(super) fn restriction_terms(
     check: &mut Check,
     path: fmt::Arguments<'_>,

@@ -23,7 +23,7 @@ pub struct Terms {
     pub actor: Actor,
 }
 
-fn terms(
+fn read_terms(
     check: &mut Check,
     expected_membership_id: String,
     validate_only: bool,
@@ -41,9 +41,9 @@ pub fn add_learner(
     message: v1::AddLearnerRequest,
 ) -> Result<(NodeId, v1::MemberAddresses, Terms), Rejection> {
     let mut check = Check::new();
-    let node = node_id(&mut check, "node_id", message.node_id);
-    let addresses = addresses(&mut check, message.addresses);
-    let terms = terms(
+    let node = read_node_id(&mut check, "node_id", message.node_id);
+    let addresses = read_addresses(&mut check, message.addresses);
+    let terms = read_terms(
         &mut check,
         message.expected_membership_id,
         message.validate_only,
@@ -58,8 +58,8 @@ pub fn add_learner(
 /// Reads a PromoteMember request: the learner and the options.
 pub fn promote_member(message: v1::PromoteMemberRequest) -> Result<(NodeId, Terms), Rejection> {
     let mut check = Check::new();
-    let node = node_id(&mut check, "node_id", message.node_id);
-    let terms = terms(
+    let node = read_node_id(&mut check, "node_id", message.node_id);
+    let terms = read_terms(
         &mut check,
         message.expected_membership_id,
         message.validate_only,
@@ -70,7 +70,7 @@ pub fn promote_member(message: v1::PromoteMemberRequest) -> Result<(NodeId, Term
 
 /// Reads a RemoveMember request: the member and the options.
 pub fn remove_member(message: v1::RemoveMemberRequest) -> Result<(NodeId, Terms), Rejection> {
-    // The two requests have the same fields.
+    // RemoveMember has the same fields as PromoteMember.
     promote_member(v1::PromoteMemberRequest {
         node_id: message.node_id,
         expected_membership_id: message.expected_membership_id,
@@ -88,23 +88,23 @@ pub struct ReplaceMember {
     pub new: NodeId,
     /// The addresses of the new member.
     pub addresses: v1::MemberAddresses,
-    /// The options.
+    /// The options of the membership change.
     pub terms: Terms,
 }
 
 /// Reads a ReplaceMember request.
 pub fn replace_member(message: v1::ReplaceMemberRequest) -> Result<ReplaceMember, Rejection> {
     let mut check = Check::new();
-    let old = node_id(&mut check, "old_node_id", message.old_node_id);
-    let new = node_id(&mut check, "new_node_id", message.new_node_id);
+    let old = read_node_id(&mut check, "old_node_id", message.old_node_id);
+    let new = read_node_id(&mut check, "new_node_id", message.new_node_id);
     if old.is_some() && old == new {
         check.wrong(
             "new_node_id",
             "must differ from the old id, because a node id is never reused",
         );
     }
-    let addresses = addresses(&mut check, message.addresses);
-    let terms = terms(
+    let addresses = read_addresses(&mut check, message.addresses);
+    let terms = read_terms(
         &mut check,
         message.expected_membership_id,
         message.validate_only,
@@ -125,7 +125,7 @@ pub fn replace_member(message: v1::ReplaceMemberRequest) -> Result<ReplaceMember
 pub fn set_member_addresses(
     message: v1::SetMemberAddressesRequest,
 ) -> Result<(NodeId, v1::MemberAddresses, Terms), Rejection> {
-    // The two requests have the same fields.
+    // SetMemberAddresses has the same fields as AddLearner.
     add_learner(v1::AddLearnerRequest {
         node_id: message.node_id,
         addresses: message.addresses,
@@ -144,21 +144,21 @@ pub fn transfer_leadership(
     check.finish(Some(((message.node_id != 0).then_some(message.node_id), actor)))
 }
 
-/// Reads a Drain: whether to undo it, and the actor.
+/// Reads a Drain request, and returns whether to undo the drain, and the actor.
 pub fn drain(message: v1::DrainRequest) -> Result<(bool, Actor), Rejection> {
     let mut check = Check::new();
     let actor = check.actor(message.context);
     check.finish(Some((message.undo, actor)))
 }
 
-/// Reads a FinalizeUpgrade request: the actor.
+/// Reads a FinalizeUpgrade request, and returns the actor.
 pub fn finalize_upgrade(message: v1::FinalizeUpgradeRequest) -> Result<Actor, Rejection> {
     let mut check = Check::new();
     let actor = check.actor(message.context);
     check.finish(Some(actor))
 }
 
-/// Reads a ConfirmTime request: the time that the caller knows, and the actor.
+/// Reads a ConfirmTime request, and returns the time that the caller confirms, and the actor.
 pub fn confirm_time(message: v1::ConfirmTimeRequest) -> Result<(Millis, Actor), Rejection> {
     let mut check = Check::new();
     let actor = check.actor(message.context);
@@ -170,9 +170,9 @@ pub fn confirm_time(message: v1::ConfirmTimeRequest) -> Result<(Millis, Actor), 
 /// What may be unreachable when a cluster is bootstrapped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Excused {
-    /// The backup location.
+    /// The backup location may be unreachable.
     pub place: bool,
-    /// The addresses in `cluster.join`.
+    /// The nodes in `cluster.join` may be unreachable.
     pub nodes: bool,
 }
 
@@ -187,7 +187,7 @@ pub fn init_cluster(message: v1::InitClusterRequest) -> Result<(Excused, Actor),
     check.finish(Some((excused, actor)))
 }
 
-/// Reads a TriggerSnapshot request: the actor.
+/// Reads a TriggerSnapshot request, and returns the actor.
 pub fn trigger_snapshot(message: v1::TriggerSnapshotRequest) -> Result<Actor, Rejection> {
     let mut check = Check::new();
     let actor = check.actor(message.context);
@@ -210,7 +210,7 @@ pub struct CompleteBackup {
     pub name: String,
     /// The point in time whose state the backup contains.
     pub state_time: Millis,
-    /// Its size, bytes.
+    /// The backup's size in bytes.
     pub size_bytes: u64,
 }
 
@@ -233,14 +233,14 @@ pub fn record_backup(message: v1::RecordBackupRequest) -> Result<(CompleteBackup
     check.finish(backup.map(|backup| (backup, actor)))
 }
 
-fn node_id(check: &mut Check, field: &str, node: NodeId) -> Option<NodeId> {
+fn read_node_id(check: &mut Check, field: &str, node: NodeId) -> Option<NodeId> {
     if node == 0 {
         check.wrong(field, "is required; node ids start at 1");
     }
     (node != 0).then_some(node)
 }
 
-fn addresses(check: &mut Check, addresses: Option<v1::MemberAddresses>) -> Option<v1::MemberAddresses> {
+fn read_addresses(check: &mut Check, addresses: Option<v1::MemberAddresses>) -> Option<v1::MemberAddresses> {
     let addresses = check.required("addresses", addresses)?;
     let all = [
         ("peer", &addresses.peer),

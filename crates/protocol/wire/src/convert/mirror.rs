@@ -1,4 +1,4 @@
-//! Converts the mirror of a realm.
+//! Converts a realm's mirror, the setting for a live migration from another database.
 
 use holdfast_types::{Mirror, RealmId, Rejection};
 
@@ -51,7 +51,8 @@ pub fn set_mirror(message: v1::SetMirrorRequest) -> Result<SetMirror, Rejection>
             generation: 0,
         }
     });
-    // Only checked here. The audit log reads the actor and the reason from the message.
+    // The context is only validated here. The audit log reads the actor and the reason from the
+    // message.
     check.actor(message.context);
     check.finish(realm.map(|realm| SetMirror {
         realm,

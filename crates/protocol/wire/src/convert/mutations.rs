@@ -113,7 +113,7 @@ pub fn update_account(message: v1::UpdateAccountRequest) -> Result<WriteRequest,
     let name = check.account_name("account.name", &account.name);
     let update = Update {
         etag: etag(message.etag),
-        ..update(
+        ..read_update(
             &mut check,
             &account,
             message.update_mask,
@@ -134,7 +134,7 @@ pub fn update_account(message: v1::UpdateAccountRequest) -> Result<WriteRequest,
 }
 
 /// Reads the fields of an update, which UpdateAccount and Transact have in common.
-pub(super) fn update(
+pub(super) fn read_update(
     check: &mut Check,
     account: &v1::Account,
     mask: Option<FieldMask>,
@@ -148,7 +148,7 @@ pub(super) fn update(
     };
     let mask = update_paths(check, mask);
     if mask.as_ref().is_some_and(Vec::is_empty) {
-        nothing_unnamed(check, account);
+        reject_unmasked_fields(check, account);
     }
     for (at, path) in mask.into_iter().flatten() {
         match path.as_str() {
@@ -180,7 +180,7 @@ pub(super) fn update(
 
 /// Rejects fields that are set although the mask is empty. They would be ignored, which the caller
 /// cannot have intended. With a mask, the account may be complete, as it was read (AIP-134).
-fn nothing_unnamed(check: &mut Check, account: &v1::Account) {
+fn reject_unmasked_fields(check: &mut Check, account: &v1::Account) {
     const IN_MASK: &str = "is set, but is not in `update_mask`; add it there, or leave it out here";
     let v1::Account {
         display_name,

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use holdfast_types::{AccountId, AccountState, RealmId, Slot};
 
-use super::sealed::{self, DAMAGED, take};
+use super::opaque::{self, INVALID_TOKEN, take};
 
 /// The end of a page. The next page begins after this account, in (slot, id) order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,7 +35,7 @@ impl Parameters {
         for state in &self.states {
             hasher.update(b"/").update(state.name().as_bytes());
         }
-        sealed::digest(&hasher.finalize())
+        opaque::digest(&hasher.finalize())
     }
 }
 
@@ -43,18 +43,18 @@ impl Parameters {
 pub fn encode(parameters: &Parameters, position: &Position) -> String {
     let mut bytes = position.slot.0.to_be_bytes().to_vec();
     bytes.extend_from_slice(position.account.as_str().as_bytes());
-    sealed::to_page_token(parameters.digest(), &bytes)
+    opaque::to_page_token(parameters.digest(), &bytes)
 }
 
 /// Decodes the end of the previous page. The error says what is wrong with the token.
 pub fn decode(parameters: &Parameters, token: &str) -> Result<Position, &'static str> {
-    const FOREIGN: &str =
+    const WRONG_LIST: &str =
         "belongs to another list; the other fields must be the same as for the previous page";
-    let position = sealed::of_page_token(parameters.digest(), token, FOREIGN)?;
-    read(&position).ok_or(DAMAGED)
+    let position = opaque::from_page_token(parameters.digest(), token, WRONG_LIST)?;
+    decode_position(&position).ok_or(INVALID_TOKEN)
 }
 
-fn read(mut rest: &[u8]) -> Option<Position> {
+fn decode_position(mut rest: &[u8]) -> Option<Position> {
     let slot = Slot(u16::from_be_bytes(take(&mut rest)?));
     let account = AccountId::new(std::str::from_utf8(rest).ok()?).ok()?;
     Some(Position { slot, account })

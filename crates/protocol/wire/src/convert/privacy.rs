@@ -7,11 +7,11 @@ use holdfast_accounts::{NewConsent, Operation, Privacy, is_attribute_name, is_co
 use holdfast_types::{AccountId, Decision, Purpose, RealmId, Rejection, Retention, Secret, Slot};
 
 use super::accounts::account_name;
-use super::changes::is_consumer;
+use super::changes::is_consumer_name;
 use super::check::{Check, entry};
 use super::cursor::Cursor;
 use super::mutations::{WriteRequest, finish};
-use super::reads::{Freshness, batch_of_names, freshness};
+use super::reads::{Freshness, read_freshness, read_names};
 use super::realms::whole_ms;
 use super::{collections, page, time};
 use crate::v1;
@@ -19,8 +19,8 @@ use crate::v1;
 const DAY_MS: u64 = 86_400_000;
 /// The maximum period of a retention rule.
 const RETENTION_MS_MAX: u64 = 36_500 * DAY_MS;
-/// Maximum number of attributes that expire.
-const EXPIRING_MAX: usize = 100;
+/// Maximum number of attributes with a retention rule.
+const ATTRIBUTES_MAX: usize = 100;
 
 /// Reads a RecordConsent request. `random` has the bytes of a new key and its id.
 pub fn record_consent(
@@ -29,7 +29,7 @@ pub fn record_consent(
 ) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
-    purpose_name(&mut check, "purpose", &message.purpose);
+    check_purpose(&mut check, "purpose", &message.purpose);
     let key = match message.decision() {
         v1::ConsentDecision::Granted => Some((random.0, Secret(random.1))),
         v1::ConsentDecision::Withdrawn => None,
@@ -74,7 +74,7 @@ pub fn about_account(
 ) -> Result<AboutAccount, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", name);
-    let freshness = freshness(&mut check, consistency);
+    let freshness = read_freshness(&mut check, consistency);
     check.actor(context);
     check.finish(name.map(|(realm, account)| AboutAccount {
         realm,
@@ -90,7 +90,7 @@ pub fn about_realm(
 ) -> Result<(RealmId, Freshness), Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", parent);
-    let freshness = freshness(&mut check, consistency);
+    let freshness = read_freshness(&mut check, consistency);
     check.finish(realm.map(|realm| (realm, freshness)))
 }
 
@@ -105,7 +105,7 @@ pub fn get_erasure_receipt(
             .account_name("name", name)
             .map(|(realm, id)| (realm, Some(id))),
     };
-    let freshness = freshness(&mut check, message.consistency);
+    let freshness = read_freshness(&mut check, message.consistency);
     check.finish(named.map(|(realm, account)| (realm, account, freshness)))
 }
 
@@ -137,8 +137,8 @@ pub fn batch_get_purpose_keys(
 ) -> Result<(RealmId, Vec<AccountId>), Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
-    let accounts = batch_of_names(&mut check, realm.as_ref(), &message.names);
-    purpose_name(&mut check, "purpose", &message.purpose);
+    let accounts = read_names(&mut check, realm.as_ref(), &message.names);
+    check_purpose(&mut check, "purpose", &message.purpose);
     check.finish(realm.map(|realm| (realm, accounts)))
 }
 
@@ -147,7 +147,7 @@ pub fn acknowledge_changes(
     message: &v1::AcknowledgeChangesRequest,
 ) -> Result<(RealmId, Option<Cursor>), Rejection> {
     let mut check = Check::new();
-    let realm = consumer(&mut check, &message.parent, &message.consumer);
+    let realm = check_consumer(&mut check, &message.parent, &message.consumer);
     let cursor = Some(&message.cursor[..]).filter(|cursor| !cursor.is_empty());
     let cursor = cursor
         .map(Cursor::decode_any)
@@ -159,13 +159,13 @@ pub fn acknowledge_changes(
 /// Reads a DeleteConsumer request.
 pub fn delete_consumer(message: &v1::DeleteConsumerRequest) -> Result<RealmId, Rejection> {
     let mut check = Check::new();
-    let realm = consumer(&mut check, &message.parent, &message.consumer);
+    let realm = check_consumer(&mut check, &message.parent, &message.consumer);
     check.actor(message.context.clone());
     check.finish(realm)
 }
 
-fn consumer(check: &mut Check, parent: &str, name: &str) -> Option<RealmId> {
-    if !is_consumer(name) {
+fn check_consumer(check: &mut Check, parent: &str, name: &str) -> Option<RealmId> {
+    if !is_consumer_name(name) {
         check.wrong(
             "consumer",
             "must be 1 to 63 lower-case letters, digits, `-` and `_`",
@@ -181,13 +181,13 @@ pub struct ListRetentionEffects {
     pub realm: RealmId,
     /// The retention rules to preview. `None`: the realm's current rules.
     pub rules: Option<Retention>,
-    /// The last account of the page before.
+    /// The last account of the previous page.
     pub after: Option<AccountId>,
     /// How fresh the page must be.
     pub freshness: Freshness,
 }
 
-fn parameters(realm: &RealmId) -> page::Parameters {
+fn page_parameters(realm: &RealmId) -> page::Parameters {
     page::Parameters {
         realm: realm.clone(),
         states: BTreeSet::new(),
@@ -197,7 +197,7 @@ fn parameters(realm: &RealmId) -> page::Parameters {
 impl ListRetentionEffects {
     /// The token of the page after this account.
     pub fn token_after(&self, slot: Slot, account: AccountId) -> String {
-        page::encode(&parameters(&self.realm), &page::Position { slot, account })
+        page::encode(&page_parameters(&self.realm), &page::Position { slot, account })
     }
 }
 
@@ -209,13 +209,13 @@ pub fn list_retention_effects(
     let realm = check.realm_name("parent", &message.parent);
     let rules = message
         .retention
-        .map(|rules| retention(&mut check, "retention", &rules));
+        .map(|rules| read_retention(&mut check, "retention", &rules));
     let paged = realm.as_ref().filter(|_| !message.page_token.is_empty());
-    let after = paged.map(|realm| page::decode(&parameters(realm), &message.page_token));
+    let after = paged.map(|realm| page::decode(&page_parameters(realm), &message.page_token));
     let after = after.and_then(|after| after.map_err(|wrong| check.wrong("page_token", wrong)).ok());
     let (after, freshness) = (
         after.map(|after| after.account),
-        freshness(&mut check, message.consistency),
+        read_freshness(&mut check, message.consistency),
     );
     check.finish(realm.map(|realm| ListRetentionEffects {
         realm,
@@ -245,22 +245,22 @@ pub fn decision_to_message(realm: &RealmId, decision: Decision) -> v1::ConsentRe
     }
 }
 
-fn purpose_name(check: &mut Check, field: &str, name: &str) {
+fn check_purpose(check: &mut Check, field: &str, name: &str) {
     if !is_collection_name(name) {
         check.wrong(field, "a purpose must match `[a-z][a-z0-9_-]{0,62}`");
     }
 }
 
 /// Reads the map of purposes in `field`.
-pub(super) fn purposes(
+pub(super) fn read_purposes(
     check: &mut Check,
     field: &str,
     all: &BTreeMap<String, v1::Purpose>,
 ) -> BTreeMap<String, Purpose> {
     let read = |(name, message): (&String, &v1::Purpose)| {
         let field = entry(field, name);
-        purpose_name(check, &field, name);
-        let callers = collections::callers(check, &field, &message.callers);
+        check_purpose(check, &field, name);
+        let callers = collections::read_callers(check, &field, &message.callers);
         (name.clone(), Purpose { callers })
     };
     all.iter().map(read).collect()
@@ -276,7 +276,7 @@ pub(super) fn purposes_to_message(all: &BTreeMap<String, Purpose>) -> BTreeMap<S
 }
 
 /// Reads the retention rules in `field`.
-pub(super) fn retention(check: &mut Check, field: &str, message: &v1::Retention) -> Retention {
+pub(super) fn read_retention(check: &mut Check, field: &str, message: &v1::Retention) -> Retention {
     let inactive = format!("{field}.inactive_accounts");
     let inactive_ms = message.inactive_accounts.and_then(|time| {
         whole_ms(
@@ -288,8 +288,8 @@ pub(super) fn retention(check: &mut Check, field: &str, message: &v1::Retention)
         )
     });
     let attributes = format!("{field}.attributes");
-    if message.attributes.len() > EXPIRING_MAX {
-        check.wrong(&attributes, format!("must have at most {EXPIRING_MAX} entries"));
+    if message.attributes.len() > ATTRIBUTES_MAX {
+        check.wrong(&attributes, format!("must have at most {ATTRIBUTES_MAX} entries"));
     }
     let read = |(name, time): (&String, &prost_types::Duration)| {
         let field = entry(&attributes, name);
@@ -306,7 +306,7 @@ pub(super) fn retention(check: &mut Check, field: &str, message: &v1::Retention)
         attributes_ms: message
             .attributes
             .iter()
-            .take(EXPIRING_MAX)
+            .take(ATTRIBUTES_MAX)
             .filter_map(read)
             .collect(),
         accounts_per_day_max: message.accounts_per_day_max,

@@ -17,15 +17,15 @@ pub const READ_PATHS_MAX: usize = 512;
 
 /// Which fields of an account a response contains. The default is all of them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ReadMask(Option<Paths>);
+pub struct ReadMask(Option<MaskPaths>);
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct Paths {
+struct MaskPaths {
     /// The fields that the response contains, whole or in part.
     fields: BTreeSet<String>,
-    /// If not all attributes are wanted: the names of those that are.
+    /// The names of the selected attributes. `None`: all are selected.
     attributes: Option<BTreeSet<String>>,
-    /// If not all labels are wanted: the keys of those that are.
+    /// The keys of the selected labels. `None`: all are selected.
     labels: Option<BTreeSet<String>>,
 }
 
@@ -35,8 +35,8 @@ macro_rules! fields {
         /// The names of all fields.
         const FIELDS: &[&str] = &[$(stringify!($field)),*];
 
-        /// The account with only those fields that are `wanted`.
-        fn only(account: v1::Account, wanted: impl Fn(&str) -> bool) -> v1::Account {
+        /// Keeps only those fields of the account for which `wanted` is true.
+        fn keep_fields(account: v1::Account, wanted: impl Fn(&str) -> bool) -> v1::Account {
             let mut kept = v1::Account::default();
             $(
                 if wanted(stringify!($field)) {
@@ -84,7 +84,7 @@ impl ReadMask {
     /// Removes the fields that the mask does not select. The name always stays, because callers
     /// match accounts by it.
     pub fn apply(&self, account: v1::Account) -> v1::Account {
-        let Some(Paths {
+        let Some(MaskPaths {
             fields,
             attributes,
             labels,
@@ -92,7 +92,7 @@ impl ReadMask {
         else {
             return account;
         };
-        let mut account = only(account, |field| field == "name" || fields.contains(field));
+        let mut account = keep_fields(account, |field| field == "name" || fields.contains(field));
         if let Some(names) = attributes {
             account.attributes.retain(|name, _| selects(names, name));
         }
@@ -125,7 +125,7 @@ pub(super) fn read_mask(check: &mut Check, message: Option<FieldMask>) -> ReadMa
     if paths.is_empty() || paths == ["*"] {
         return ReadMask::default();
     }
-    let mut mask = Paths::default();
+    let mut mask = MaskPaths::default();
     let (mut attributes, mut labels) = (BTreeSet::new(), BTreeSet::new());
     let mut whole = BTreeSet::new();
     for (at, path) in paths.iter().enumerate() {
@@ -158,7 +158,7 @@ pub(super) fn read_mask(check: &mut Check, message: Option<FieldMask>) -> ReadMa
                 path.as_str()
             }
             _ => {
-                check.wrong(format!("read_mask.paths[{at}]"), unknown(path));
+                check.wrong(format!("read_mask.paths[{at}]"), unknown_field_text(path));
                 continue;
             }
         };
@@ -169,7 +169,7 @@ pub(super) fn read_mask(check: &mut Check, message: Option<FieldMask>) -> ReadMa
     ReadMask(Some(mask))
 }
 
-fn unknown(path: &str) -> String {
+fn unknown_field_text(path: &str) -> String {
     format!(
         "`{}` is not a field of an account; the fields are {}, and single entries such as attributes.plan and labels.team",
         shown(path),
@@ -186,7 +186,7 @@ mod tests {
 
     use super::*;
 
-    fn read(paths: &[&str]) -> Result<ReadMask, Vec<String>> {
+    fn parse_mask(paths: &[&str]) -> Result<ReadMask, Vec<String>> {
         let mut check = Check::new();
         let paths = paths.iter().map(|path| (*path).to_owned()).collect();
         let mask = read_mask(&mut check, Some(FieldMask { paths }));
@@ -227,14 +227,14 @@ mod tests {
     fn without_a_mask_everything_is_returned() {
         assert_eq!(ReadMask::default().apply(account()), account());
         for all in [&[] as &[&str], &["*"]] {
-            assert_eq!(read(all).unwrap(), ReadMask::default());
+            assert_eq!(parse_mask(all).unwrap(), ReadMask::default());
         }
     }
 
     #[test]
     fn a_masked_account_has_its_name_and_the_fields_that_were_asked_for() {
         let name = || account().name;
-        let seen = |paths: &[&str]| read(paths).unwrap().apply(account());
+        let seen = |paths: &[&str]| parse_mask(paths).unwrap().apply(account());
         assert_eq!(
             seen(&["display_name"]),
             v1::Account {
@@ -248,7 +248,7 @@ mod tests {
         assert_eq!(attributes, ["crm.city"]);
         assert_eq!(some.labels, BTreeMap::from([("tier".into(), "1".into())]));
         assert_eq!((some.name, some.display_name), (name(), String::new()));
-        // The whole map includes its entries.
+        // A path to the whole map selects all its entries.
         let all = seen(&["attributes", "attributes.plan"]);
         assert_eq!(all.attributes, account().attributes);
         assert!(all.labels.is_empty());
@@ -256,11 +256,22 @@ mod tests {
 
     #[test]
     fn a_wildcard_selects_its_group_or_is_refused() {
-        let names = |path| Vec::from_iter(read(&[path]).unwrap().apply(account()).attributes.into_keys());
+        let names = |path| {
+            Vec::from_iter(
+                parse_mask(&[path])
+                    .unwrap()
+                    .apply(account())
+                    .attributes
+                    .into_keys(),
+            )
+        };
         assert_eq!(names("attributes.crm.*"), ["crm.city"]);
         assert_eq!(names("attributes.*"), ["crm.city", "plan"]);
         assert!(names("attributes.cr.*").is_empty() && names("attributes.crm").is_empty());
-        assert_eq!(read(&["labels.*"]).unwrap().apply(account()).labels.len(), 2);
+        assert_eq!(
+            parse_mask(&["labels.*"]).unwrap().apply(account()).labels.len(),
+            2
+        );
         for wrong in [
             "attributes.cr*",
             "attributes.*.city",
@@ -269,7 +280,7 @@ mod tests {
             "identifiers.*",
         ] {
             assert_eq!(
-                read(&[wrong]),
+                parse_mask(&[wrong]),
                 Err(vec!["read_mask.paths[0]".to_owned()]),
                 "{wrong}"
             );
@@ -278,7 +289,7 @@ mod tests {
 
     #[test]
     fn an_unknown_path_is_refused_by_its_name() {
-        let wrong = read(&[
+        let wrong = parse_mask(&[
             "state",
             "displayName",
             "attributes.",
@@ -289,7 +300,7 @@ mod tests {
         let fields = [1, 2, 3, 4, 5].map(|at| format!("read_mask.paths[{at}]"));
         assert_eq!(wrong, Err(fields.to_vec()));
         let many = vec!["state"; READ_PATHS_MAX + 1];
-        assert_eq!(read(&many), Err(vec!["read_mask.paths".to_owned()]));
-        assert!(unknown("displayName").contains("`displayName`"));
+        assert_eq!(parse_mask(&many), Err(vec!["read_mask.paths".to_owned()]));
+        assert!(unknown_field_text("displayName").contains("`displayName`"));
     }
 }

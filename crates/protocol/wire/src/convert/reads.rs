@@ -1,4 +1,4 @@
-//! Converts requests that change nothing.
+//! Converts read requests.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use holdfast_accounts::IdentifierRef;
 use holdfast_types::{AccountId, AccountState, Actor, ConsistencyToken, RealmId, Rejection};
 
-use super::accounts::{looked_up, states};
+use super::accounts::{read_lookup, read_states};
 use super::check::Check;
 use super::page::{self, Parameters, Position};
 use super::read_mask::{ReadMask, read_mask};
@@ -25,8 +25,8 @@ pub const PAGE_SIZE_MAX: usize = 1_000;
 pub struct Freshness {
     /// Which changes may be missing.
     pub mode: ReadMode,
-    /// A position that the response must reflect in any case. The node checks that the token is
-    /// from this cluster, and reports [`AT_LEAST_FIELD`] if not.
+    /// A log position that the response must reflect, whatever the mode. The node checks that the
+    /// token is from this cluster, and reports [`AT_LEAST_FIELD`] if not.
     pub at_least: Option<ConsistencyToken>,
 }
 
@@ -45,7 +45,7 @@ pub enum ReadMode {
 }
 
 /// Reads how fresh a response must be.
-pub(super) fn freshness(check: &mut Check, message: Option<v1::Consistency>) -> Freshness {
+pub(super) fn read_freshness(check: &mut Check, message: Option<v1::Consistency>) -> Freshness {
     use v1::consistency::Mode;
     let Some(message) = message else {
         return Freshness::default();
@@ -85,7 +85,7 @@ pub struct GetAccount {
 pub fn get_account(message: v1::GetAccountRequest) -> Result<GetAccount, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
-    let freshness = freshness(&mut check, message.consistency);
+    let freshness = read_freshness(&mut check, message.consistency);
     let mask = read_mask(&mut check, message.read_mask);
     check.finish(name.map(|(realm, account)| GetAccount {
         realm,
@@ -112,8 +112,8 @@ pub struct BatchGetAccounts {
 pub fn batch_get_accounts(message: v1::BatchGetAccountsRequest) -> Result<BatchGetAccounts, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
-    let accounts = batch_of_names(&mut check, realm.as_ref(), &message.names);
-    let freshness = freshness(&mut check, message.consistency);
+    let accounts = read_names(&mut check, realm.as_ref(), &message.names);
+    let freshness = read_freshness(&mut check, message.consistency);
     let mask = read_mask(&mut check, message.read_mask);
     check.finish(realm.map(|realm| BatchGetAccounts {
         realm,
@@ -124,7 +124,7 @@ pub fn batch_get_accounts(message: v1::BatchGetAccountsRequest) -> Result<BatchG
 }
 
 /// Reads the field `names`, whose accounts must be in this realm.
-pub(super) fn batch_of_names(check: &mut Check, realm: Option<&RealmId>, names: &[String]) -> Vec<AccountId> {
+pub(super) fn read_names(check: &mut Check, realm: Option<&RealmId>, names: &[String]) -> Vec<AccountId> {
     let count = names.len();
     if count == 0 || count > BATCH_NAMES_MAX {
         check.wrong(
@@ -177,8 +177,8 @@ pub fn lookup_account(message: v1::LookupAccountRequest) -> Result<LookupAccount
     let login_only = identifier
         .as_ref()
         .is_some_and(|identifier| identifier.login_only);
-    let identifier = identifier.and_then(|identifier| looked_up(&mut check, "identifier", identifier));
-    let freshness = freshness(&mut check, message.consistency);
+    let identifier = identifier.and_then(|identifier| read_lookup(&mut check, "identifier", identifier));
+    let freshness = read_freshness(&mut check, message.consistency);
     let mask = read_mask(&mut check, message.read_mask);
     let lookup = realm.zip(identifier).map(|(realm, identifier)| LookupAccount {
         realm,
@@ -191,7 +191,7 @@ pub fn lookup_account(message: v1::LookupAccountRequest) -> Result<LookupAccount
 }
 
 /// Reads the maximum size of a page.
-pub(super) fn page_size(check: &mut Check, size: i32) -> usize {
+pub(super) fn read_page_size(check: &mut Check, size: i32) -> usize {
     match usize::try_from(size) {
         Ok(0) => PAGE_SIZE_DEFAULT,
         Ok(size) => size.min(PAGE_SIZE_MAX),
@@ -221,8 +221,8 @@ pub struct ListAccounts {
 pub fn list_accounts(message: v1::ListAccountsRequest) -> Result<ListAccounts, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
-    let page_size = page_size(&mut check, message.page_size);
-    let states = states(&mut check, "states", &message.states);
+    let page_size = read_page_size(&mut check, message.page_size);
+    let states = read_states(&mut check, "states", &message.states);
     let parameters = realm.map(|realm| Parameters { realm, states });
     let mut after = None;
     if let (Some(parameters), false) = (&parameters, message.page_token.is_empty()) {
@@ -231,7 +231,7 @@ pub fn list_accounts(message: v1::ListAccountsRequest) -> Result<ListAccounts, R
             Err(problem) => check.wrong("page_token", problem),
         }
     }
-    let freshness = freshness(&mut check, message.consistency);
+    let freshness = read_freshness(&mut check, message.consistency);
     let mask = read_mask(&mut check, message.read_mask);
     check.finish(parameters.map(|parameters| ListAccounts {
         parameters,
@@ -261,10 +261,11 @@ pub struct ExportAccounts {
 pub fn export_accounts(message: v1::ExportAccountsRequest) -> Result<ExportAccounts, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
-    let states = states(&mut check, "states", &message.states);
-    let freshness = freshness(&mut check, message.consistency);
+    let states = read_states(&mut check, "states", &message.states);
+    let freshness = read_freshness(&mut check, message.consistency);
     let mask = read_mask(&mut check, message.read_mask);
-    // Only checked here. The audit log reads the actor and the reason from the message.
+    // The context is only validated here. The audit log reads the actor and the reason from the
+    // message.
     check.actor(message.context);
     check.finish(realm.map(|realm| ExportAccounts {
         include_secrets: message.include_secrets,
@@ -282,7 +283,7 @@ pub struct ExportState {
     pub freshness: Freshness,
     /// Actor and reason.
     pub actor: Actor,
-    /// Whether the node should keep the state on its disk.
+    /// Whether the node should keep the exported state on its disk, so that the export can resume.
     pub keep: bool,
     /// To resume an export: the name of the retained state, and the last row that the caller has.
     pub continued: Option<(uuid::Uuid, bytes::Bytes)>,
@@ -292,11 +293,11 @@ pub struct ExportState {
 pub fn export_state(message: v1::ExportStateRequest) -> Result<ExportState, Rejection> {
     let is_continued = !message.kept_state.is_empty() || !message.after_row.is_empty();
     let name = is_continued
-        .then(|| kept_state(&message.kept_state))
+        .then(|| parse_state_id(&message.kept_state))
         .transpose()?;
     let mut check = Check::new();
     let request = ExportState {
-        freshness: freshness(&mut check, message.consistency),
+        freshness: read_freshness(&mut check, message.consistency),
         actor: check.actor(message.context),
         keep: message.keep,
         continued: name.map(|name| (name, message.after_row)),
@@ -304,15 +305,15 @@ pub fn export_state(message: v1::ExportStateRequest) -> Result<ExportState, Reje
     check.finish(Some(request))
 }
 
-/// Reads a ReleaseState request: the name of the state.
+/// Reads a ReleaseState request, and returns the UUID of the exported state that the node has kept.
 pub fn release_state(message: v1::ReleaseStateRequest) -> Result<uuid::Uuid, Rejection> {
-    let name = kept_state(&message.kept_state)?;
+    let name = parse_state_id(&message.kept_state)?;
     let mut check = Check::new();
     check.actor(message.context);
     check.finish(Some(name))
 }
 
-fn kept_state(name: &str) -> Result<uuid::Uuid, Rejection> {
+fn parse_state_id(name: &str) -> Result<uuid::Uuid, Rejection> {
     let violation =
         || holdfast_types::FieldViolation::new("kept_state", "must be the UUID from the header of an export");
     name.parse().map_err(|_| Rejection::Invalid(vec![violation()]))
@@ -331,6 +332,6 @@ pub struct GetRealm {
 pub fn get_realm(message: v1::GetRealmRequest) -> Result<GetRealm, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("name", &message.name);
-    let freshness = freshness(&mut check, message.consistency);
+    let freshness = read_freshness(&mut check, message.consistency);
     check.finish(realm.map(|realm| GetRealm { realm, freshness }))
 }

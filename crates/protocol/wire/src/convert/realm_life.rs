@@ -6,16 +6,16 @@ use holdfast_accounts::limits::DELETION_GRACE_MS_MAX;
 use holdfast_types::{Actor, RealmId, Rejection, Usage};
 
 use super::check::Check;
-use super::reads::{Freshness, freshness, page_size};
+use super::opaque;
+use super::reads::{Freshness, read_freshness, read_page_size};
 use super::realms::{NewRules, whole_ms};
-use super::sealed;
 use super::update_mask::update_paths;
 use crate::v1;
 
 /// How long the deletion of a realm can be undone, unless its request says otherwise.
-const GRACE_MS: u64 = 30 * 86_400_000;
+const DEFAULT_GRACE_MS: u64 = 30 * 86_400_000;
 /// The digest in the page tokens of ListRealms, which has no parameters.
-const LIST: [u8; 8] = *b"realms/-";
+const TOKEN_DIGEST: [u8; 8] = *b"realms/-";
 
 /// A ListRealms request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,21 +33,21 @@ pub fn list_realms(message: v1::ListRealmsRequest) -> Result<ListRealms, Rejecti
     let mut check = Check::new();
     let after = match message.page_token.as_str() {
         "" => Ok(Vec::new()),
-        token => sealed::of_page_token(LIST, token, "belongs to another list"),
+        token => opaque::from_page_token(TOKEN_DIGEST, token, "belongs to another list"),
     };
     let list = ListRealms {
-        page_size: page_size(&mut check, message.page_size),
+        page_size: read_page_size(&mut check, message.page_size),
         after: after
             .map_err(|why| check.wrong("page_token", why))
             .unwrap_or_default(),
-        freshness: freshness(&mut check, message.consistency),
+        freshness: read_freshness(&mut check, message.consistency),
     };
     check.finish(Some(list))
 }
 
 /// The token of the page after this realm.
 pub fn token_after(realm: &RealmId) -> String {
-    sealed::to_page_token(LIST, realm.as_str().as_bytes())
+    opaque::to_page_token(TOKEN_DIGEST, realm.as_str().as_bytes())
 }
 
 /// Converts the storage usage of a realm and its callers for a response.
@@ -94,8 +94,8 @@ fn finish<T>(
     }))
 }
 
-/// Reads a CreateRealm request. Its details are the realm whose rules are copied, and the rules
-/// that differ.
+/// Reads a CreateRealm request. The result's `details` are the realm whose rules are copied, and
+/// the rules that differ.
 pub fn create_realm(
     message: v1::CreateRealmRequest,
 ) -> Result<RealmChange<(Option<RealmId>, NewRules)>, Rejection> {
@@ -122,27 +122,27 @@ pub fn create_realm(
     )
 }
 
-/// Reads a DeleteRealm request. Its detail is the grace period, in milliseconds.
+/// Reads a DeleteRealm request. The result's `details` is the grace period, in milliseconds.
 pub fn delete_realm(message: v1::DeleteRealmRequest) -> Result<RealmChange<u64>, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("name", &message.name);
     if realm == Some(RealmId::default_realm()) {
         check.wrong("name", "the realm `default` cannot be deleted");
     }
-    confirmed(&mut check, realm.as_ref(), &message.confirm);
+    check_confirmation(&mut check, realm.as_ref(), &message.confirm);
     let grace_ms = message
         .grace
         .and_then(|grace| whole_ms(&mut check, "grace", Some(grace), 0, DELETION_GRACE_MS_MAX));
     finish(
         check,
         realm,
-        grace_ms.unwrap_or(GRACE_MS),
+        grace_ms.unwrap_or(DEFAULT_GRACE_MS),
         message.validate_only,
         message.context,
     )
 }
 
-fn confirmed(check: &mut Check, realm: Option<&RealmId>, confirm: &str) {
+fn check_confirmation(check: &mut Check, realm: Option<&RealmId>, confirm: &str) {
     if realm.is_some_and(|realm| realm.as_str() != confirm) {
         check.wrong("confirm", "must be the name of the realm, without `realms/`");
     }
@@ -152,7 +152,7 @@ fn confirmed(check: &mut Check, realm: Option<&RealmId>, confirm: &str) {
 pub fn end_realm_sessions(message: v1::EndRealmSessionsRequest) -> Result<RealmChange<()>, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("name", &message.name);
-    confirmed(&mut check, realm.as_ref(), &message.confirm);
+    check_confirmation(&mut check, realm.as_ref(), &message.confirm);
     finish(check, realm, (), false, message.context)
 }
 

@@ -27,12 +27,12 @@ const UPDATE_PATHS: &str = "config.quarantine, config.deletion_grace, config.req
      config.quarantine_by_kind, config.passkey_counter_may_reset, config.collections, config.share, \
      config.caller_shares, config.purposes, config.retention, config.username_issuer";
 
-const COLLECTIONS: &str = "config.collections";
+const COLLECTIONS_PATH: &str = "config.collections";
 /// A predicate for whether a collection sets a rule.
-type Has = fn(&v1::Collection) -> bool;
-/// Mask paths that are redundant with [`COLLECTIONS`]. They exist so that releases without these
+type SetsRule = fn(&v1::Collection) -> bool;
+/// Mask paths that are redundant with [`COLLECTIONS_PATH`]. They exist so that releases without these
 /// rules reject the request.
-const INSISTED: [(&str, Has); 4] = [
+const NEWER_RULE_PATHS: [(&str, SetsRule); 4] = [
     ("config.collections.evict_oldest", v1::Collection::evict_oldest),
     ("config.collections.sessions", v1::Collection::sessions),
     ("config.collections.unique_keys", v1::Collection::unique_keys),
@@ -43,19 +43,19 @@ const INSISTED: [(&str, Has); 4] = [
 
 /// Adds mask paths that make earlier releases reject a request for one of the newer rules.
 /// Otherwise they would ignore the field, and declare the collection without it.
-pub fn insist_on_new_rules(realm: Option<&v1::Realm>, mask: Option<&mut prost_types::FieldMask>) {
+pub fn add_new_rule_paths(realm: Option<&v1::Realm>, mask: Option<&mut prost_types::FieldMask>) {
     let Some((config, mask)) = realm.and_then(|realm| realm.config.as_ref()).zip(mask) else {
         return;
     };
-    for (insisted, has) in INSISTED {
+    for (insisted, has) in NEWER_RULE_PATHS {
         let names = |wanted| mask.paths.iter().any(|path| path == wanted);
-        if names(COLLECTIONS) && !names(insisted) && config.collections.values().any(has) {
+        if names(COLLECTIONS_PATH) && !names(insisted) && config.collections.values().any(has) {
             mask.paths.push(insisted.to_owned());
         }
     }
 }
 
-/// Why a collection cannot have the rule in this field.
+/// The violation for a field of a collection's rules.
 pub fn collection_violation(collection: &str, field: &str, why: &str) -> FieldViolation {
     FieldViolation::new(
         format!("{}.{field}", entry("realm.config.collections", collection)),
@@ -100,11 +100,11 @@ pub fn to_message(realm: &Realm) -> v1::Realm {
                 .iter()
                 .map(|(name, one)| (name.clone(), collections::to_message(one)))
                 .collect(),
-            share: (config.share != Share::default()).then(|| collections::share_to_message(config.share)),
+            share: (config.share != Share::default()).then(|| collections::quota_to_message(config.share)),
             caller_shares: config
                 .caller_shares
                 .iter()
-                .map(|(name, one)| (name.clone(), collections::share_to_message(*one)))
+                .map(|(name, one)| (name.clone(), collections::quota_to_message(*one)))
                 .collect(),
             purposes: privacy::purposes_to_message(&config.purposes),
             retention: privacy::retention_to_message(&config.retention),
@@ -153,7 +153,7 @@ pub struct UpdateRealm {
     pub rules: NewRules,
 }
 
-/// The new values of some rules.
+/// The realm rules that a request changes, with their new values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewRules(Vec<NewRule>);
 
@@ -187,12 +187,13 @@ enum NewRule {
 impl NewRules {
     /// Reads the rules that a mask names.
     pub(super) fn read(check: &mut Check, paths: &[(usize, String)], config: &v1::RealmConfig) -> Self {
-        let read =
-            |(at, path): &(usize, String)| change(check, &format!("update_mask.paths[{at}]"), path, config);
-        let has_collections = paths.iter().any(|(_, path)| path == COLLECTIONS);
-        let rules = paths
-            .iter()
-            .filter(|(_, path)| !has_collections || INSISTED.iter().all(|(insisted, _)| path != insisted));
+        let read = |(at, path): &(usize, String)| {
+            read_rule(check, &format!("update_mask.paths[{at}]"), path, config)
+        };
+        let has_collections = paths.iter().any(|(_, path)| path == COLLECTIONS_PATH);
+        let rules = paths.iter().filter(|(_, path)| {
+            !has_collections || NEWER_RULE_PATHS.iter().all(|(insisted, _)| path != insisted)
+        });
         NewRules(rules.filter_map(read).collect())
     }
 
@@ -223,7 +224,7 @@ impl NewRules {
                 NewRule::PasskeyCounterMayReset(yes) => config.passkey_counter_may_reset = yes,
                 NewRule::Collections(mut all, said) => {
                     for ((name, one), said) in all.iter_mut().zip(said.values()) {
-                        collections::complete(one, said, config.collections.get(name));
+                        collections::fill_unset_rules(one, said, config.collections.get(name));
                     }
                     config.collections = all;
                 }
@@ -266,7 +267,7 @@ pub fn update_realm(message: v1::UpdateRealmRequest) -> Result<UpdateRealm, Reje
     check.finish(update)
 }
 
-fn change(check: &mut Check, mask_field: &str, path: &str, config: &v1::RealmConfig) -> Option<NewRule> {
+fn read_rule(check: &mut Check, mask_field: &str, path: &str, config: &v1::RealmConfig) -> Option<NewRule> {
     let field = format!("realm.{path}");
     match path {
         "config.quarantine" => {
@@ -318,21 +319,21 @@ fn change(check: &mut Check, mask_field: &str, path: &str, config: &v1::RealmCon
             ok.then_some(NewRule::ChangeLogBytesMax(config.change_log_bytes_max))
         }
         "config.displace_unverified" => Some(NewRule::DisplaceUnverified(config.displace_unverified)),
-        "config.search_indexes" => Some(search_indexes(check, &field, &config.search_indexes)),
+        "config.search_indexes" => Some(read_indexes(check, &field, &config.search_indexes)),
         "config.login_failures_max" => Some(NewRule::LoginFailuresMax(config.login_failures_max)),
         "config.login_lockout" => {
             whole_ms(check, &field, config.login_lockout, 1_000, 365 * DAY_MS).map(NewRule::LoginLockoutMs)
         }
-        "config.quarantine_by_kind" => Some(quarantines(check, &field, &config.quarantine_by_kind)),
+        "config.quarantine_by_kind" => Some(read_durations(check, &field, &config.quarantine_by_kind)),
         "config.passkey_counter_may_reset" => {
             Some(NewRule::PasskeyCounterMayReset(config.passkey_counter_may_reset))
         }
         "config.username_issuer" => Some(NewRule::UsernameIssuer(config.username_issuer.clone())),
-        other => change_of_lists(check, mask_field, other, config),
+        other => read_list_rule(check, mask_field, other, config),
     }
 }
 
-fn change_of_lists(
+fn read_list_rule(
     check: &mut Check,
     mask_field: &str,
     path: &str,
@@ -340,15 +341,15 @@ fn change_of_lists(
 ) -> Option<NewRule> {
     let field = format!("realm.{path}");
     Some(match path {
-        COLLECTIONS => NewRule::Collections(
-            collections::collections(check, &field, &config.collections),
+        COLLECTIONS_PATH => NewRule::Collections(
+            collections::read_collections(check, &field, &config.collections),
             config.collections.clone(),
         ),
-        "config.share" => NewRule::Share(collections::share(config.share.unwrap_or_default())),
+        "config.share" => NewRule::Share(collections::read_quota(config.share.unwrap_or_default())),
         "config.caller_shares" => {
-            NewRule::CallerShares(collections::caller_shares(check, &field, &config.caller_shares))
+            NewRule::CallerShares(collections::read_quotas(check, &field, &config.caller_shares))
         }
-        "config.purposes" => NewRule::Purposes(privacy::purposes(check, &field, &config.purposes)),
+        "config.purposes" => NewRule::Purposes(privacy::read_purposes(check, &field, &config.purposes)),
         "config.retention" => {
             let rules = config.retention.clone().unwrap_or_default();
             if rules.accounts_per_day_max == 0
@@ -359,7 +360,7 @@ fn change_of_lists(
                     "is required, so that a wrong rule does not delete everything at once",
                 );
             }
-            NewRule::Retention(privacy::retention(check, &field, &rules))
+            NewRule::Retention(privacy::read_retention(check, &field, &rules))
         }
         unknown => {
             let path = shown(unknown);
@@ -372,7 +373,11 @@ fn change_of_lists(
     })
 }
 
-fn quarantines(check: &mut Check, field: &str, lengths: &BTreeMap<String, prost_types::Duration>) -> NewRule {
+fn read_durations(
+    check: &mut Check,
+    field: &str,
+    lengths: &BTreeMap<String, prost_types::Duration>,
+) -> NewRule {
     let read = lengths.iter().filter_map(|(name, length)| {
         let field = entry(field, name);
         let mut kinds = (1..).map_while(IdentifierKind::from_u8);
@@ -385,7 +390,7 @@ fn quarantines(check: &mut Check, field: &str, lengths: &BTreeMap<String, prost_
     NewRule::QuarantineByKindMs(read.collect())
 }
 
-fn search_indexes(check: &mut Check, field: &str, names: &[String]) -> NewRule {
+fn read_indexes(check: &mut Check, field: &str, names: &[String]) -> NewRule {
     let mut fields = BTreeSet::new();
     for (at, name) in names.iter().enumerate() {
         let wrong = match search_field(name) {

@@ -16,7 +16,7 @@ use crate::v1::AccountState as State;
 /// Rejects an account whose state forbids its use, if an import without `restore` would make it
 /// usable. An ACTIVE account may have restrictions: a program may read an account, add a
 /// restriction and import it. The account then becomes SUSPENDED.
-pub(super) fn state_is_kept(check: &mut Check, path: &str, account: &v1::Account) {
+pub(super) fn check_import_state(check: &mut Check, path: &str, account: &v1::Account) {
     if !account.legal_holds.is_empty() {
         let otherwise = "are set, and this import would end them. To keep them, import with `restore`. To import the \
                          account without them, leave them out";
@@ -32,19 +32,19 @@ pub(super) fn state_is_kept(check: &mut Check, path: &str, account: &v1::Account
         Ok(state @ (State::PendingDeletion | State::Deleted)) => format!(
             "is {}, and this import would undo the deletion. To keep the deletion, import with `restore`. To import \
              an account that can be used, leave `state` out",
-            name(state)
+            state_name(state)
         ),
         Ok(State::Merged) => {
             "is MERGED, and this import would create it again. To keep the merge, import with `restore`".to_owned()
         }
-        Err(_) => UNKNOWN.to_owned(),
+        Err(_) => UNKNOWN_STATE.to_owned(),
     };
     check.wrong(format!("{path}.state"), otherwise);
 }
 
 /// Rejects a patch that marks the account as suspended, deleted, merged or under legal hold, if the
 /// import would not apply that state. Otherwise the caller would assume that it had.
-pub(super) fn state_is_reached(check: &mut Check, path: &str, account: &v1::Account) {
+pub(super) fn check_patch_state(check: &mut Check, path: &str, account: &v1::Account) {
     if !account.legal_holds.is_empty() {
         let otherwise = "are set, but an import places none. Use PlaceLegalHold, or leave them out";
         check.wrong(format!("{path}.legal_holds"), otherwise);
@@ -61,14 +61,14 @@ pub(super) fn state_is_reached(check: &mut Check, path: &str, account: &v1::Acco
         Ok(State::Merged) => {
             "says that the account was merged, but an import merges none. Use MergeAccounts, or leave `state` out"
         }
-        Err(_) => UNKNOWN,
+        Err(_) => UNKNOWN_STATE,
     };
     check.wrong(format!("{path}.state"), otherwise);
 }
 
 /// Reads the account's times and its deletion.
-pub(super) fn past(check: &mut Check, path: &str, account: &v1::Account) -> Past {
-    let deletion = deletion(check, path, account);
+pub(super) fn read_past(check: &mut Check, path: &str, account: &v1::Account) -> Past {
+    let deletion = read_deletion(check, path, account);
     let mut since = |field: String, timestamp: Option<Timestamp>| {
         let timestamp = timestamp?;
         time::millis(check, &format!("{path}.{field}"), timestamp)
@@ -106,13 +106,13 @@ pub(super) fn past(check: &mut Check, path: &str, account: &v1::Account) -> Past
         restriction_times,
         restriction_actors,
         legal_holds: legal_holds(check, &format!("{path}.legal_holds"), &account.legal_holds),
-        merged_into: merged_into(check, path, account),
+        merged_into: read_merged_into(check, path, account),
     }
 }
 
 /// Reads the account that this one was merged into, if the state says so. Both are in the same
 /// realm.
-fn merged_into(check: &mut Check, path: &str, account: &v1::Account) -> Option<AccountId> {
+fn read_merged_into(check: &mut Check, path: &str, account: &v1::Account) -> Option<AccountId> {
     let field = format!("{path}.merged_into");
     if account.state() == State::Merged {
         let survivor = check.account_name(&field, &account.merged_into);
@@ -126,7 +126,7 @@ fn merged_into(check: &mut Check, path: &str, account: &v1::Account) -> Option<A
 
 /// Reads the deletion, if the state says that there is one. Restrictions and times must agree with
 /// the state. Otherwise an account could become usable again because a part of its record was lost.
-fn deletion(check: &mut Check, path: &str, account: &v1::Account) -> Option<Deletion> {
+fn read_deletion(check: &mut Check, path: &str, account: &v1::Account) -> Option<Deletion> {
     let state = State::try_from(account.state);
     let restricted = !account.restrictions.is_empty();
     match state {
@@ -154,7 +154,7 @@ fn deletion(check: &mut Check, path: &str, account: &v1::Account) -> Option<Dele
             );
         }
         Ok(State::Unspecified | State::Active | State::Suspended | State::Merged) => {}
-        Err(_) => check.wrong(format!("{path}.state"), UNKNOWN),
+        Err(_) => check.wrong(format!("{path}.state"), UNKNOWN_STATE),
     }
     for (field, time) in [
         ("delete_time", account.delete_time),
@@ -168,10 +168,10 @@ fn deletion(check: &mut Check, path: &str, account: &v1::Account) -> Option<Dele
     None
 }
 
-const UNKNOWN: &str = "must be ACTIVE, SUSPENDED, PENDING_DELETION, DELETED or MERGED; this release cannot import any other state";
+const UNKNOWN_STATE: &str = "must be ACTIVE, SUSPENDED, PENDING_DELETION, DELETED or MERGED; this release cannot import any other state";
 
 /// A state's name without its prefix.
-fn name(state: State) -> &'static str {
+fn state_name(state: State) -> &'static str {
     let name = state.as_str_name();
     name.strip_prefix("ACCOUNT_STATE_").unwrap_or(name)
 }

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use holdfast_accounts::{Search, Wanted, search_field, searched_text};
 use holdfast_types::{AccountState, RealmId, Rejection, SearchField};
 
-use super::accounts::states;
+use super::accounts::read_states;
 use super::check::Check;
 use super::read_mask::{ReadMask, read_mask};
-use super::reads::{Freshness, freshness, page_size};
-use super::{sealed, time};
+use super::reads::{Freshness, read_freshness, read_page_size};
+use super::{opaque, time};
 use crate::v1;
 use crate::v1::search_accounts_request::Query;
 
@@ -34,7 +34,7 @@ pub struct SearchAccounts {
 impl SearchAccounts {
     /// The token of the page that begins after this position.
     pub fn token_after(&self, position: &[u8]) -> String {
-        sealed::to_page_token(digest(&self.realm, &self.search), position)
+        opaque::to_page_token(digest(&self.realm, &self.search), position)
     }
 }
 
@@ -47,23 +47,23 @@ pub fn search_accounts(message: v1::SearchAccountsRequest) -> Result<SearchAccou
         .ok();
     let wanted = field
         .as_ref()
-        .and_then(|field| wanted(&mut check, field, message.query));
+        .and_then(|field| read_query(&mut check, field, message.query));
     let states = searched_states(&mut check, &message.states);
     let search = field.zip(wanted).map(|(field, wanted)| Search {
         field,
         states,
         wanted,
     });
-    let page_size = page_size(&mut check, message.page_size);
+    let page_size = read_page_size(&mut check, message.page_size);
     let selected = realm.zip(search);
     let mut after = None;
     if let (Some((realm, search)), false) = (&selected, message.page_token.is_empty()) {
-        match decode(realm, search, &message.page_token) {
+        match decode_token(realm, search, &message.page_token) {
             Ok(position) => after = Some(position),
             Err(problem) => check.wrong("page_token", problem),
         }
     }
-    let freshness = freshness(&mut check, message.consistency);
+    let freshness = read_freshness(&mut check, message.consistency);
     let mask = read_mask(&mut check, message.read_mask);
     check.finish(selected.map(|(realm, search)| SearchAccounts {
         realm,
@@ -75,16 +75,16 @@ pub fn search_accounts(message: v1::SearchAccountsRequest) -> Result<SearchAccou
     }))
 }
 
-fn wanted(check: &mut Check, field: &SearchField, query: Option<Query>) -> Option<Wanted> {
+fn read_query(check: &mut Check, field: &SearchField, query: Option<Query>) -> Option<Wanted> {
     match query {
         None => Some(Wanted::All),
-        Some(Query::Prefix(typed)) => text(check, field, "prefix", &typed).map(Wanted::Prefix),
-        Some(Query::Value(typed)) => text(check, field, "value", &typed).map(Wanted::Text),
-        Some(Query::Time(range)) => times(check, field, range),
+        Some(Query::Prefix(typed)) => read_text(check, field, "prefix", &typed).map(Wanted::Prefix),
+        Some(Query::Value(typed)) => read_text(check, field, "value", &typed).map(Wanted::Text),
+        Some(Query::Time(range)) => read_time_range(check, field, range),
     }
 }
 
-fn text(check: &mut Check, field: &SearchField, name: &str, typed: &str) -> Option<String> {
+fn read_text(check: &mut Check, field: &SearchField, name: &str, typed: &str) -> Option<String> {
     let text = searched_text(field, typed)
         .map_err(|why| check.wrong(name, why))
         .ok()?;
@@ -94,7 +94,7 @@ fn text(check: &mut Check, field: &SearchField, name: &str, typed: &str) -> Opti
     Some(text)
 }
 
-fn times(check: &mut Check, field: &SearchField, range: v1::TimeRange) -> Option<Wanted> {
+fn read_time_range(check: &mut Check, field: &SearchField, range: v1::TimeRange) -> Option<Wanted> {
     let has_times = matches!(
         field,
         SearchField::CreateTime | SearchField::UpdateTime | SearchField::Attribute(_)
@@ -124,7 +124,7 @@ fn times(check: &mut Check, field: &SearchField, range: v1::TimeRange) -> Option
 
 /// The requested states. Purged accounts are in no index, so they cannot be requested.
 fn searched_states(check: &mut Check, requested: &[i32]) -> BTreeSet<AccountState> {
-    let states = states(check, "states", requested);
+    let states = read_states(check, "states", requested);
     if states.contains(&AccountState::Deleted) {
         check.wrong(
             "states",
@@ -164,14 +164,14 @@ fn digest(realm: &RealmId, search: &Search) -> [u8; 8] {
             }
         }
     }
-    sealed::digest(&hasher.finalize())
+    opaque::digest(&hasher.finalize())
 }
 
 /// Decodes the end of the previous page. The error says what is wrong with the token.
-fn decode(realm: &RealmId, search: &Search, token: &str) -> Result<Vec<u8>, &'static str> {
-    const FOREIGN: &str =
+fn decode_token(realm: &RealmId, search: &Search, token: &str) -> Result<Vec<u8>, &'static str> {
+    const WRONG_SEARCH: &str =
         "belongs to another search; the other fields must be the same as for the previous page";
-    sealed::of_page_token(digest(realm, search), token, FOREIGN)
+    opaque::from_page_token(digest(realm, search), token, WRONG_SEARCH)
 }
 
 #[cfg(test)]
@@ -191,7 +191,7 @@ mod tests {
         Some(Query::Prefix(text.into()))
     }
 
-    fn seconds(start: i64, end: i64) -> Option<Query> {
+    fn time_range(start: i64, end: i64) -> Option<Query> {
         let time = |seconds| Some(prost_types::Timestamp { seconds, nanos: 0 });
         Some(Query::Time(v1::TimeRange {
             start_time: time(start),
@@ -199,8 +199,8 @@ mod tests {
         }))
     }
 
-    /// The fields that are wrong.
-    fn wrong(request: v1::SearchAccountsRequest) -> Vec<String> {
+    /// The paths of the request's invalid fields.
+    fn wrong_fields(request: v1::SearchAccountsRequest) -> Vec<String> {
         match search_accounts(request) {
             Ok(_) => Vec::new(),
             Err(Rejection::Invalid(violations)) => {
@@ -216,7 +216,7 @@ mod tests {
         assert_eq!(read.search.wanted, Wanted::Prefix("mul".into()));
         assert_eq!(read.search.states.len(), 4);
         assert_eq!(read.page_size, 50);
-        let read = search_accounts(request("create_time", seconds(-1, 2))).unwrap();
+        let read = search_accounts(request("create_time", time_range(-1, 2))).unwrap();
         let wanted = Wanted::Times {
             from: Some(-1_000),
             until: Some(2_000),
@@ -230,15 +230,21 @@ mod tests {
 
     #[test]
     fn what_cannot_match_is_refused() {
-        assert_eq!(wrong(request("nickname", prefix("a"))), ["field"]);
-        assert_eq!(wrong(request("phone", prefix("ann"))), ["prefix"]);
-        assert_eq!(wrong(request("create_time", prefix("2026"))), ["prefix"]);
-        assert_eq!(wrong(request("email", Some(Query::Value(" ".into())))), ["value"]);
+        assert_eq!(wrong_fields(request("nickname", prefix("a"))), ["field"]);
+        assert_eq!(wrong_fields(request("phone", prefix("ann"))), ["prefix"]);
+        assert_eq!(wrong_fields(request("create_time", prefix("2026"))), ["prefix"]);
+        assert_eq!(
+            wrong_fields(request("email", Some(Query::Value(" ".into())))),
+            ["value"]
+        );
         for empty in ["", " "] {
-            assert_eq!(wrong(request("email", prefix(empty))), ["prefix"]);
+            assert_eq!(wrong_fields(request("email", prefix(empty))), ["prefix"]);
         }
-        assert_eq!(wrong(request("email", seconds(1, 2))), ["time"]);
-        assert_eq!(wrong(request("update_time", seconds(2, 2))), ["time.end_time"]);
+        assert_eq!(wrong_fields(request("email", time_range(1, 2))), ["time"]);
+        assert_eq!(
+            wrong_fields(request("update_time", time_range(2, 2))),
+            ["time.end_time"]
+        );
         let purged = v1::SearchAccountsRequest {
             states: vec![v1::AccountState::Deleted.into()],
             page_size: -1,
@@ -247,7 +253,10 @@ mod tests {
             }),
             ..request("email", None)
         };
-        assert_eq!(wrong(purged), ["states", "page_size", "read_mask.paths[0]"]);
+        assert_eq!(
+            wrong_fields(purged),
+            ["states", "page_size", "read_mask.paths[0]"]
+        );
     }
 
     #[test]
@@ -274,7 +283,7 @@ mod tests {
                 page_token: bad.into(),
                 ..request("email", prefix("ann"))
             };
-            assert_eq!(wrong(request), ["page_token"]);
+            assert_eq!(wrong_fields(request), ["page_token"]);
         }
     }
 }

@@ -2,11 +2,11 @@
 
 use holdfast_accounts::{CredentialTimes, ImportedCredential, NewSecrets};
 use holdfast_types::{
-    Consents, Credential, CredentialValue, Decision, LoginActivity, LoginAttempt, Millis, Origin, PurposeKey,
-    Secret,
+    Consents, Credential, CredentialValue, Decision, LoginActivity, LoginAttempt, Origin, PurposeKey, Secret,
 };
 use prost_types::Timestamp;
 
+use super::accounts::required_time;
 use super::check::Check;
 use super::{credentials, time};
 use crate::v1;
@@ -59,7 +59,7 @@ pub(super) fn read(
 ) -> NewSecrets {
     let pairs = message.credentials.iter().zip(imported).enumerate();
     let credential_times = pairs
-        .map(|(at, (message, one))| complete(check, &format!("secrets.credentials[{at}]"), message, one))
+        .map(|(at, (message, one))| read_metadata(check, &format!("secrets.credentials[{at}]"), message, one))
         .collect();
     let activity = message.activity.unwrap_or_default();
     let mut attempt = |field: &str, attempt: Option<v1::LoginAttempt>| {
@@ -78,7 +78,7 @@ pub(super) fn read(
     let decisions = message.consents.into_iter().enumerate().filter_map(|(at, one)| {
         Some(Decision {
             time: required_time(check, &format!("secrets.consents[{at}].time"), one.time)?,
-            origin: origin(check, "secrets.consents.origin", &one.origin),
+            origin: read_origin(check, "secrets.consents.origin", &one.origin),
             purpose: one.purpose,
             is_granted: one.granted,
             text_version: one.text_version,
@@ -99,7 +99,7 @@ pub(super) fn read(
                 return None;
             };
             Some(PurposeKey {
-                origin: origin(check, "secrets.consent_keys.origin", &one.origin),
+                origin: read_origin(check, "secrets.consent_keys.origin", &one.origin),
                 purpose: one.purpose,
                 id,
                 key: Secret(key),
@@ -117,7 +117,7 @@ pub(super) fn read(
 }
 
 /// Reads the fields of a credential that other requests ignore.
-fn complete(
+fn read_metadata(
     check: &mut Check,
     path: &str,
     message: &v1::Credential,
@@ -144,11 +144,6 @@ fn complete(
     }
 }
 
-fn required_time(check: &mut Check, field: &str, time: Option<Timestamp>) -> Option<Millis> {
-    let time = check.required(field, time)?;
-    time::millis(check, field, time)
-}
-
-fn origin(check: &mut Check, field: &str, ids: &[String]) -> Origin {
+fn read_origin(check: &mut Check, field: &str, ids: &[String]) -> Origin {
     ids.iter().filter_map(|id| check.account_id(field, id)).collect()
 }

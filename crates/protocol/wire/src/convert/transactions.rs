@@ -44,12 +44,12 @@ pub fn put_item(message: v1::PutItemRequest) -> Result<WriteRequest, Rejection> 
     let restored = message.restored_update_time;
     let action = ItemAction::Put {
         value,
-        expiry: expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time),
+        expiry: read_expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time),
         restored: restored.and_then(|time| time::millis(&mut check, "restored_update_time", time)),
-        stamp: stamp(&mut check, StepPath::Alone, &message.session_stamp),
+        stamp: read_stamp(&mut check, StepPath::Alone, &message.session_stamp),
         is_login: false,
     };
-    alone(
+    single_step(
         check,
         named,
         condition,
@@ -68,7 +68,7 @@ pub fn update_item(message: v1::UpdateItemRequest) -> Result<WriteRequest, Rejec
         Value::Data(data) => ItemValue::Data(data),
         Value::Json(text) => ItemValue::Json(text),
     });
-    let expiry = expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time);
+    let expiry = read_expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time);
     // An earlier release would ignore `remove_expiry` and apply the rest, so the two cannot be
     // combined.
     if message.remove_expiry && (value.is_some() || expiry != Expiry::Default) {
@@ -82,9 +82,9 @@ pub fn update_item(message: v1::UpdateItemRequest) -> Result<WriteRequest, Rejec
     } else {
         expiry
     };
-    let action = update(&mut check, StepPath::Alone, value, expiry);
+    let action = update_action(&mut check, StepPath::Alone, value, expiry);
     let condition = etag(message.etag).map_or(ItemCondition::Any, ItemCondition::Etag);
-    alone(
+    single_step(
         check,
         named,
         condition,
@@ -103,7 +103,7 @@ pub fn delete_item(message: v1::DeleteItemRequest) -> Result<WriteRequest, Rejec
         None if message.allow_missing => ItemCondition::Any,
         None => ItemCondition::Present,
     };
-    alone(
+    single_step(
         check,
         named,
         condition,
@@ -117,7 +117,7 @@ pub fn delete_item(message: v1::DeleteItemRequest) -> Result<WriteRequest, Rejec
 pub fn take_item(message: v1::TakeItemRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.item_name("name", &message.name);
-    alone(
+    single_step(
         check,
         named,
         ItemCondition::Any,
@@ -136,16 +136,16 @@ pub fn increment_item(message: v1::IncrementItemRequest) -> Result<WriteRequest,
         (0, _) | (_, None) => {}
         _ => check.wrong("delta", "cannot be set together with `increment`"),
     }
-    let expiry = expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time);
+    let expiry = read_expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time);
     let action = match message.increment {
-        Some(bounded) => transact::increment(&mut check, StepPath::Alone, bounded, expiry),
+        Some(bounded) => transact::read_increment(&mut check, StepPath::Alone, bounded, expiry),
         None => ItemAction::Add {
             delta: message.delta,
             bounds: None,
             expiry,
         },
     };
-    alone(
+    single_step(
         check,
         named,
         ItemCondition::Any,
@@ -159,7 +159,7 @@ pub fn increment_item(message: v1::IncrementItemRequest) -> Result<WriteRequest,
 pub fn delete_collection(message: v1::DeleteCollectionRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.collection_name("name", &message.name);
-    alone(
+    single_step(
         check,
         named,
         ItemCondition::Any,
@@ -170,7 +170,7 @@ pub fn delete_collection(message: v1::DeleteCollectionRequest) -> Result<WriteRe
 }
 
 /// Reads the session of a login.
-pub(super) fn session(check: &mut Check, message: v1::LoginSession) -> Transaction {
+pub(super) fn read_session(check: &mut Check, message: v1::LoginSession) -> Transaction {
     use v1::login_session::Value;
     let (path, collection, key) = (StepPath::Session, message.collection, message.key);
     check.collection("session.collection", &collection);
@@ -189,9 +189,9 @@ pub(super) fn session(check: &mut Check, message: v1::LoginSession) -> Transacti
         condition: ItemCondition::Any,
         action: ItemAction::Put {
             value,
-            expiry: expiry(check, path, message.ttl, message.expire_time),
+            expiry: read_expiry(check, path, message.ttl, message.expire_time),
             restored: None,
-            stamp: stamp(check, path, &message.session_stamp),
+            stamp: read_stamp(check, path, &message.session_stamp),
             is_login: false,
         },
     };
@@ -202,7 +202,7 @@ pub(super) fn session(check: &mut Check, message: v1::LoginSession) -> Transacti
     }
 }
 
-fn alone(
+fn single_step(
     mut check: Check,
     named: Option<(RealmId, ItemKey)>,
     condition: ItemCondition,
@@ -241,14 +241,14 @@ fn alone(
     check.finish(mutation)
 }
 
-fn update(check: &mut Check, path: StepPath, value: Option<ItemValue>, expiry: Expiry) -> ItemAction {
+fn update_action(check: &mut Check, path: StepPath, value: Option<ItemValue>, expiry: Expiry) -> ItemAction {
     if value.is_none() && expiry == Expiry::Default {
         check.wrong(path.field("ttl"), "is required, or `expire_time`, or a new value");
     }
     ItemAction::Update { value, expiry }
 }
 
-fn stamp(check: &mut Check, path: StepPath, text: &str) -> Option<SessionStamp> {
+fn read_stamp(check: &mut Check, path: StepPath, text: &str) -> Option<SessionStamp> {
     let stamp = SessionStamp::parse(text);
     if stamp.is_none() && !text.is_empty() {
         check.wrong(path.field("session_stamp"), "is not as GetLoginRecord returns it");
@@ -275,7 +275,7 @@ fn check_value(check: &mut Check, step: &ItemStep) {
     }
 }
 
-fn expiry(check: &mut Check, path: StepPath, ttl: Option<Duration>, time: Option<Timestamp>) -> Expiry {
+fn read_expiry(check: &mut Check, path: StepPath, ttl: Option<Duration>, time: Option<Timestamp>) -> Expiry {
     let read = match (ttl, time) {
         (None, None) => None,
         (Some(ttl), None) => ttl_ms(check, &path.field("ttl"), ttl).map(Expiry::After),

@@ -37,9 +37,9 @@ impl Method {
 /// Converts a message to JSON, even if a field mask has a path with no camelCase spelling.
 fn to_json(mut message: DynamicMessage) -> Option<Value> {
     serde_json::to_value(&message).ok().or_else(|| {
-        masks::change_in_message(&mut message, masks::hide);
+        masks::rewrite_message(&mut message, masks::escape);
         let mut json = serde_json::to_value(&message).ok()?;
-        masks::change_in_json(&mut json, &message.descriptor(), masks::reveal);
+        masks::rewrite_json(&mut json, &message.descriptor(), masks::unescape);
         Some(json)
     })
 }

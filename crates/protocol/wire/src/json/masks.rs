@@ -7,36 +7,36 @@
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage};
 use serde_json::Value;
 
-const MASK: &str = "google.protobuf.FieldMask";
+const MASK_TYPE: &str = "google.protobuf.FieldMask";
 /// The placeholder for an underscore. No valid path contains it.
-const HIDDEN: &str = "\0";
+const ESCAPED_UNDERSCORE: &str = "\0";
 
-/// Changes the text of a mask or of a path.
-type Change = fn(&str) -> String;
+/// A function that rewrites the text of a mask or of a path.
+type Rewrite = fn(&str) -> String;
 
-/// Hides the underscores of a mask.
-pub(super) fn hide(text: &str) -> String {
-    text.replace('_', HIDDEN)
+/// Replaces the underscores of a mask by the placeholder.
+pub(super) fn escape(text: &str) -> String {
+    text.replace('_', ESCAPED_UNDERSCORE)
 }
 
-/// Undoes [`hide`].
-pub(super) fn reveal(text: &str) -> String {
-    text.replace(HIDDEN, "_")
+/// Undoes [`escape`].
+pub(super) fn unescape(text: &str) -> String {
+    text.replace(ESCAPED_UNDERSCORE, "_")
 }
 
-/// Changes all masks in the JSON of a message of this type.
-pub(super) fn change_in_json(json: &mut Value, message: &MessageDescriptor, change: Change) {
+/// Rewrites all field masks in the JSON of a message of this type.
+pub(super) fn rewrite_json(json: &mut Value, message: &MessageDescriptor, change: Rewrite) {
     match json {
-        Value::String(text) if message.full_name() == MASK => *text = change(text),
+        Value::String(text) if message.full_name() == MASK_TYPE => *text = change(text),
         Value::Array(values) => values
             .iter_mut()
-            .for_each(|value| change_in_json(value, message, change)),
+            .for_each(|value| rewrite_json(value, message, change)),
         Value::Object(fields) => {
             for (name, value) in fields {
                 let field = message.get_field_by_json_name(name);
                 let field = field.or_else(|| message.get_field_by_name(name));
                 if let Some(Kind::Message(inner)) = field.map(|field| field.kind()) {
-                    change_in_json(value, &inner, change);
+                    rewrite_json(value, &inner, change);
                 }
             }
         }
@@ -44,10 +44,10 @@ pub(super) fn change_in_json(json: &mut Value, message: &MessageDescriptor, chan
     }
 }
 
-/// Changes all masks in a message.
-pub(super) fn change_in_message(message: &mut DynamicMessage, change: Change) {
+/// Rewrites all field masks in a message.
+pub(super) fn rewrite_message(message: &mut DynamicMessage, change: Rewrite) {
     use prost_reflect::Value::{List, Message, String};
-    let is_mask = message.descriptor().full_name() == MASK;
+    let is_mask = message.descriptor().full_name() == MASK_TYPE;
     for (_, value) in message.fields_mut() {
         let values = match value {
             List(values) => values.as_mut_slice(),
@@ -56,7 +56,7 @@ pub(super) fn change_in_message(message: &mut DynamicMessage, change: Change) {
         for value in values {
             match value {
                 String(path) if is_mask => *path = change(path),
-                Message(inner) => change_in_message(inner, change),
+                Message(inner) => rewrite_message(inner, change),
                 _ => {}
             }
         }

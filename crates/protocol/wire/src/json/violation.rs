@@ -7,39 +7,39 @@ use holdfast_types::FieldViolation;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde_path_to_error::{Path, Segment};
 
-use super::unique::DUPLICATE;
+use super::unique::DUPLICATE_KEY;
 use crate::status::{MESSAGE, Problem};
 
 /// The type that the JSON value at some path must have.
-enum Expected {
+enum ExpectedType {
     One(Kind),
     List(Kind),
     Map(Kind),
 }
 
 /// Converts an error of the JSON parser into a problem. `path` is where the parser stopped.
-pub(super) fn explained(request: &MessageDescriptor, path: &Path, error: &serde_json::Error) -> Problem {
+pub(super) fn to_problem(request: &MessageDescriptor, path: &Path, error: &serde_json::Error) -> Problem {
     if !error.is_data() {
         // The message of a syntax error contains a position, but no value.
         let description = format!("is not valid JSON: {error}");
         return Problem::invalid(vec![FieldViolation::new(MESSAGE, description)]);
     }
     let mut field = String::new();
-    let mut expected = Expected::One(Kind::Message(request.clone()));
+    let mut expected = ExpectedType::One(Kind::Message(request.clone()));
     for segment in path {
-        match expected.inside(segment, &mut field) {
+        match expected.descend(segment, &mut field) {
             Some(inner) => expected = inner,
             None => break,
         }
     }
     let said = error.to_string();
-    let description = if let Some(unknown) = quoted(&said, "unrecognized field name") {
-        step(&mut field, unknown);
+    let description = if let Some(unknown) = quoted_after(&said, "unrecognized field name") {
+        push_segment(&mut field, unknown);
         "is not a field of this message".to_owned()
-    } else if let Some(choice) = quoted(&said, "multiple fields provided for oneof") {
-        expected.only_one_of(choice)
-    } else if let Some(name) = quoted(&said, DUPLICATE) {
-        step(&mut field, name);
+    } else if let Some(choice) = quoted_after(&said, "multiple fields provided for oneof") {
+        expected.describe_oneof(choice)
+    } else if let Some(name) = quoted_after(&said, DUPLICATE_KEY) {
+        push_segment(&mut field, name);
         "occurs twice".to_owned()
     } else {
         expected.description()
@@ -51,51 +51,51 @@ pub(super) fn explained(request: &MessageDescriptor, path: &Path, error: &serde_
 }
 
 /// The word in quotes that follows `before`.
-fn quoted<'a>(said: &'a str, before: &str) -> Option<&'a str> {
+fn quoted_after<'a>(said: &'a str, before: &str) -> Option<&'a str> {
     let (_, rest) = said.strip_prefix(before)?.split_once('\'')?;
     rest.rsplit_once('\'').map(|(word, _)| word)
 }
 
-fn step(path: &mut String, name: &str) {
+fn push_segment(path: &mut String, name: &str) {
     if !path.is_empty() {
         path.push('.');
     }
     path.push_str(name);
 }
 
-impl Expected {
+impl ExpectedType {
     fn of(field: &FieldDescriptor) -> Self {
         match field.kind() {
-            Kind::Message(entry) if field.is_map() => Expected::Map(entry.map_entry_value_field().kind()),
-            kind if field.is_list() => Expected::List(kind),
-            kind => Expected::One(kind),
+            Kind::Message(entry) if field.is_map() => ExpectedType::Map(entry.map_entry_value_field().kind()),
+            kind if field.is_list() => ExpectedType::List(kind),
+            kind => ExpectedType::One(kind),
         }
     }
 
     /// The expected type one level deeper, at `segment`. Appends the segment to `path`.
-    fn inside(&self, segment: &Segment, path: &mut String) -> Option<Self> {
+    fn descend(&self, segment: &Segment, path: &mut String) -> Option<Self> {
         match (self, segment) {
-            (Expected::List(kind), Segment::Seq { index }) => {
+            (ExpectedType::List(kind), Segment::Seq { index }) => {
                 path.push_str(&format!("[{index}]"));
-                Some(Expected::One(kind.clone()))
+                Some(ExpectedType::One(kind.clone()))
             }
-            (Expected::Map(kind), Segment::Map { key }) => {
+            (ExpectedType::Map(kind), Segment::Map { key }) => {
                 path.push_str(&format!("[\"{key}\"]"));
-                Some(Expected::One(kind.clone()))
+                Some(ExpectedType::One(kind.clone()))
             }
-            (Expected::One(Kind::Message(message)), Segment::Map { key }) => {
+            (ExpectedType::One(Kind::Message(message)), Segment::Map { key }) => {
                 let field = message
                     .get_field_by_json_name(key)
                     .or_else(|| message.get_field_by_name(key))?;
-                step(path, field.name());
-                Some(Expected::of(&field))
+                push_segment(path, field.name());
+                Some(ExpectedType::of(&field))
             }
             _ => None,
         }
     }
 
-    fn only_one_of(&self, choice: &str) -> String {
-        let Expected::One(Kind::Message(message)) = self else {
+    fn describe_oneof(&self, choice: &str) -> String {
+        let ExpectedType::One(Kind::Message(message)) = self else {
             return self.description();
         };
         let names: Vec<String> = message
@@ -113,9 +113,9 @@ impl Expected {
 
     fn description(&self) -> String {
         let kind = match self {
-            Expected::One(kind) => kind,
-            Expected::List(_) => return "must be an array".to_owned(),
-            Expected::Map(_) => return "must be an object".to_owned(),
+            ExpectedType::One(kind) => kind,
+            ExpectedType::List(_) => return "must be an array".to_owned(),
+            ExpectedType::Map(_) => return "must be an object".to_owned(),
         };
         let text = match kind {
             Kind::Double | Kind::Float => "must be a number",

@@ -6,7 +6,7 @@ use holdfast_types::{ItemObstacle, Refusal};
 use super::{Problem, Reason};
 
 /// The metadata key for the path of a field.
-const FIELD: &str = "field";
+const FIELD_KEY: &str = "field";
 
 impl Problem {
     /// A read of items whose account is absent, purged or merged.
@@ -41,7 +41,7 @@ impl Problem {
             ItemObstacle::OtherValue => Problem::new(Reason::ItemValueMismatch, "the item has another value"),
             ItemObstacle::StampMissing => Problem::new(
                 Reason::SessionStampMissing,
-                "a new session needs the stamp of its login record; if this one has existed, it has ended",
+                "a new session needs the stamp of its login record; if this session existed before, it has ended",
             ),
             ItemObstacle::StampOutdated => Problem::new(
                 Reason::SessionStampOutdated,
@@ -52,7 +52,7 @@ impl Problem {
             }
             ItemObstacle::NoCounter => Problem::new(
                 Reason::ItemNotACounter,
-                "the item is no whole number in JSON, or the sum does not fit into 64 bits",
+                "the item is not a JSON integer, or the sum does not fit into 64 bits",
             ),
         }
     }
@@ -62,7 +62,7 @@ impl Problem {
 pub(super) fn refused(obstacle: ItemObstacle, index: u32, operation: &Operation) -> Problem {
     if operation.required_session().is_some() {
         let why = "the session has ended, or is that of another account; the person must log in again";
-        return about("kept_session", Problem::new(Reason::ItemNotFound, why));
+        return at_field("kept_session", Problem::new(Reason::ItemNotFound, why));
     }
     let problem = Problem::of_item(obstacle);
     let step = operation
@@ -79,18 +79,18 @@ pub(super) fn refused(obstacle: ItemObstacle, index: u32, operation: &Operation)
     let (list, at) = match (step.map(|step| step.path), field) {
         (Some(StepPath::Condition(at)), _) => ("conditions", at),
         (Some(StepPath::Write(at)), _) => ("writes", at),
-        (Some(StepPath::Session), "") => return about("session.key", problem),
-        (Some(StepPath::Session), _) => return about(&format!("session{field}"), problem),
+        (Some(StepPath::Session), "") => return at_field("session.key", problem),
+        (Some(StepPath::Session), _) => return at_field(&format!("session{field}"), problem),
         (_, "") => return problem,
-        (_, ".key") => return about("name", problem),
-        _ => return about(&field[1..], problem),
+        (_, ".key") => return at_field("name", problem),
+        _ => return at_field(&field[1..], problem),
     };
-    about(&format!("{list}[{at}]{field}"), problem).fact("index", at)
+    at_field(&format!("{list}[{at}]{field}"), problem).fact("index", at)
 }
 
 /// The refusal of one part of a transaction: the same as for a transaction on that account alone,
 /// plus the path of the part.
-pub(super) fn in_part(part: u32, refusal: &Refusal, operation: &Operation) -> Problem {
+pub(super) fn part_refused(part: u32, refusal: &Refusal, operation: &Operation) -> Problem {
     let own = match operation {
         Operation::Transact(transaction) => transaction.parts.get(part as usize),
         _ => None,
@@ -104,12 +104,12 @@ pub(super) fn in_part(part: u32, refusal: &Refusal, operation: &Operation) -> Pr
     let problem = Problem::refused(refusal, &Operation::Transact(own));
     let mut problem = match (refusal, problem.violations.first().map(|one| one.field.clone())) {
         (Refusal::Item { .. }, _) => problem,
-        (Refusal::EtagAhead { .. }, _) => about("account_etag", problem),
-        (_, limited) => about(limited.as_deref().unwrap_or(account), problem),
+        (Refusal::EtagAhead { .. }, _) => at_field("account_etag", problem),
+        (_, limited) => at_field(limited.as_deref().unwrap_or(account), problem),
     };
     let fields = problem.violations.iter_mut().map(|one| &mut one.field);
     for text in fields
-        .chain(problem.metadata.get_mut(FIELD))
+        .chain(problem.metadata.get_mut(FIELD_KEY))
         .chain([&mut problem.message])
     {
         text.insert_str(0, &format!("parts[{part}]."));
@@ -118,14 +118,14 @@ pub(super) fn in_part(part: u32, refusal: &Refusal, operation: &Operation) -> Pr
 }
 
 /// Names the field of the request that a refusal is about.
-fn about(field: &str, mut problem: Problem) -> Problem {
+fn at_field(field: &str, mut problem: Problem) -> Problem {
     problem.message = format!("{field}: {}", problem.message);
-    problem.fact(FIELD, field)
+    problem.fact(FIELD_KEY, field)
 }
 
 /// The field of a request that would add too many items.
 pub(super) fn limited_field(transaction: &Transaction) -> String {
-    if is_alone(transaction) {
+    if is_single_item(transaction) {
         "name"
     } else if transaction.parts.is_empty() {
         "writes"
@@ -135,7 +135,7 @@ pub(super) fn limited_field(transaction: &Transaction) -> String {
     .to_owned()
 }
 
-fn is_alone(transaction: &Transaction) -> bool {
+fn is_single_item(transaction: &Transaction) -> bool {
     transaction
         .steps
         .first()

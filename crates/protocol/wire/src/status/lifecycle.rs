@@ -4,7 +4,7 @@ use holdfast_types::{MergeObstacle, Refusal};
 
 use super::{Problem, Reason};
 
-/// The problem for a refusal of this kind.
+/// The problem for a refusal about a restriction or a legal hold.
 pub(super) fn refused(refusal: &Refusal) -> Problem {
     let (reason, message) = match refusal {
         Refusal::RestrictionNotFound => (
@@ -17,13 +17,13 @@ pub(super) fn refused(refusal: &Refusal) -> Problem {
         ),
         _ => (
             Reason::LegalHold,
-            "a legal hold forbids that the data of this account is deleted; lift all its holds first",
+            "a legal hold forbids deleting this account's data; lift all its holds first",
         ),
     };
     Problem::new(reason, message)
 }
 
-/// The problem for a merge, or the undoing of one, that is refused.
+/// The problem for a refused merge, or a refused undo of a merge.
 pub(super) fn merge_forbidden(obstacle: MergeObstacle) -> Problem {
     let (name, message) = match obstacle {
         MergeObstacle::NotFound => ("NOT_FOUND", "the account to merge does not exist"),
@@ -34,7 +34,7 @@ pub(super) fn merge_forbidden(obstacle: MergeObstacle) -> Problem {
         MergeObstacle::Merged => ("MERGED", "the account to merge was merged before"),
         MergeObstacle::LegalHold => (
             "LEGAL_HOLD",
-            "a legal hold forbids that this account disappears; merge the other one into it",
+            "a legal hold forbids merging this account away; merge the other account into it",
         ),
         MergeObstacle::HasMerges => (
             "HAS_MERGES",

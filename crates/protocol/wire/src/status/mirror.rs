@@ -5,14 +5,14 @@ use holdfast_types::FieldViolation;
 use super::{Problem, Reason};
 use crate::v1;
 
-pub(super) fn mirrored() -> Problem {
+pub(super) fn realm_is_mirrored() -> Problem {
     Problem::new(
         Reason::RealmMirrored,
         "this realm mirrors another database until the switch; make the change there",
     )
 }
 
-pub(super) fn not_the_mirror() -> Problem {
+pub(super) fn mirror_mismatch() -> Problem {
     Problem::new(
         Reason::RealmMirrored,
         "a mirrored realm takes only imports with the mode MIRROR and with the caller and generation of its mirror, and \
@@ -24,20 +24,20 @@ pub(super) fn not_the_mirror() -> Problem {
 const DIFFERS_IN: &str = "differs in ";
 
 /// The field that a path such as `credentials.display_name` is a part of.
-fn field_of(path: &str) -> &str {
+fn top_level_field(path: &str) -> &str {
     match path.split_once('.') {
         Some((field, _)) if field != "attributes" => field,
         _ => path,
     }
 }
 
-pub(super) fn differs(paths: &[String]) -> Problem {
-    let violation = |paths: &[String]| match field_of(&paths[0]) {
+pub(super) fn account_differs(paths: &[String]) -> Problem {
+    let violation = |paths: &[String]| match top_level_field(&paths[0]) {
         // A path to the whole field sorts before those of its subfields, and covers them.
         field if paths[0] == field => FieldViolation::new(field, "differs"),
         field => FieldViolation::new(field, format!("{DIFFERS_IN}{}", paths.join(", "))),
     };
-    let by_field = paths.chunk_by(|one, next| field_of(one) == field_of(next));
+    let by_field = paths.chunk_by(|one, next| top_level_field(one) == top_level_field(next));
     Problem {
         violations: by_field.map(violation).collect(),
         ..Problem::new(Reason::AccountDiffers, "the account differs from the item")

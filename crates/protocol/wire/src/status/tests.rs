@@ -45,8 +45,8 @@ fn the_reference_names_the_code_of_every_reason() {
     }
 }
 
-/// `errors.proto` lists the reasons after which nothing can have happened. Authors of clients rely
-/// on that list.
+/// `errors.proto` lists the reasons which prove that no call with the request id took effect.
+/// Authors of clients rely on that list.
 #[test]
 fn the_reference_lists_the_reasons_that_settle_a_request_id() {
     let reference = include_str!("../../../../../proto/holdfast/v1/errors.proto");
@@ -93,7 +93,7 @@ fn an_earlier_call_is_not_denied() {
 fn libraries_are_told_to_wait_only_where_waiting_is_what_helps() {
     let pushback = |reason| {
         let status = Problem::new(reason, "why").to_status();
-        let value = status.metadata().get(PUSHBACK)?;
+        let value = status.metadata().get(PUSHBACK_TRAILER)?;
         Some(value.to_str().unwrap().to_owned())
     };
     assert_eq!(pushback(Reason::Overloaded).as_deref(), Some("250"));

@@ -16,8 +16,8 @@ impl Problem {
     pub fn from_transport(status: &Status) -> Self {
         let said = status.message();
         match status.code() {
-            Code::Internal | Code::InvalidArgument => unreadable(said),
-            Code::OutOfRange | Code::ResourceExhausted => too_large(said),
+            Code::Internal | Code::InvalidArgument => decode_problem(said),
+            Code::OutOfRange | Code::ResourceExhausted => size_problem(said),
             Code::Unimplemented if said.is_empty() => {
                 let why = "this port does not have the method: applications need the client port, operators the \
                            admin port, and some methods a newer release";
@@ -38,7 +38,7 @@ impl Problem {
 
 /// A message that cannot be decoded. prost names the path to the invalid field from the inside out:
 /// `Message.field: Outer.field: what is wrong`.
-fn unreadable(said: &str) -> Problem {
+fn decode_problem(said: &str) -> Problem {
     let mut rest = said
         .strip_prefix("failed to decode Protobuf message: ")
         .unwrap_or(said);
@@ -60,7 +60,7 @@ fn unreadable(said: &str) -> Problem {
     Problem::new(Reason::InvalidField, format!("{field}: {description}")).violation(field, description)
 }
 
-fn too_large(said: &str) -> Problem {
+fn size_problem(said: &str) -> Problem {
     let limit = number_after(said, "limit is: ").or(number_after(said, "size limit, of "));
     let problem = match limit {
         Some(limit) => Problem::message_too_large(limit),

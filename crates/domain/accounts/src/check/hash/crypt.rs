@@ -14,9 +14,9 @@
 //! the last byte is incomplete, or if the parameters state another length.
 
 /// The violation for a text that is not a hash, or is a truncated hash of an unknown scheme.
-pub(super) const NO_HASH: &str = "must be a whole hash in the PHC or modular crypt format, such as $argon2id$… or $2b$…, and never the secret itself";
-const PART_OF_PHC: &str = "is not a whole hash, which ends with settings, a salt and the hash itself";
-const PART_OF_BCRYPT: &str = "is not a whole bcrypt hash, which has 60 characters";
+pub(super) const NOT_A_HASH: &str = "must be a whole hash in the PHC or modular crypt format, such as $argon2id$… or $2b$…, and never the secret itself";
+const TRUNCATED_PHC: &str = "is not a whole hash, which ends with settings, a salt and the hash itself";
+const TRUNCATED_BCRYPT: &str = "is not a whole bcrypt hash, which has 60 characters";
 
 /// Length of the salt and hash of bcrypt.
 const BCRYPT_CHARACTERS: usize = 53;
@@ -28,22 +28,22 @@ const DRUPAL_CHARACTERS: usize = 52;
 const HASH_CHARACTERS_MIN: usize = 14;
 
 /// Why a text is not a complete hash, as the description of a violation. `None` if it is valid.
-pub(super) fn fault(text: &str) -> Option<&'static str> {
+pub(super) fn violation(text: &str) -> Option<&'static str> {
     let Some((scheme, rest)) = text.strip_prefix('$').and_then(|rest| rest.split_once('$')) else {
-        return Some(NO_HASH);
+        return Some(NOT_A_HASH);
     };
     if !is_scheme(scheme) || !rest.bytes().all(|b| b.is_ascii_graphic()) {
-        return Some(NO_HASH);
+        return Some(NOT_A_HASH);
     }
     let fields: Vec<&str> = rest.split('$').collect();
     let ends_with = |length| fields.last().is_some_and(|end| is_encoded(end, length));
     let (is_whole, otherwise) = match scheme {
         "2a" | "2b" | "2x" | "2y" => {
             let is_whole = matches!(fields[..], [_, end] if end.len() == BCRYPT_CHARACTERS);
-            (is_whole && ends_with(BCRYPT_CHARACTERS), PART_OF_BCRYPT)
+            (is_whole && ends_with(BCRYPT_CHARACTERS), TRUNCATED_BCRYPT)
         }
-        "P" | "H" => (fields.len() == 1 && ends_with(PHPASS_CHARACTERS), NO_HASH),
-        "S" => (fields.len() == 1 && ends_with(DRUPAL_CHARACTERS), NO_HASH),
+        "P" | "H" => (fields.len() == 1 && ends_with(PHPASS_CHARACTERS), NOT_A_HASH),
+        "S" => (fields.len() == 1 && ends_with(DRUPAL_CHARACTERS), NOT_A_HASH),
         _ => {
             let named = fields.iter().take_while(|field| is_setting(field)).count();
             let others = fields.len() - named;
@@ -52,9 +52,9 @@ pub(super) fn fault(text: &str) -> Option<&'static str> {
                 .any(|name| scheme.starts_with(name));
             // Some libraries write the settings without their names.
             let others_min = if has_settings && named == 0 { 3 } else { 2 };
-            let otherwise = if has_settings { PART_OF_PHC } else { NO_HASH };
+            let otherwise = if has_settings { TRUNCATED_PHC } else { NOT_A_HASH };
             let is_whole = ends_with(crypt_characters(scheme).unwrap_or(HASH_CHARACTERS_MIN))
-                && (!has_settings || has_whole_end(&fields, named));
+                && (!has_settings || has_complete_digest(&fields, named));
             (others >= others_min && is_whole, otherwise)
         }
     };
@@ -73,7 +73,7 @@ fn crypt_characters(scheme: &str) -> Option<usize> {
 
 /// Whether the last field encodes whole bytes, and as many as the setting `l` of PBKDF2 states. The
 /// first `named` fields are settings.
-fn has_whole_end(fields: &[&str], named: usize) -> bool {
+fn has_complete_digest(fields: &[&str], named: usize) -> bool {
     let mut settings = fields[..named].iter().flat_map(|field| field.split(','));
     let stated: Option<usize> = settings.find_map(|setting| setting.strip_prefix("l=")?.parse().ok());
     let encoded = fields.last().and_then(|end| encoded_bytes(end));
@@ -133,7 +133,7 @@ mod tests {
 
     /// Hashes of login services, and what `holdfast import --from` makes of those without a scheme
     /// or a salt.
-    const WHOLE: [&str; 15] = [
+    const VALID_HASHES: [&str; 15] = [
         "$argon2id$v=19$m=19456,t=2,p=1$c2FsdCBvZiAxNiBieXRlcw$c3RhbmRzIGZvciBhIGRpZ2VzdCBvZiAzMiBieXRlcyE",
         "$argon2i$m=65536,t=3,p=4$c2FsdHNhbHQ$aGFzaGhhc2hoYXNo",
         "$scrypt$ln=14,r=8,p=5$c2FsdCBvZiAxNiBieXRlcw$1rpXQSdsGgwVXwcY+8e8PLDhkhGohUda485/a1pc6Eg",
@@ -153,49 +153,49 @@ mod tests {
 
     #[test]
     fn whole_hashes_are_accepted() {
-        for hash in WHOLE {
-            assert_eq!(fault(hash), None, "{hash}");
+        for hash in VALID_HASHES {
+            assert_eq!(violation(hash), None, "{hash}");
         }
     }
 
     #[test]
     fn a_hash_that_lost_its_last_field_or_most_of_it_is_refused() {
-        for hash in WHOLE {
+        for hash in VALID_HASHES {
             let last = hash.rfind('$').unwrap();
             for end in [last, last + 1, last + 10] {
-                assert!(fault(&hash[..end]).is_some(), "{}", &hash[..end]);
+                assert!(violation(&hash[..end]).is_some(), "{}", &hash[..end]);
             }
         }
-        assert_eq!(fault("$argon2id$broken"), Some(PART_OF_PHC));
-        assert_eq!(fault("$2b$10$short"), Some(PART_OF_BCRYPT));
+        assert_eq!(violation("$argon2id$broken"), Some(TRUNCATED_PHC));
+        assert_eq!(violation("$2b$10$short"), Some(TRUNCATED_BCRYPT));
     }
 
     #[test]
     fn a_hash_that_lost_its_last_characters_is_refused_if_that_shows() {
         for (hash, shown) in [
-            (WHOLE[0], &[1_usize, 2, 4, 5, 6, 8, 9, 10][..]),
-            (WHOLE[2], &[1, 2, 4, 5, 6, 8, 9, 10]),
+            (VALID_HASHES[0], &[1_usize, 2, 4, 5, 6, 8, 9, 10][..]),
+            (VALID_HASHES[2], &[1, 2, 4, 5, 6, 8, 9, 10]),
             // This hash states its length.
-            (WHOLE[3], &[1, 2, 3, 4, 5, 6, 7, 8]),
-            (WHOLE[4], &[1, 2, 4, 5, 6]),
-            // Without its last character, this one lacks only padding.
-            (WHOLE[5], &[2, 3, 5, 6]),
+            (VALID_HASHES[3], &[1, 2, 3, 4, 5, 6, 7, 8]),
+            (VALID_HASHES[4], &[1, 2, 4, 5, 6]),
+            // Without its last character, this hash lacks only padding.
+            (VALID_HASHES[5], &[2, 3, 5, 6]),
             // These schemes have hashes of one length.
-            (WHOLE[7], &[1, 2, 3]),
-            (WHOLE[8], &[1, 2, 3]),
-            (WHOLE[9], &[1, 2, 3]),
-            (WHOLE[10], &[1, 2, 3]),
+            (VALID_HASHES[7], &[1, 2, 3]),
+            (VALID_HASHES[8], &[1, 2, 3]),
+            (VALID_HASHES[9], &[1, 2, 3]),
+            (VALID_HASHES[10], &[1, 2, 3]),
         ] {
             for lost in shown {
                 let rest = &hash[..hash.len() - lost];
-                assert!(fault(rest).is_some(), "{rest}");
+                assert!(violation(rest).is_some(), "{rest}");
             }
         }
     }
 
     /// Hashes in Base64 and in hexadecimal, with their lengths in bytes.
     #[rustfmt::skip]
-    const ENCODED: [(usize, &str, &str); 7] = [
+    const ENCODED_DIGESTS: [(usize, &str, &str); 7] = [
         (12, "pYDvyjEce6aN6Ncy", "a580efca311c7ba68de8d732"),
         (16, "pYDvyjEce6aN6NcyGUSjjg==", "a580efca311c7ba68de8d7321944a38e"),
         (20, "pYDvyjEce6aN6NcyGUSjjvXQPxo=", "a580efca311c7ba68de8d7321944a38ef5d03f1a"),
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn whole_hashes_of_every_length_and_encoding_are_accepted() {
-        for (bytes, padded, hexadecimal) in ENCODED {
+        for (bytes, padded, hexadecimal) in ENCODED_DIGESTS {
             let end = padded.trim_end_matches('=');
             let url_safe = end.replace('+', "-").replace('/', "_");
             for end in [padded, end, &url_safe, hexadecimal] {
@@ -218,7 +218,7 @@ mod tests {
                     &format!("$pbkdf2-sha256$i=600000,l={bytes}$c2FsdA"),
                 ] {
                     let hash = format!("{start}${end}");
-                    assert_eq!(fault(&hash), None, "{hash}");
+                    assert_eq!(violation(&hash), None, "{hash}");
                 }
             }
         }
@@ -239,7 +239,7 @@ mod tests {
             "$ummer$2026$in.the.mountains!",
             "$P$assword",
         ] {
-            assert_eq!(fault(password), Some(NO_HASH), "{password}");
+            assert_eq!(violation(password), Some(NOT_A_HASH), "{password}");
         }
     }
 }

@@ -2,13 +2,13 @@
 //!
 //! A new format also needs a case in `examples/login_service/password_hashes.py`.
 
-use self::Rest::{Crypt, Is};
+use self::SuffixRule::{Crypt, Is};
 
 /// What follows the prefix of a hash format.
-pub(super) enum Rest {
-    /// Whatever the modular crypt format allows.
+pub(super) enum SuffixRule {
+    /// Whatever the modular crypt format allows may follow.
     Crypt,
-    /// Exactly this pattern.
+    /// Exactly this regular expression must follow.
     Is(&'static str),
 }
 
@@ -16,10 +16,10 @@ pub(super) enum Rest {
 pub(super) const LABELS: &str =
     r"(?i:\{(?:bcrypt|argon2(?:id?)?|ldap|(?:blf-|md5-|sha256-|sha512-)?crypt)(?:@SpringSecurity_v5_8)?\})";
 
-/// Each format has a name for reports, a prefix, and a pattern for the rest. See [`expanded`] for
+/// Each format has a name for reports, a prefix, and a pattern for the rest. See [`expand_pattern`] for
 /// the abbreviations.
 #[rustfmt::skip]
-pub(super) const FORMS: &[(&str, &str, Rest)] = &[
+pub(super) const HASH_FORMATS: &[(&str, &str, SuffixRule)] = &[
     // PHC strings and the schemes of crypt(3).
     ("bcrypt", r"\$2[aby]\$", Is(r"\d\d\$<C>{53}")),
     ("argon2id", r"\$argon2id\$", Crypt),
@@ -34,7 +34,7 @@ pub(super) const FORMS: &[(&str, &str, Rest)] = &[
     ("sha256-crypt", r"\$5\$", Crypt),
     ("sha512-crypt", r"\$6\$", Crypt),
     ("passlib bcrypt-sha256", r"\$bcrypt-sha256\$", Is(r"(?:v=2,t=2b,r=|2[ab],)\d+\$<C>{22}\$<C>{31}")),
-    // PHP.
+    // PHP applications.
     ("phpass", r"\$[PH]\$", Is(r"<C>{31}")),
     ("Drupal", r"U?\$S\$", Is(r"<C>{52}")),
     ("WordPress", r"\$wp\$", Is(r"2[aby]\$\d\d\$<C>{53}")),
@@ -77,7 +77,8 @@ pub(super) const FORMS: &[(&str, &str, Rest)] = &[
     ("LDAP PBKDF2", r"\{PBKDF2-SHA256\}", Is(r"\d+\$<S>+\$[./+0-9A-Za-z]{43}=?")),
     ("LDAP PBKDF2", r"\{PBKDF2-SHA512\}", Is(r"\d+\$<S>+\$[./+0-9A-Za-z]{86}(?:==)?")),
     ("Atlassian", r"\{PKCS5S2\}", Is(r"<B>{64}")),
-    // The first byte is the version. In version 3, the algorithm and the iterations follow.
+    // ASP.NET Identity. The first byte is the version. In version 3, the algorithm and the
+    // iterations follow.
     ("ASP.NET Identity", r"AQAAAA[AEI]A", Is(r"<B>{74}==")),
     ("ASP.NET Identity", r"A[A-P]<B>{64}==", Is("")),
     ("Better Auth", r"<H>{32}:", Is(r"<H>{128}")),
@@ -95,7 +96,7 @@ pub(super) const FORMS: &[(&str, &str, Rest)] = &[
 ];
 
 /// Replaces the abbreviations in a pattern.
-pub(super) fn expanded(pattern: &str) -> String {
+pub(super) fn expand_pattern(pattern: &str) -> String {
     [
         // The parameters and salt of an import's format, and one digit of its hash.
         ("<PARTS>", r"(?:(?:salt|pw)=<S>+\$)?<B>*\$<B>"),

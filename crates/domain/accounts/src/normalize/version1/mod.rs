@@ -4,7 +4,7 @@
 //! spelling that people type today, and other accounts must not take them. So lookups and new
 //! claims also check the forms that the old rules gave to the same identifier ([`form_as_typed`],
 //! [`other_forms`]). The old rules misread some phone numbers as numbers of other people, so an old
-//! canonical value counts only if [`today`] confirms it. In a realm that never had such identifiers
+//! canonical value counts only if [`current_form`] confirms it. In a realm that never had such identifiers
 //! ([`Realm::oldest_normalizer`]), only today's forms are checked.
 //!
 //! This module and its two libraries can be removed once no account has an identifier with
@@ -24,7 +24,7 @@ use super::{email, text};
 const VERSION: u32 = 1;
 
 /// The canonical form of a stored identifier under today's rules.
-pub(super) fn today(stored: &Identifier, config: &RealmConfig) -> CanonicalIdentifier {
+pub(super) fn current_form(stored: &Identifier, config: &RealmConfig) -> CanonicalIdentifier {
     let old = &stored.canonical;
     let region = &config.default_phone_region;
     let text = match old.kind {
@@ -61,13 +61,13 @@ pub(super) fn canonicalize(
 }
 
 /// Whether the realm may have identifiers that the old rules stored.
-fn may_be_in(realm: &Realm) -> bool {
+fn may_have_old_forms(realm: &Realm) -> bool {
     realm.oldest_normalizer <= VERSION
 }
 
 /// The old form of the typed spelling, if it differs from today's and the realm may have it. With
-/// it, owners who type the same as before find the same account, even if another account has the
-/// same identifier under today's rules.
+/// this form, owners who type the same as before find the same account, even if another account has
+/// the same identifier under today's rules.
 pub(crate) fn form_as_typed(
     value: &str,
     today: &CanonicalIdentifier,
@@ -79,7 +79,7 @@ pub(crate) fn form_as_typed(
         IdentifierKind::Phone => value.starts_with('+') || config.default_phone_region.is_empty(),
         IdentifierKind::External => true,
     };
-    match alike || !may_be_in(realm) {
+    match alike || !may_have_old_forms(realm) {
         true => None,
         false => canonicalize(today.kind, value, config).filter(|form| form.text != today.text),
     }
@@ -88,7 +88,7 @@ pub(crate) fn form_as_typed(
 /// The old forms of other common spellings of an identifier, if they differ from today's form and
 /// the realm may have them.
 pub(crate) fn other_forms(today: &CanonicalIdentifier, realm: &Realm) -> Vec<CanonicalIdentifier> {
-    if !may_be_in(realm) {
+    if !may_have_old_forms(realm) {
         return Vec::new();
     }
     let region = &realm.config.default_phone_region;
@@ -109,7 +109,7 @@ pub(crate) fn other_forms(today: &CanonicalIdentifier, realm: &Realm) -> Vec<Can
                 two_eyed_heh,
                 arabic,
                 comma_below,
-                text::written_otherwise,
+                text::to_rare_encoding,
             ];
             rewrites.iter().map(|rewrite| rewrite(&today.text)).collect()
         }
@@ -126,7 +126,7 @@ pub(crate) fn other_forms(today: &CanonicalIdentifier, realm: &Realm) -> Vec<Can
                 two_eyed_heh,
                 arabic,
                 comma_below,
-                text::written_otherwise,
+                text::to_rare_encoding,
             ];
             let locals = rewrites.iter().map(|rewrite| rewrite(local));
             locals.map(|local| format!("{local}@{domain}")).collect()
@@ -167,15 +167,15 @@ fn cyrillic(text: &str) -> String {
 
 /// At the end of a word, Greek uses a different small sigma.
 fn final_sigma(text: &str) -> String {
-    at_the_end_of_words(text, 'σ', 'ς')
+    replace_word_final(text, 'σ', 'ς')
 }
 
 /// Some Arabic words end with a yeh without dots, and some keyboards always type it without dots.
 fn final_yeh(text: &str) -> String {
-    at_the_end_of_words(text, 'ي', 'ى')
+    replace_word_final(text, 'ي', 'ى')
 }
 
-fn at_the_end_of_words(text: &str, usual: char, last: char) -> String {
+fn replace_word_final(text: &str, usual: char, last: char) -> String {
     let mut rewritten = String::with_capacity(text.len());
     let mut rest = text.chars().peekable();
     while let Some(c) = rest.next() {
@@ -199,9 +199,7 @@ fn comma_below(text: &str) -> String {
 
 /// Arabic letters and the digits beside them, as typed on keyboards in Iran.
 fn persian(text: &str) -> String {
-    beside_arabic_letters(text, '۰')
-        .replace('ي', "ی")
-        .replace('ك', "ک")
+    localize_digits(text, '۰').replace('ي', "ی").replace('ك', "ک")
 }
 
 /// Arabic letters and digits as typed on keyboards in Pakistan, which differ from those in Iran in
@@ -217,10 +215,10 @@ fn two_eyed_heh(text: &str) -> String {
 
 /// The digits beside Arabic letters, as typed on Arabic keyboards.
 fn arabic(text: &str) -> String {
-    beside_arabic_letters(text, '٠')
+    localize_digits(text, '٠')
 }
 
-fn beside_arabic_letters(text: &str, zero: char) -> String {
+fn localize_digits(text: &str, zero: char) -> String {
     if !text.contains(|c| matches!(c, '\u{620}'..='\u{64a}')) {
         return text.to_owned();
     }

@@ -13,7 +13,7 @@ use phonenumber::{Mode, Type, country};
 const DIGITS_MAX: usize = 15;
 
 pub(super) fn canonicalize(value: &str, default_region: &str) -> Option<String> {
-    let digits = bare(value)?;
+    let digits = strip_separators(value)?;
     let region: Option<country::Id> = match digits.starts_with('+') {
         true => None,
         false => Some(default_region.parse().ok()?),
@@ -23,21 +23,21 @@ pub(super) fn canonicalize(value: &str, default_region: &str) -> Option<String> 
     (text.len() <= DIGITS_MAX + 1 && has_known_form(&number)).then_some(text)
 }
 
-/// The number with ASCII digits and without separators.
-fn bare(value: &str) -> Option<String> {
+/// Removes separators from a number, and converts its digits to ASCII.
+fn strip_separators(value: &str) -> Option<String> {
     let mut out = String::with_capacity(value.len());
     for c in value.chars() {
         match c {
             '+' | '\u{ff0b}' if out.is_empty() => out.push('+'),
             ' ' | '\u{a0}' | '\u{202f}' | '-' | '\u{2010}'..='\u{2013}' | '.' | '/' | '(' | ')' => {}
-            _ => out.push(digit(c)?),
+            _ => out.push(ascii_digit(c)?),
         }
     }
     Some(out)
 }
 
 /// The ASCII digit for a decimal digit, for scripts with their own digits on keyboards.
-fn digit(c: char) -> Option<char> {
+fn ascii_digit(c: char) -> Option<char> {
     const ZEROS: [u32; 6] = [0x30, 0x660, 0x6f0, 0x966, 0x9e6, 0xff10];
     ZEROS
         .iter()
@@ -60,7 +60,7 @@ fn has_known_form(number: &phonenumber::PhoneNumber) -> bool {
                     .get(*kind)
                     .is_some_and(|descriptor| descriptor.possible_length().contains(&length))
             };
-            TYPES.iter().any(of_length) && descriptors.general().is_match(&national)
+            NUMBER_TYPES.iter().any(of_length) && descriptors.general().is_match(&national)
         })
 }
 
@@ -68,20 +68,22 @@ fn has_known_form(number: &phonenumber::PhoneNumber) -> bool {
 /// caches a hundred. If numbers of a dozen countries alternate, each number then compiles its
 /// country's expressions again, which takes 2 ms instead of 5 µs.
 fn database() -> &'static Database {
-    static ROOMY: LazyLock<&Database> = LazyLock::new(|| {
+    static ENLARGED_DATABASE: LazyLock<&Database> = LazyLock::new(|| {
         if let Ok(mut cache) = DATABASE.cache().lock() {
             cache.set_capacity(REGEXES_MAX);
         }
         &DATABASE
     });
-    &ROOMY
+    &ENLARGED_DATABASE
 }
 
-/// Each expression takes about 100 KiB, so the cache takes at most 50 MiB.
+/// The capacity of the cache of compiled regular expressions. Each takes about 100 KiB, so the
+/// cache takes at most 50 MiB.
 const REGEXES_MAX: usize = 512;
 
-/// The types that a person can own. Short codes and similar numbers are not used to log in.
-const TYPES: [Type; 9] = [
+/// The types of phone number that a person can own. Short codes and similar numbers are not used to
+/// log in.
+const NUMBER_TYPES: [Type; 9] = [
     Type::Mobile,
     Type::FixedLine,
     Type::TollFree,

@@ -1,4 +1,4 @@
-//! Names the parts in which a list of an account differs from its source's, such as
+//! Names the subfields in which an account's list differs from the source database's, such as
 //! `credentials.display_name`.
 //!
 //! An operator may accept the loss of a part for all users. So a part's name must never cover more
@@ -8,17 +8,17 @@ use holdfast_types::{Credential, CredentialKind, Decision, Identifier, Millis, R
 
 use crate::secrets::has_same_secrets;
 
-/// A part's name, and whether two entries differ in it.
-type Part<T> = (&'static str, fn(&T, &T) -> bool);
+/// A subfield's name, and a predicate for whether two entries differ in it.
+type Subfield<T> = (&'static str, fn(&T, &T) -> bool);
 
 /// The `parts` that differ between entries that `is_same` pairs. Unpaired entries are reported as
 /// `lost` if the source lacks them, and as `kept` if only the source has them (they may have been
 /// revoked).
-fn of_list<T>(
+fn diff_lists<T>(
     [stored, source]: [&[T]; 2],
     is_same: fn(&T, &T) -> bool,
     (lost, kept): (fn(&T) -> &'static str, &'static str),
-    parts: &[Part<T>],
+    parts: &[Subfield<T>],
 ) -> Vec<&'static str> {
     let (mut names, mut others) = (Vec::new(), Vec::from_iter(source));
     for one in stored {
@@ -35,14 +35,14 @@ fn of_list<T>(
     names
 }
 
-pub(super) fn of_credentials(stored: &[Credential], source: &[Credential]) -> Vec<&'static str> {
+pub(super) fn diff_credentials(stored: &[Credential], source: &[Credential]) -> Vec<&'static str> {
     let lost = |one: &Credential| match one.value.kind() {
         CredentialKind::PasswordHash => "credentials",
         CredentialKind::Passkey => "credentials.passkey",
         CredentialKind::Totp => "credentials.totp",
         CredentialKind::RecoveryCodes => "credentials.recovery_codes",
     };
-    let parts: [Part<Credential>; 3] = [
+    let parts: [Subfield<Credential>; 3] = [
         ("credentials", |a, b| a.value != b.value),
         ("credentials.display_name", |a, b| {
             a.display_name != b.display_name
@@ -54,10 +54,10 @@ pub(super) fn of_credentials(stored: &[Credential], source: &[Credential]) -> Ve
         }),
     ];
     let is_same = |a: &Credential, b: &Credential| has_same_secrets(&a.value, &b.value);
-    of_list([stored, source], is_same, (lost, "credentials"), &parts)
+    diff_lists([stored, source], is_same, (lost, "credentials"), &parts)
 }
 
-pub(super) fn of_consents(stored: &[Decision], source: &[Decision]) -> Vec<&'static str> {
+pub(super) fn diff_consents(stored: &[Decision], source: &[Decision]) -> Vec<&'static str> {
     // Many sources keep only the last decision of each purpose.
     let last = |all: &[Decision]| -> Vec<Decision> {
         let is_last =
@@ -68,7 +68,7 @@ pub(super) fn of_consents(stored: &[Decision], source: &[Decision]) -> Vec<&'sta
             .map(|(_, one)| one.clone())
             .collect()
     };
-    let parts: [Part<Decision>; 4] = [
+    let parts: [Subfield<Decision>; 4] = [
         ("consents.origin", |a, b| a.origin != b.origin),
         ("consents.source", |a, b| a.source != b.source),
         ("consents.text_version", |a, b| a.text_version != b.text_version),
@@ -76,7 +76,7 @@ pub(super) fn of_consents(stored: &[Decision], source: &[Decision]) -> Vec<&'sta
     ];
     let is_same = |a: &Decision, b: &Decision| (&a.purpose, a.is_granted) == (&b.purpose, b.is_granted);
     let (last_stored, last_source) = (last(stored), last(source));
-    let mut names = of_list(
+    let mut names = diff_lists(
         [&last_stored, &last_source],
         is_same,
         (|_| "consents.missing", "consents"),
@@ -93,12 +93,12 @@ pub(super) fn of_consents(stored: &[Decision], source: &[Decision]) -> Vec<&'sta
     names
 }
 
-pub(super) fn of_identifiers(stored: &[Identifier], source: &[Identifier]) -> Vec<&'static str> {
+pub(super) fn diff_identifiers(stored: &[Identifier], source: &[Identifier]) -> Vec<&'static str> {
     let lost = |one: &Identifier| match one.primary {
         true => "identifiers",
         false => "identifiers.secondary",
     };
-    let parts: [Part<Identifier>; 5] = [
+    let parts: [Subfield<Identifier>; 5] = [
         ("identifiers", |a, b| {
             (a.primary, a.verification.is_some()) != (b.primary, b.verification.is_some())
         }),
@@ -113,10 +113,10 @@ pub(super) fn of_identifiers(stored: &[Identifier], source: &[Identifier]) -> Ve
         }),
     ];
     let is_same = |a: &Identifier, b: &Identifier| a.canonical.claim_bytes() == b.canonical.claim_bytes();
-    of_list([stored, source], is_same, (lost, "identifiers"), &parts)
+    diff_lists([stored, source], is_same, (lost, "identifiers"), &parts)
 }
 
-pub(super) fn of_restrictions(stored: &[Restriction], source: &[Restriction]) -> Vec<&'static str> {
+pub(super) fn diff_restrictions(stored: &[Restriction], source: &[Restriction]) -> Vec<&'static str> {
     let end = |one: &Restriction| one.expire_time.unwrap_or(Millis(u64::MAX));
     // A restriction that the account has for another reason is no substitute, because it may be
     // lifted.
@@ -131,13 +131,13 @@ pub(super) fn of_restrictions(stored: &[Restriction], source: &[Restriction]) ->
     if stored.is_empty() || !stored.iter().all(is_kept) {
         return vec!["restrictions"];
     }
-    let parts: [Part<Restriction>; 2] = [
+    let parts: [Subfield<Restriction>; 2] = [
         ("restrictions.case_reference", |a, b| {
             a.case_reference != b.case_reference
         }),
         ("restrictions.expire_time", |a, b| a.expire_time != b.expire_time),
     ];
-    let mut names = of_list(
+    let mut names = diff_lists(
         [stored, source],
         |a, b| a.code == b.code,
         (|_| "restrictions.code", "restrictions.code"),
@@ -181,7 +181,7 @@ mod tests {
             (vec![banned.clone()], vec![], "restrictions"),
             (vec![], vec![banned], "restrictions"),
         ] {
-            let mut names = of_restrictions(&stored, &source);
+            let mut names = diff_restrictions(&stored, &source);
             names.dedup();
             assert_eq!(names, [expected], "{stored:?} {source:?}");
         }
@@ -198,7 +198,7 @@ mod tests {
             origin: Vec::new(),
         };
         let stored = [decision(true, 1), decision(false, 2)];
-        assert_eq!(of_consents(&stored, &stored[1..]), ["consents.history"]);
-        assert!(of_consents(&stored, &stored[..1]).contains(&"consents"));
+        assert_eq!(diff_consents(&stored, &stored[1..]), ["consents.history"]);
+        assert!(diff_consents(&stored, &stored[..1]).contains(&"consents"));
     }
 }

@@ -7,21 +7,21 @@ use holdfast_types::{
 };
 
 use super::steps::{self, Progress};
-use crate::draft::{Draft, Stop};
+use crate::draft::{Draft, OpResult};
 use crate::{Expiry, ItemAction, ItemKey, ItemStep, Right, SessionAction, StepPath, View};
 
 /// The live sessions that a transaction has removed so far, by account and collection. For each,
 /// the transaction may write one successor without a session stamp.
 #[derive(Default)]
-pub(super) struct Removed(Vec<((AccountId, String), Option<Session>)>);
+pub(super) struct RemovedSessions(Vec<((AccountId, String), Option<Session>)>);
 
 /// Refuses a step that would create a session without authorisation or without an expiry. Returns
 /// the session that the step writes.
-pub(super) fn admit<V: View>(
+pub(super) fn authorize_write<V: View>(
     draft: &mut Draft<'_, V>,
     (index, step, key): (u32, &ItemStep, &ItemKey),
     progress: &mut Progress,
-) -> Result<Option<Session>, Stop<V::Error>> {
+) -> OpResult<Option<Session>, V> {
     let realm = draft.ctx.realm;
     if !realm.config.has_sessions_in(&key.place.collection) {
         return Ok(None);
@@ -38,7 +38,7 @@ pub(super) fn admit<V: View>(
         ItemAction::Update { expiry, .. } if *expiry != Expiry::Never => {
             let session = draft.item(key)?.and_then(|item| item.session);
             let is_kept = *expiry == Expiry::Default;
-            return Ok(session.map(|one| if is_kept { one } else { lasting(one, *expiry) }));
+            return Ok(session.map(|one| if is_kept { one } else { with_expiry(one, *expiry) }));
         }
         ItemAction::Update { expiry, .. } | ItemAction::Add { expiry, .. } => (None, *expiry),
         ItemAction::Put {
@@ -52,11 +52,12 @@ pub(super) fn admit<V: View>(
         return refuse(ItemObstacle::LifetimeMissing);
     }
     let old = draft.item(key)?;
-    // The caller chooses the new key, so it knows the token, as in a rotation. A stamp also
-    // restarts a session, which bypasses the absolute timeout and the eviction order.
+    // The caller chooses the new session's key and so knows its token, which needs the right
+    // `LetIn`. A put with a session stamp also restarts a session, which bypasses the absolute
+    // timeout and the eviction order.
     let has_limits = || rules(draft, &key.place).session_rules != SessionRules::default();
     if old.is_none() || (stamp.is_some() && has_limits()) {
-        draft.need(Right::LetIn);
+        draft.need_right(Right::LetIn);
     }
     let session = if let Some(stamp) = stamp {
         let account = draft.open_items(&key.account)?.ok_or(Refusal::AccountNotFound)?;
@@ -71,7 +72,7 @@ pub(super) fn admit<V: View>(
         let is_login =
             step.path == StepPath::Session || matches!(step.action, ItemAction::Put { is_login: true, .. });
         progress.logins.extend(is_login.then(|| key.clone()));
-        Some(begin(draft, key, is_login))
+        Some(new_session(draft, key, is_login))
     } else if let Some(old) = old {
         // A counter that exists keeps its expiry.
         if matches!(step.action, ItemAction::Add { .. }) {
@@ -79,7 +80,7 @@ pub(super) fn admit<V: View>(
         }
         old.session
     } else if planted!("unstamped-put-makes-a-session") {
-        Some(begin(draft, key, false))
+        Some(new_session(draft, key, false))
     } else {
         let Some(at) = removed.iter().position(|(one, _)| *one == group()) else {
             return refuse(ItemObstacle::StampMissing);
@@ -87,11 +88,11 @@ pub(super) fn admit<V: View>(
         reached!("sessions.rotated");
         removed.remove(at).1
     };
-    Ok(session.map(|session| lasting(session, expiry)))
+    Ok(session.map(|session| with_expiry(session, expiry)))
 }
 
 /// A session that begins now.
-fn begin<V: View>(draft: &Draft<'_, V>, key: &ItemKey, is_login: bool) -> Session {
+fn new_session<V: View>(draft: &Draft<'_, V>, key: &ItemKey, is_login: bool) -> Session {
     let revision = draft.inventory(&key.account).revision;
     Session {
         id: SessionId::derive(draft.ctx.realm, &key.account, &key.place, revision),
@@ -102,8 +103,8 @@ fn begin<V: View>(draft: &Draft<'_, V>, key: &ItemKey, is_login: bool) -> Sessio
     }
 }
 
-/// The session after a write with this expiry.
-fn lasting(session: Session, expiry: Expiry) -> Session {
+/// The session with the idle timeout that this expiry implies.
+fn with_expiry(session: Session, expiry: Expiry) -> Session {
     let idle = match expiry {
         Expiry::Default => IdleTimeout::OfCollection,
         Expiry::After(ms) => IdleTimeout::Own(ms),
@@ -113,7 +114,7 @@ fn lasting(session: Session, expiry: Expiry) -> Session {
 }
 
 /// The expiry that reads show for an item with this session and this stored expiry.
-pub(super) fn shown_expiry<V: View>(
+pub(super) fn effective_expiry<V: View>(
     draft: &Draft<'_, V>,
     place: &ItemPlace,
     session: Option<Session>,
@@ -129,12 +130,12 @@ fn rules<'a, V: View>(draft: &Draft<'a, V>, place: &ItemPlace) -> &'a Collection
 }
 
 /// Runs a step that applies only to sessions.
-pub(super) fn act<V: View>(
+pub(super) fn run_action<V: View>(
     draft: &mut Draft<'_, V>,
     (index, key): (u32, &ItemKey),
     action: &SessionAction,
     progress: &mut Progress,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     let refused = |obstacle| Refusal::Item { index, obstacle };
     let new = match action {
         SessionAction::End {
@@ -145,7 +146,7 @@ pub(super) fn act<V: View>(
             let place = found
                 .as_ref()
                 .map(|found| ItemPlace::new(&key.place.collection, found));
-            progress.done.number = end(draft, &key.account, *id, place, *revision)?.into();
+            progress.done.number = end_session(draft, &key.account, *id, place, *revision)?.into();
             return Ok(());
         }
         SessionAction::Slide(time) => {
@@ -155,7 +156,7 @@ pub(super) fn act<V: View>(
             } else {
                 *time
             };
-            let new = used_at(draft, &key.place, old.clone(), time.min(draft.ctx.now));
+            let new = slide_to(draft, &key.place, old.clone(), time.min(draft.ctx.now));
             if (new.update_time, new.expire_time) != (old.update_time, old.expire_time) {
                 reached!("sessions.slid");
                 draft.slide_item(key, &old, new.clone());
@@ -171,20 +172,20 @@ pub(super) fn act<V: View>(
             rotate(draft, [key, &to], old, value.as_ref())?
         }
     };
-    progress.done.expire_time = shown_expiry(draft, &key.place, new.session, new.expire_time);
+    progress.done.expire_time = effective_expiry(draft, &key.place, new.session, new.expire_time);
     Ok(())
 }
 
-/// The session after a use at this time. Times never move backwards, so uses may be repeated or
-/// reordered.
-fn used_at<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, mut item: Item, time: Millis) -> Item {
+/// Extends a session that was used at this time. Times never move backwards, so slides are
+/// idempotent and may be reordered.
+fn slide_to<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, mut item: Item, time: Millis) -> Item {
     item.update_time = item.update_time.max(time);
     let idle_ms = item
         .session
         .and_then(|session| session.idle_ms(rules(draft, place)));
     let expiry = idle_ms.map(|ms| time.plus(ms));
     // A session that is already capped by its absolute timeout cannot be extended.
-    if shown_expiry(draft, place, item.session, expiry) > item.expire_time {
+    if effective_expiry(draft, place, item.session, expiry) > item.expire_time {
         item.expire_time = expiry;
         item.counted_from = draft.ctx.doubted_stamp().map(|now| now.era().at(time));
     }
@@ -197,13 +198,13 @@ fn rotate<V: View>(
     [from, to]: [&ItemKey; 2],
     old: Item,
     value: Option<&ItemValue>,
-) -> Result<Item, Stop<V::Error>> {
+) -> OpResult<Item, V> {
     reached!("sessions.rotated-by-one-call");
     // The caller chooses the key, so it knows the token.
-    draft.need(Right::LetIn);
-    let mut new = used_at(draft, &to.place, old, draft.ctx.now);
+    draft.need_right(Right::LetIn);
+    let mut new = slide_to(draft, &to.place, old, draft.ctx.now);
     if let Some(value) = value {
-        (new.value, new.payer) = (value.clone(), steps::payer(draft));
+        (new.value, new.payer) = (value.clone(), steps::quota_caller(draft));
     }
     if planted!("rotation-starts-anew") {
         let start = draft.ctx.doubt.era.at(draft.ctx.now);
@@ -216,13 +217,13 @@ fn rotate<V: View>(
 
 /// Ends the session with this ID. A scan has found it at `place`, when the inventory had this
 /// revision. Returns whether it was live.
-fn end<V: View>(
+fn end_session<V: View>(
     draft: &mut Draft<'_, V>,
     account: &AccountId,
     id: Option<SessionId>,
     place: Option<ItemPlace>,
     revision: u64,
-) -> Result<bool, Stop<V::Error>> {
+) -> OpResult<bool, V> {
     let Some(id) = id else { return Ok(false) };
     if let Some(key) = place.map(|place| ItemKey::new(account, &place))
         && draft

@@ -7,21 +7,21 @@ use holdfast_markers::{planted, reached};
 use holdfast_types::{Collection, Item, ItemObstacle, ItemPlace, ItemValue, Millis, Refusal, Session, Stamp};
 
 use super::sessions;
-use crate::draft::{Draft, Stop};
+use crate::draft::{Draft, OpResult};
 use crate::{Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemsDone, Right, StepPath, View};
 
-/// What the steps have done so far.
+/// What a transaction's steps have done so far.
 #[derive(Default)]
 pub(super) struct Progress {
     pub(super) done: ItemsDone,
     /// The bytes that are rewritten although the request does not contain them.
     pub(super) rewritten_bytes: u64,
-    pub(super) removed_sessions: sessions::Removed,
+    pub(super) removed_sessions: sessions::RemovedSessions,
     /// The sessions that logins have created, which may evict others.
     pub(super) logins: Vec<ItemKey>,
 }
 
-pub(super) fn require(condition: &ItemCondition, item: Option<&Item>) -> Result<(), ItemObstacle> {
+pub(super) fn check_condition(condition: &ItemCondition, item: Option<&Item>) -> Result<(), ItemObstacle> {
     match (condition, item) {
         (ItemCondition::Absent, Some(_)) => Err(ItemObstacle::Exists),
         (ItemCondition::Present | ItemCondition::Etag(_) | ItemCondition::Value(_), None) => {
@@ -37,19 +37,19 @@ pub(super) fn require(condition: &ItemCondition, item: Option<&Item>) -> Result<
     }
 }
 
-/// Compares hashes, which takes constant time, because a value may be a secret code.
+/// Compares two values in constant time through their hashes, because a value may be a secret code.
 fn is_same(one: &ItemValue, other: &ItemValue) -> bool {
     discriminant(one) == discriminant(other) && blake3::hash(one.as_bytes()) == blake3::hash(other.as_bytes())
 }
 
 /// Runs the step at this position. `session` is the session data to write, if the item is a
 /// session.
-pub(super) fn act<V: View>(
+pub(super) fn run_step<V: View>(
     draft: &mut Draft<'_, V>,
     (index, step, key): (u32, &ItemStep, &ItemKey),
     session: Option<Session>,
     progress: &mut Progress,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     let (refused, done) = (|obstacle| Refusal::Item { index, obstacle }, &mut progress.done);
     if needs_claim(draft, step)
         && draft.item_or_hidden(key)?.is_none()
@@ -66,22 +66,22 @@ pub(super) fn act<V: View>(
             restored,
             ..
         } => {
-            let end = End::of(draft, &key.place, expiry.of_put(*restored));
+            let end = ItemExpiry::of(draft, &key.place, expiry.of_put(*restored));
             done.expire_time = end.time;
-            put(draft, key, value.clone(), (end, session), *restored)?;
+            put_item(draft, key, value.clone(), (end, session), *restored)?;
         }
         ItemAction::Update { value, expiry } => {
             let old = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
             let end = match expiry {
-                Expiry::Default => End::kept(draft, &key.place, &old),
-                _ => End::of(draft, &key.place, *expiry),
+                Expiry::Default => ItemExpiry::kept(draft, &key.place, &old),
+                _ => ItemExpiry::of(draft, &key.place, *expiry),
             };
             done.expire_time = end.time;
             if let Some(value) = value {
-                put(draft, key, value.clone(), (end, session), None)?;
+                put_item(draft, key, value.clone(), (end, session), None)?;
             } else {
                 progress.rewritten_bytes += old.value.as_bytes().len() as u64;
-                touch(draft, key, Item { session, ..old }, end)?;
+                set_expiry(draft, key, Item { session, ..old }, end)?;
             }
         }
         ItemAction::Add {
@@ -90,14 +90,14 @@ pub(super) fn act<V: View>(
             expiry,
         } => {
             let old = draft.item(key)?;
-            done.number = sum(old.as_ref(), *delta, bounds.as_ref()).map_err(refused)?;
+            done.number = add_to_counter(old.as_ref(), *delta, bounds.as_ref()).map_err(refused)?;
             if step.path != StepPath::Alone {
                 done.counters.push(done.number);
             }
-            let kept = old.map(|old| End::kept(draft, &key.place, &old));
-            let end = kept.unwrap_or_else(|| End::of(draft, &key.place, *expiry));
+            let kept = old.map(|old| ItemExpiry::kept(draft, &key.place, &old));
+            let end = kept.unwrap_or_else(|| ItemExpiry::of(draft, &key.place, *expiry));
             done.expire_time = end.time;
-            put(
+            put_item(
                 draft,
                 key,
                 ItemValue::Json(done.number.to_string()),
@@ -105,48 +105,50 @@ pub(super) fn act<V: View>(
                 None,
             )?;
         }
-        ItemAction::Delete => delete(draft, key)?,
+        ItemAction::Delete => delete_item(draft, key)?,
         ItemAction::Take => {
             let item = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
             (done.expire_time, done.number) = (item.expire_time, item.revision.cast_signed());
             progress.rewritten_bytes += item.value.as_bytes().len() as u64;
-            take(draft, key, item, step.path)?;
+            take_item(draft, key, item, step.path)?;
         }
-        ItemAction::Session(action) => sessions::act(draft, (index, key), action, progress)?,
-        ItemAction::Clear => clear(draft, key)?,
+        ItemAction::Session(action) => sessions::run_action(draft, (index, key), action, progress)?,
+        ItemAction::Clear => clear_collection(draft, key)?,
     }
-    progress.done.expire_time = sessions::shown_expiry(draft, &key.place, session, progress.done.expire_time);
+    progress.done.expire_time =
+        sessions::effective_expiry(draft, &key.place, session, progress.done.expire_time);
     Ok(())
 }
 
-fn delete<V: View>(draft: &mut Draft<'_, V>, key: &ItemKey) -> Result<(), Stop<V::Error>> {
+fn delete_item<V: View>(draft: &mut Draft<'_, V>, key: &ItemKey) -> OpResult<(), V> {
     if draft.item_or_hidden(key)?.is_some() {
         draft.set_item(key, None)?;
-        draft.announce(key, true);
+        draft.add_item_event(key, true);
     }
     Ok(())
 }
 
-fn clear<V: View>(draft: &mut Draft<'_, V>, key: &ItemKey) -> Result<(), Stop<V::Error>> {
+fn clear_collection<V: View>(draft: &mut Draft<'_, V>, key: &ItemKey) -> OpResult<(), V> {
     crate::items::revoke_set_aside(draft, &key.account, &key.place.collection)?;
     if draft.clear_items(&key.account, |collection| collection == key.place.collection) {
         reached!("items.collection-deleted");
-        draft.announce(key, true);
+        draft.add_item_event(key, true);
     }
     Ok(())
 }
 
 /// Whether a step may create an item with a unique key.
 fn needs_claim<V: View>(draft: &Draft<'_, V>, step: &ItemStep) -> bool {
-    matches!(step.action, ItemAction::Put { .. } | ItemAction::Add { .. }) && is_unique(draft, &step.place)
+    matches!(step.action, ItemAction::Put { .. } | ItemAction::Add { .. })
+        && has_unique_keys(draft, &step.place)
 }
 
-fn is_unique<V: View>(draft: &Draft<'_, V>, place: &ItemPlace) -> bool {
+fn has_unique_keys<V: View>(draft: &Draft<'_, V>, place: &ItemPlace) -> bool {
     let rules = draft.ctx.realm.config.collections.get(&place.collection);
     rules.is_some_and(|rules| rules.unique_keys)
 }
 
-fn sum(
+fn add_to_counter(
     counter: Option<&Item>,
     delta: i64,
     bounds: Option<&RangeInclusive<i64>>,
@@ -165,31 +167,31 @@ fn sum(
 }
 
 /// Gives an item another expiry. No value is lost, so a legal hold needs no copy.
-fn touch<V: View>(
+fn set_expiry<V: View>(
     draft: &mut Draft<'_, V>,
     key: &ItemKey,
     mut item: Item,
-    end: End,
-) -> Result<(), Stop<V::Error>> {
+    end: ItemExpiry,
+) -> OpResult<(), V> {
     (item.update_time, item.expire_time, item.counted_from) = (draft.ctx.now, end.time, end.counted_from);
     draft.replace_item(key, Some(item))?;
-    draft.announce(key, false);
+    draft.add_item_event(key, false);
     Ok(())
 }
 
 /// The end of an item's lifetime.
 #[derive(Clone, Copy)]
-struct End {
+struct ItemExpiry {
     time: Option<Millis>,
     counted_from: Option<Stamp>,
 }
 
-impl End {
+impl ItemExpiry {
     fn of<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, expiry: Expiry) -> Self {
         let rules = draft.ctx.realm.config.collections.get(&place.collection);
         let ttl_ms = match expiry {
             Expiry::At(time) => {
-                return End {
+                return ItemExpiry {
                     time: Some(time),
                     counted_from: None,
                 };
@@ -198,7 +200,7 @@ impl End {
             Expiry::Default => rules.and_then(|rules| rules.usual_ttl_ms()),
             Expiry::Never => None,
         };
-        End {
+        ItemExpiry {
             time: ttl_ms.map(|ms| draft.ctx.now.plus(ms)),
             counted_from: ttl_ms.and(draft.ctx.doubted_stamp()),
         }
@@ -211,22 +213,22 @@ impl End {
         if let Some(ms) = rules.and_then(Collection::ttl_max_ms)
             && item.expire_time.is_none_or(|time| time > draft.ctx.now.plus(ms))
         {
-            return End::of(draft, place, Expiry::After(ms));
+            return ItemExpiry::of(draft, place, Expiry::After(ms));
         }
-        End {
+        ItemExpiry {
             time: item.expire_time,
             counted_from: item.counted_from,
         }
     }
 }
 
-fn put<V: View>(
+fn put_item<V: View>(
     draft: &mut Draft<'_, V>,
     key: &ItemKey,
     value: ItemValue,
-    (end, session): (End, Option<Session>),
+    (end, session): (ItemExpiry, Option<Session>),
     restored: Option<Millis>,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     let item = Item {
         value,
         revision: 0,
@@ -234,17 +236,17 @@ fn put<V: View>(
         expire_time: end.time,
         counted_from: end.counted_from,
         origin: draft.item(key)?.and_then(|old| old.origin),
-        payer: payer(draft),
-        is_claimed: is_unique(draft, &key.place),
+        payer: quota_caller(draft),
+        is_claimed: has_unique_keys(draft, &key.place),
         session,
     };
     draft.set_item(key, Some(item))?;
-    draft.announce(key, false);
+    draft.add_item_event(key, false);
     Ok(())
 }
 
 /// The request's caller, if its values count against a quota.
-pub(super) fn payer<V: View>(draft: &Draft<'_, V>) -> Option<String> {
+pub(super) fn quota_caller<V: View>(draft: &Draft<'_, V>) -> Option<String> {
     let caller = draft.request.caller.as_str();
     let has_limit = draft.ctx.realm.config.share_of(caller).stored_bytes_max > 0;
     has_limit.then(|| caller.to_owned())
@@ -252,17 +254,17 @@ pub(super) fn payer<V: View>(draft: &Draft<'_, V>) -> Option<String> {
 
 /// Deletes an item, and keeps a copy for as long as the request may be retried. The copy cannot go
 /// in the request record, because a purge would not find it there.
-fn take<V: View>(
+fn take_item<V: View>(
     draft: &mut Draft<'_, V>,
     key: &ItemKey,
     item: Item,
     path: StepPath,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     reached!("items.taken");
     if !planted!("take-succeeds-twice") {
         draft.set_item(key, None)?;
     }
-    draft.announce(key, true);
+    draft.add_item_event(key, true);
     let window_ms = draft.ctx.realm.config.request_window_ms;
     let birth = draft.request.request_id.map_or(draft.ctx.now, |id| id.birth());
     let copy = Item {
@@ -289,8 +291,9 @@ pub(super) fn check_limits<V: View>(
         return Ok(());
     };
     let (before, after) = draft.item_counts(&key.account, name);
-    // An unconfirmed log clock delays the removal of expired sessions, but must not block new ones.
-    let room = 1 + u64::from(rules.default_ttl_ms.is_some() && draft.is_pass_delayed(&key.account));
+    // An unconfirmed log clock delays the removal of expired sessions, but must not block new
+    // sessions, so the limit is doubled meanwhile.
+    let room = 1 + u64::from(rules.default_ttl_ms.is_some() && draft.is_cleanup_late(&key.account));
     if let ItemAction::Put {
         value,
         restored: Some(_),
@@ -301,7 +304,7 @@ pub(super) fn check_limits<V: View>(
         if let (Expiry::At(time), Some(limit)) = (expiry, rules.ttl_max_ms())
             && *time > draft.ctx.now.plus(limit)
         {
-            draft.need(Right::Exceed {
+            draft.need_right(Right::Exceed {
                 what: "ttl_ms",
                 limit,
                 actual: time.0 - draft.ctx.now.0,
@@ -309,14 +312,14 @@ pub(super) fn check_limits<V: View>(
         }
         let (limit, actual) = (u64::from(rules.value_bytes_max), value.as_bytes().len() as u64);
         if actual > limit {
-            draft.need(Right::Exceed {
+            draft.need_right(Right::Exceed {
                 what: "value_bytes",
                 limit,
                 actual,
             });
         }
         if after > before.max(rules.items_max) {
-            draft.need(Right::Exceed {
+            draft.need_right(Right::Exceed {
                 what: "items",
                 limit: rules.items_max,
                 actual: after,

@@ -12,7 +12,7 @@ use crate::v1::record_login_request::Used;
 
 /// Reads a RecordLogin request.
 pub fn record_login(message: v1::RecordLoginRequest) -> Result<WriteRequest, Rejection> {
-    login(Check::new(), message, Login::default())
+    read_login(Check::new(), message, Login::default())
 }
 
 /// Reads a CompleteLogin request.
@@ -21,12 +21,12 @@ pub fn complete_login(mut message: v1::CompleteLoginRequest) -> Result<WriteRequ
     let mut check = Check::new();
     let session = if message.result() == v1::LoginResult::Success {
         let session = check.required("session", message.session);
-        session.map(|session| transactions::session(&mut check, session))
+        session.map(|session| transactions::read_session(&mut check, session))
     } else {
         // A failed login must always be counted, so its other fields are not validated. An attacker
         // may control some of them.
         (message.password, message.used) = (None, None);
-        (message.session).map(|session| transactions::session(&mut Check::new(), session))
+        (message.session).map(|session| transactions::read_session(&mut Check::new(), session))
     };
     let more = Login {
         password: (message.password).and_then(|used| used_credential(&mut check, Used::Password(used))),
@@ -45,11 +45,15 @@ pub fn complete_login(mut message: v1::CompleteLoginRequest) -> Result<WriteRequ
             Factor::Totp(used) => Used::Totp(used),
         }),
     };
-    login(check, recorded, more)
+    read_login(check, recorded, more)
 }
 
 /// Reads the fields that RecordLogin and CompleteLogin share. `more` has the other fields.
-fn login(mut check: Check, message: v1::RecordLoginRequest, more: Login) -> Result<WriteRequest, Rejection> {
+fn read_login(
+    mut check: Check,
+    message: v1::RecordLoginRequest,
+    more: Login,
+) -> Result<WriteRequest, Rejection> {
     let name = check.account_name("name", &message.name);
     let succeeded = match message.result() {
         v1::LoginResult::Success => Some(true),

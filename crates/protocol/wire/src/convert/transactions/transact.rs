@@ -10,7 +10,7 @@ use holdfast_accounts::{
 };
 use holdfast_types::{AccountId, FieldViolation, ItemPlace, ItemValue, RealmId, Rejection};
 
-use super::{check_value, expiry, stamp, update};
+use super::{check_value, read_expiry, read_stamp, update_action};
 use crate::convert::accounts::new_account;
 use crate::convert::batch::check_count;
 use crate::convert::check::{Check, etag};
@@ -24,7 +24,7 @@ pub fn transact(mut message: v1::TransactRequest) -> Result<WriteRequest, Reject
     let mut check = Check::new();
     let (realm, account, transaction, field) = if message.parts.is_empty() && message.parent.is_empty() {
         let (realm, account) = check.owner_name("name", &message.name).unzip();
-        let transaction = of_one_account(&mut check, realm.as_ref(), &mut message);
+        let transaction = read_single_account(&mut check, realm.as_ref(), &mut message);
         if let Some((owner, transaction)) = account.as_ref().zip(transaction.as_ref()) {
             check_owner(&mut check, owner, transaction);
         }
@@ -32,11 +32,11 @@ pub fn transact(mut message: v1::TransactRequest) -> Result<WriteRequest, Reject
     } else {
         let realm = check.realm_name("parent", &message.parent);
         let account = id_of_new_account(&mut check, &message.parts);
-        let transaction = with_parts(&mut check, realm.as_ref(), &mut message);
+        let transaction = read_parts(&mut check, realm.as_ref(), &mut message);
         (realm, account, transaction, "parts")
     };
     if let Some(transaction) = &transaction {
-        check_whole(&mut check, field, transaction);
+        check_transaction(&mut check, field, transaction);
     }
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
@@ -73,7 +73,7 @@ pub fn batch_transact(
     Ok(message.transactions.into_iter().map(read).collect())
 }
 
-fn of_one_account(
+fn read_single_account(
     check: &mut Check,
     realm: Option<&RealmId>,
     message: &mut v1::TransactRequest,
@@ -103,7 +103,7 @@ fn of_one_account(
         remove_attributes: take(&mut message.remove_attributes),
         new_account: None,
     };
-    let transaction = part(check, only);
+    let transaction = read_part(check, only);
     let changes = take(&mut message.identifier_changes);
     let changes = mutations::identifier_changes(check, "identifier_changes", realm, changes)?;
     Some(Transaction {
@@ -114,7 +114,7 @@ fn of_one_account(
 
 /// Reads a transaction with parts. Such a request has no `name`, so a release that does not know
 /// parts rejects it instead of applying only some of it.
-fn with_parts(
+fn read_parts(
     check: &mut Check,
     realm: Option<&RealmId>,
     message: &mut v1::TransactRequest,
@@ -149,7 +149,7 @@ fn with_parts(
     at_most(check, "parts", writes, TRANSACTION_STEPS_MAX, "writes together")?;
     let read = |check: &mut Check, mut message: v1::TransactionPart| {
         if let Some(new) = message.new_account.take() {
-            return Some(creating(check, new, message));
+            return Some(read_creating_part(check, new, message));
         }
         let (its_realm, account) = check.owner_name("name", &message.name)?;
         if realm.is_some_and(|realm| *realm != its_realm) {
@@ -158,7 +158,7 @@ fn with_parts(
                 "is not in the realm named by `parent`; a transaction covers one realm",
             );
         }
-        let transaction = part(check, message);
+        let transaction = read_part(check, message);
         check_owner(check, &account, &transaction);
         Some(Part {
             account: Some(account),
@@ -167,7 +167,7 @@ fn with_parts(
     };
     let parts = (0..)
         .zip(parts)
-        .map(|(at, message)| check.within("parts", at, |check| read(check, message)));
+        .map(|(at, message)| check.in_element("parts", at, |check| read(check, message)));
     Some(Transaction {
         parts: parts.collect::<Option<_>>()?,
         ..Transaction::default()
@@ -191,7 +191,7 @@ fn id_of_new_account(check: &mut Check, parts: &[v1::TransactionPart]) -> Option
 }
 
 /// Reads a part that creates its account. It has no `name`, so earlier releases refuse it.
-fn creating(check: &mut Check, new: v1::NewAccount, mut rest: v1::TransactionPart) -> Part {
+fn read_creating_part(check: &mut Check, new: v1::NewAccount, mut rest: v1::TransactionPart) -> Part {
     let writes = take(&mut rest.writes);
     if rest != v1::TransactionPart::default() {
         check.wrong("new_account", "can be set together only with `writes`");
@@ -199,7 +199,7 @@ fn creating(check: &mut Check, new: v1::NewAccount, mut rest: v1::TransactionPar
     let account = new_account(check, "new_account.account", new.account.unwrap_or_default());
     let transaction = Transaction {
         create: Some(Box::new(account)),
-        steps: steps(check, Vec::new(), writes),
+        steps: read_steps(check, Vec::new(), writes),
         ..Transaction::default()
     };
     Part {
@@ -227,7 +227,7 @@ fn at_most(check: &mut Check, field: &str, count: usize, max: usize, what: &str)
 }
 
 /// Checks the limits and requirements that apply to the transaction as a whole.
-fn check_whole(check: &mut Check, field: &str, transaction: &Transaction) {
+fn check_transaction(check: &mut Check, field: &str, transaction: &Transaction) {
     let values = transaction.all_steps().filter_map(ItemStep::value);
     let bytes: usize = values.map(|value| value.as_bytes().len()).sum();
     if bytes > TRANSACTION_BYTES_MAX {
@@ -249,9 +249,9 @@ fn check_whole(check: &mut Check, field: &str, transaction: &Transaction) {
 }
 
 /// Reads all fields of a part except its name.
-fn part(check: &mut Check, message: v1::TransactionPart) -> Transaction {
+fn read_part(check: &mut Check, message: v1::TransactionPart) -> Transaction {
     let account = message.account.unwrap_or_default();
-    let update = mutations::update(
+    let update = mutations::read_update(
         check,
         &account,
         message.update_mask,
@@ -262,21 +262,25 @@ fn part(check: &mut Check, message: v1::TransactionPart) -> Transaction {
         etag: etag(message.account_etag),
         needs_active: message.conditions.iter().any(is_about_account),
         update: (update != Update::default()).then(|| Box::new(update)),
-        steps: steps(check, message.conditions, message.writes),
+        steps: read_steps(check, message.conditions, message.writes),
         ..Transaction::default()
     }
 }
 
 /// Builds the steps, conditions first. A recorded refusal refers to a step by its index in this
 /// order.
-fn steps(check: &mut Check, conditions: Vec<v1::ItemCondition>, writes: Vec<v1::ItemWrite>) -> Vec<ItemStep> {
+fn read_steps(
+    check: &mut Check,
+    conditions: Vec<v1::ItemCondition>,
+    writes: Vec<v1::ItemWrite>,
+) -> Vec<ItemStep> {
     let mut steps: Vec<ItemStep> = (0..)
         .zip(conditions)
         .filter(|(_, one)| !is_about_account(one))
-        .map(|(at, one)| condition(check, at, one))
+        .map(|(at, one)| read_condition(check, at, one))
         .collect();
     let first_write = steps.len();
-    steps.extend((0..).zip(writes).map(|(at, one)| write(check, at, one)));
+    steps.extend((0..).zip(writes).map(|(at, one)| read_write(check, at, one)));
     let mut written = BTreeSet::new();
     for step in &steps[first_write..] {
         check_value(check, step);
@@ -293,7 +297,7 @@ fn is_about_account(condition: &v1::ItemCondition) -> bool {
         && condition.key.is_empty()
 }
 
-fn condition(check: &mut Check, at: usize, message: v1::ItemCondition) -> ItemStep {
+fn read_condition(check: &mut Check, at: usize, message: v1::ItemCondition) -> ItemStep {
     use v1::item_condition::Expected;
     let path = StepPath::Condition(at);
     let condition = match message.expected {
@@ -314,7 +318,7 @@ fn condition(check: &mut Check, at: usize, message: v1::ItemCondition) -> ItemSt
             ItemCondition::Any
         }
     };
-    let place = place(check, path, message.collection, message.key);
+    let place = read_item_path(check, path, message.collection, message.key);
     ItemStep {
         path,
         place,
@@ -323,11 +327,11 @@ fn condition(check: &mut Check, at: usize, message: v1::ItemCondition) -> ItemSt
     }
 }
 
-fn write(check: &mut Check, at: usize, message: v1::ItemWrite) -> ItemStep {
+fn read_write(check: &mut Check, at: usize, message: v1::ItemWrite) -> ItemStep {
     use v1::item_write::Change;
     let path = StepPath::Write(at);
-    let expiry = expiry(check, path, message.ttl, message.expire_time);
-    let stamp = stamp(check, path, &message.session_stamp);
+    let expiry = read_expiry(check, path, message.ttl, message.expire_time);
+    let stamp = read_stamp(check, path, &message.session_stamp);
     if stamp.is_some() && !matches!(message.change, Some(Change::Data(_) | Change::Json(_))) {
         check.wrong(
             path.field("session_stamp"),
@@ -347,13 +351,13 @@ fn write(check: &mut Check, at: usize, message: v1::ItemWrite) -> ItemStep {
     let action = match message.change {
         Some(Change::Data(data)) => put(ItemValue::Data(data)),
         Some(Change::Json(text)) => put(ItemValue::Json(text)),
-        Some(Change::Increment(message)) => increment(check, path, message, expiry),
+        Some(Change::Increment(message)) => read_increment(check, path, message, expiry),
         Some(Change::Update(message)) => {
             let value = message.value.map(|value| match value {
                 v1::item_update::Value::Data(data) => ItemValue::Data(data),
                 v1::item_update::Value::Json(text) => ItemValue::Json(text),
             });
-            update(check, path, value, expiry)
+            update_action(check, path, value, expiry)
         }
         Some(Change::Delete(true)) => {
             if expiry != Expiry::Default {
@@ -375,7 +379,7 @@ fn write(check: &mut Check, at: usize, message: v1::ItemWrite) -> ItemStep {
             ItemAction::Delete
         }
     };
-    let place = place(check, path, message.collection, message.key);
+    let place = read_item_path(check, path, message.collection, message.key);
     ItemStep {
         path,
         place,
@@ -384,7 +388,7 @@ fn write(check: &mut Check, at: usize, message: v1::ItemWrite) -> ItemStep {
     }
 }
 
-pub(super) fn increment(
+pub(super) fn read_increment(
     check: &mut Check,
     path: StepPath,
     message: v1::ItemIncrement,
@@ -409,7 +413,7 @@ pub(super) fn increment(
     }
 }
 
-fn place(check: &mut Check, path: StepPath, collection: String, key: String) -> ItemPlace {
+fn read_item_path(check: &mut Check, path: StepPath, collection: String, key: String) -> ItemPlace {
     check.collection(&path.field("collection"), &collection);
     check.item_key(&path.field("key"), &key);
     ItemPlace { collection, key }

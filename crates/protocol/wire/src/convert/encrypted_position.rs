@@ -12,8 +12,8 @@ fn cipher(realm: &Realm) -> LessSafeKey {
     LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, &key).expect("the key has 32 bytes"))
 }
 
-/// The nonce, then the encrypted position with its tag.
-pub(super) fn hide(realm: &Realm, position: &[u8]) -> Vec<u8> {
+/// Returns the nonce, followed by the encrypted position and its tag.
+pub(super) fn encrypt(realm: &Realm, position: &[u8]) -> Vec<u8> {
     let key = blake3::derive_key("holdfast page tokens of items: nonce", &realm.slot_key);
     let mut nonce = [0; NONCE_LEN];
     nonce.copy_from_slice(&blake3::keyed_hash(&key, position).as_bytes()[..NONCE_LEN]);
@@ -24,8 +24,8 @@ pub(super) fn hide(realm: &Realm, position: &[u8]) -> Vec<u8> {
     [&nonce[..], &hidden].concat()
 }
 
-/// `None`: these bytes were not made for this realm.
-pub(super) fn reveal(realm: &Realm, hidden: &[u8]) -> Option<Vec<u8>> {
+/// Decrypts a position. `None`: it was not encrypted for this realm.
+pub(super) fn decrypt(realm: &Realm, hidden: &[u8]) -> Option<Vec<u8>> {
     let (nonce, rest) = hidden.split_first_chunk()?;
     let mut rest = rest.to_vec();
     let position = cipher(realm).open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut rest);

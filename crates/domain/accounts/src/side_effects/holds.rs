@@ -11,10 +11,14 @@ use holdfast_types::{Account, Feature, LegalHold};
 use crate::draft::Draft;
 use crate::{HeldKey, Right, Row, RowKey, View};
 
-pub(super) fn settle<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>, after: &mut Account) {
+pub(super) fn keep_revisions<V: View>(
+    draft: &mut Draft<'_, V>,
+    before: Option<&Account>,
+    after: &mut Account,
+) {
     let had = before.map_or(&[][..], |before| &before.legal_holds);
     if had != after.legal_holds {
-        draft.need(Right::Hold);
+        draft.need_right(Right::Hold);
     }
     let copy = before.filter(|_| draft.has(Feature::HeldRevisions));
     for hold in &mut after.legal_holds {
@@ -23,7 +27,7 @@ pub(super) fn settle<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>
             .find(|old| old.is_for(draft.ctx.realm, &hold.case_reference));
         hold.kept_revision = earlier.and_then(|old| old.kept_revision.or(copy.map(|copy| copy.revision)));
     }
-    let (kept, keeps) = (revisions(had), revisions(&after.legal_holds));
+    let (kept, keeps) = (kept_revisions(had), kept_revisions(&after.legal_holds));
     let key = |revision| {
         let account = after.id.clone();
         RowKey::Held(HeldKey { account, revision })
@@ -36,6 +40,6 @@ pub(super) fn settle<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>
     }
 }
 
-fn revisions(holds: &[LegalHold]) -> BTreeSet<u64> {
+fn kept_revisions(holds: &[LegalHold]) -> BTreeSet<u64> {
     holds.iter().filter_map(|hold| hold.kept_revision).collect()
 }

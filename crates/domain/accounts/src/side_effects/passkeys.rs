@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 
 use holdfast_types::{AccountId, CanonicalIdentifier, Feature, Refusal};
 
-use crate::draft::{CredentialChange, Draft, Effect, Stop};
+use crate::draft::{CredentialChange, Draft, Effect, OpResult, Stop};
 use crate::secrets::passkey_claims;
 use crate::{ChangeKind, Claim, ClaimState, Row, RowKey, View};
 
-pub(super) fn settle<V: View>(
+pub(super) fn update_claims<V: View>(
     draft: &mut Draft<'_, V>,
     effect: &Effect,
     changes: &[CredentialChange],
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     if !draft.has(Feature::WholePasskeys) {
         return Ok(());
     }

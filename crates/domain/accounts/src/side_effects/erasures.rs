@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 
 use holdfast_types::{Account, AccountState, CaseId, Erasure, Feature, Millis};
 
-use crate::draft::{Draft, Stop};
+use crate::draft::{Draft, OpResult};
 use crate::{Operation, Privacy, View, kind};
 
-pub(super) fn settle<V: View>(
+pub(super) fn add_entries<V: View>(
     draft: &mut Draft<'_, V>,
     before: Option<&Account>,
     after: &Account,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     if draft.has(Feature::RequestsInLedger)
         && !matches!(after.state(), AccountState::Deleted | AccountState::Merged)
     {
-        note_requests(draft, before, after);
+        log_deletions_and_holds(draft, before, after);
     }
     let was = before.map(Account::state);
     if was == Some(after.state()) || !draft.has(Feature::Erasures) {
@@ -25,23 +25,23 @@ pub(super) fn settle<V: View>(
     let account = || after.id.clone();
     if let Some(merge) = &after.merge {
         let (account, survivor) = (account(), merge.survivor.clone());
-        draft.note(Erasure::Merged { account, survivor });
+        draft.log_erasure(Erasure::Merged { account, survivor });
     } else if was == Some(AccountState::Merged) {
-        draft.note(Erasure::MergeUndone(account()));
+        draft.log_erasure(Erasure::MergeUndone(account()));
     } else if after.state() == AccountState::Deleted {
         let remains = draft.as_stored::<kind::Remains>(&after.id)?.into_iter();
         let (account, merged) = (account(), remains.map(|remains| remains.account.id).collect());
-        draft.note(Erasure::Purged { account, merged });
+        draft.log_erasure(Erasure::Purged { account, merged });
     }
     Ok(())
 }
 
 /// Records the changes that decide whether the account will be purged: deletions and legal holds.
-fn note_requests<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>, after: &Account) {
+fn log_deletions_and_holds<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>, after: &Account) {
     let (realm, account) = (draft.ctx.realm, || after.id.clone());
     if before.and_then(|before| before.deletion) != after.deletion {
         let is_by_rule = matches!(draft.request.operation, Operation::Privacy(Privacy::Retain));
-        draft.note(Erasure::of_deletion(Some(account()), after.deletion, is_by_rule));
+        draft.log_erasure(Erasure::of_deletion(Some(account()), after.deletion, is_by_rule));
     }
     let cases = |account: &Account| -> BTreeMap<CaseId, Millis> {
         let holds = account.legal_holds.iter();
@@ -52,7 +52,7 @@ fn note_requests<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>, af
     let mut had = before.map(cases).unwrap_or_default();
     for (case, time) in cases(after) {
         if had.remove(&case).is_none() {
-            draft.note(Erasure::Held {
+            draft.log_erasure(Erasure::Held {
                 account: account(),
                 case,
                 time,
@@ -60,7 +60,7 @@ fn note_requests<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>, af
         }
     }
     for case in had.into_keys() {
-        draft.note(Erasure::Lifted {
+        draft.log_erasure(Erasure::Lifted {
             account: account(),
             case,
         });

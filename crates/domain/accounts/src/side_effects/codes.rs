@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use holdfast_markers::planted;
 use holdfast_types::{Account, AccountId, CodePurpose, Identifier, VerificationCode};
 
-use crate::draft::{Draft, Stop};
+use crate::draft::{Draft, OpResult};
 use crate::normalize::is_same_mailbox;
 use crate::verification::hash_of_identifier;
 use crate::{Row, RowKey, View, kind};
@@ -18,22 +18,25 @@ pub(super) fn after_change<V: View>(
     draft: &mut Draft<'_, V>,
     before: &Account,
     after: &Account,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     if before.deletion != after.deletion {
         return end_codes(draft, &after.id, |_| true);
     }
     if before.identifiers == after.identifiers {
         return Ok(());
     }
-    let had = hashes(draft, &before.identifiers);
-    let mut changed = &had ^ &hashes(draft, &after.identifiers);
+    let had = identifier_hashes(draft, &before.identifiers);
+    let mut changed = &had ^ &identifier_hashes(draft, &after.identifiers);
     let is_respelt = |old: &&Identifier| {
         after
             .identifiers
             .iter()
             .any(|new| new.canonical == old.canonical && !is_same_mailbox(&old.value, &new.value))
     };
-    changed.extend(hashes(draft, before.identifiers.iter().filter(is_respelt)));
+    changed.extend(identifier_hashes(
+        draft,
+        before.identifiers.iter().filter(is_respelt),
+    ));
     if changed.is_empty() {
         return Ok(());
     }
@@ -50,18 +53,18 @@ pub(super) fn after_new_password<V: View>(
     draft: &mut Draft<'_, V>,
     account: &AccountId,
     first: Option<&Account>,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     if planted!("code-survives-password") {
         return Ok(());
     }
     let identifiers = first.iter().flat_map(|account| &account.identifiers);
-    let unverified = hashes(draft, identifiers.filter(|one| one.verification.is_none()));
+    let unverified = identifier_hashes(draft, identifiers.filter(|one| one.verification.is_none()));
     end_codes(draft, account, |code| {
         code.purpose != CodePurpose::Verify || !unverified.contains(&code.identifier)
     })
 }
 
-fn hashes<'i, V: View>(
+fn identifier_hashes<'i, V: View>(
     draft: &Draft<'_, V>,
     identifiers: impl IntoIterator<Item = &'i Identifier>,
 ) -> BTreeSet<[u8; 32]> {
@@ -69,12 +72,12 @@ fn hashes<'i, V: View>(
     identifiers.into_iter().map(hash).collect()
 }
 
-/// Ends those codes of an account that are valid and `is_obsolete`.
+/// Invalidates the account's valid codes for which `is_obsolete` is true.
 pub(crate) fn end_codes<V: View>(
     draft: &mut Draft<'_, V>,
     account: &AccountId,
     is_obsolete: impl Fn(&VerificationCode) -> bool,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     // A code that has expired only by the unconfirmed log clock would be valid again if the clock
     // were set back.
     let sure_time = draft.ctx.sure_time();
@@ -93,7 +96,7 @@ pub(crate) fn end_codes<V: View>(
     Ok(())
 }
 
-/// Writes the codes of an account. Those that are no longer valid lose their personal data.
+/// Writes the codes of an account. Codes that are no longer valid lose their personal data.
 pub(crate) fn store_codes<V: View>(
     draft: &mut Draft<'_, V>,
     account: &AccountId,

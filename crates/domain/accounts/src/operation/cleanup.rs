@@ -7,15 +7,15 @@
 use holdfast_markers::reached;
 use holdfast_types::{AccountId, Item, Moving, Refusal};
 
-use crate::draft::{Draft, Effect, Stop};
-use crate::items::{earliest, needs_tidying};
+use crate::draft::{Draft, Effect, OpResult};
+use crate::items::{earliest, needs_cleanup};
 use crate::{ItemKey, Tidy, View};
 
 /// The delay between two cleanups of a full collection whose items cannot be removed until the log
 /// clock is confirmed.
-const LOOK_AGAIN_MS: u64 = 10_000;
+const CLEANUP_RETRY_MS: u64 = 10_000;
 
-pub(crate) fn tidy<V: View>(draft: &mut Draft<'_, V>, step: &Tidy) -> Result<Effect, Stop<V::Error>> {
+pub(crate) fn clean_up_items<V: View>(draft: &mut Draft<'_, V>, step: &Tidy) -> OpResult<Effect, V> {
     draft.check.finish()?;
     let id = &draft.request.account;
     let keys: Vec<ItemKey> = step.places.iter().map(|place| ItemKey::new(id, place)).collect();
@@ -43,16 +43,16 @@ pub(crate) fn tidy<V: View>(draft: &mut Draft<'_, V>, step: &Tidy) -> Result<Eff
     let mut next = step.next_expiry;
     for (key, item) in keys.iter().zip(rows) {
         let Some(item) = item else { continue };
-        let expire_time = item.pass_time();
+        let expire_time = item.cleanup_time();
         let is_gone = if !inventory.has(&key.place.collection, &item, sure_time) {
             reached!("items.row-removed");
             if !inventory.has_deleted(&key.place.collection, &item) && !inventory.is_set_aside {
-                draft.announce(key, true);
+                draft.add_item_event(key, true);
             }
             draft.set_item(key, None)?;
             true
         } else if let Some(to) =
-            destination.filter(|_| needs_tidying(&inventory, config, &key.place, &item, sure_time))
+            destination.filter(|_| needs_cleanup(&inventory, config, &key.place, &item, sure_time))
         {
             let is_merge = matches!(inventory.moving, Some(Moving::ToSurvivor(_)));
             let origin = is_merge.then(|| id.clone());
@@ -63,11 +63,12 @@ pub(crate) fn tidy<V: View>(draft: &mut Draft<'_, V>, step: &Tidy) -> Result<Eff
         next = earliest(next, expire_time.filter(|_| !is_gone));
     }
     let changed = draft.inventory_mut(id);
-    // The realm's items expire through its index, and `end_pass` checks for other deleted items.
+    // The realm's items expire through its index, and `finish_cleanup` checks for other deleted
+    // items.
     changed.soonest = earliest(changed.soonest, next).filter(|_| !id.is_realm());
     changed.visited.clone_from(&step.through);
     if step.through.is_none() {
-        end_pass(draft, id, destination);
+        finish_cleanup(draft, id, destination);
     }
     Ok(Effect::none(account))
 }
@@ -78,7 +79,7 @@ fn move_item<V: View>(
     key: &ItemKey,
     item: Item,
     to: &AccountId,
-) -> Result<bool, Stop<V::Error>> {
+) -> OpResult<bool, V> {
     let there = ItemKey::new(to, &key.place);
     if draft.item_or_hidden(&there)?.is_some() {
         return Ok(false);
@@ -89,13 +90,13 @@ fn move_item<V: View>(
     Ok(true)
 }
 
-fn end_pass<V: View>(draft: &mut Draft<'_, V>, id: &AccountId, destination: Option<&AccountId>) {
+fn finish_cleanup<V: View>(draft: &mut Draft<'_, V>, id: &AccountId, destination: Option<&AccountId>) {
     if let Some(destination) = destination {
         draft.inventory_mut(destination).moving = None;
         draft.inventory_mut(id).moving = None;
     }
     let (now, unconfirmed_ms) = (draft.ctx.now, draft.ctx.doubt.unconfirmed_ms);
-    let look_again = draft.needs_room(id).then(|| now.plus(LOOK_AGAIN_MS));
+    let look_again = draft.is_at_limit(id).then(|| now.plus(CLEANUP_RETRY_MS));
     let inventory = draft.inventory_mut(id);
     inventory.due = None;
     let has_deleted = inventory.collections.values().any(|tally| tally.deleted > 0);
@@ -105,6 +106,6 @@ fn end_pass<V: View>(draft: &mut Draft<'_, V>, id: &AccountId, destination: Opti
         false => Some(time),
     });
     if let Some(time) = earliest(soonest, has_deleted.then_some(now)) {
-        draft.want_pass(id, time);
+        draft.schedule_cleanup(id, time);
     }
 }

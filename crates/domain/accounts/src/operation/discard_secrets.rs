@@ -6,13 +6,13 @@
 
 use holdfast_types::{Account, AccountState, ExpiryIndex, ItemPlace, Refusal, Restriction};
 
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult};
 use crate::{ChangeKind, ItemKey, Lost, RowKey, View};
 
 /// The code of the restriction.
 pub(super) const SECRETS_LOST: &str = "secrets_lost";
 
-pub(super) fn give_up<V: View>(draft: &mut Draft<'_, V>, lost: Lost) -> Result<Effect, Stop<V::Error>> {
+pub(super) fn discard<V: View>(draft: &mut Draft<'_, V>, lost: Lost) -> OpResult<Effect, V> {
     if draft.request.account.is_realm() {
         empty_inventory(draft)?;
         return Ok(Effect::none(Account::of_realm()));
@@ -38,7 +38,7 @@ pub(super) fn give_up<V: View>(draft: &mut Draft<'_, V>, lost: Lost) -> Result<E
         ..Restriction::default()
     };
     let mut after = before.clone();
-    let is_restricted = may_be_a_factor && super::restriction::extend(&mut after, restriction);
+    let is_restricted = may_be_a_factor && super::restriction::add_or_extend(&mut after, restriction);
     Ok(match is_restricted.then_some(ChangeKind::Updated).or(kind) {
         Some(kind) => Effect::new(kind, Some(before), after).because("the root key was lost"),
         None => Effect::none(before),
@@ -46,7 +46,7 @@ pub(super) fn give_up<V: View>(draft: &mut Draft<'_, V>, lost: Lost) -> Result<E
 }
 
 /// Returns whether the account had items, or was about to get some from a merge.
-fn empty_inventory<V: View>(draft: &mut Draft<'_, V>) -> Result<bool, Stop<V::Error>> {
+fn empty_inventory<V: View>(draft: &mut Draft<'_, V>) -> OpResult<bool, V> {
     let id = &draft.request.account;
     draft.open_items(id)?;
     let inventory = draft.inventory_mut(id);
@@ -57,7 +57,7 @@ fn empty_inventory<V: View>(draft: &mut Draft<'_, V>) -> Result<bool, Stop<V::Er
         let place = ItemPlace::new(collection, "");
         if tally.items > 0 && !place.is_internal() && !is_hidden {
             had_items = true;
-            draft.announce(&ItemKey::new(id, &place), true);
+            draft.add_item_event(&ItemKey::new(id, &place), true);
         }
     }
     Ok(had_items)

@@ -9,9 +9,9 @@ use crate::draft::Draft;
 use crate::{DueAction, DueKey, Row, RowKey, View};
 
 /// Writes and deletes the rows of deadlines for a change of an account's record.
-pub(super) fn settle<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>, after: &Account) {
-    let had = before.map(of).unwrap_or_default();
-    let has = of(after);
+pub(super) fn update_rows<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>, after: &Account) {
+    let had = before.map(deadlines_of).unwrap_or_default();
+    let has = deadlines_of(after);
     for gone in had.difference(&has) {
         draft.delete(RowKey::Due(gone.clone()));
     }
@@ -20,7 +20,7 @@ pub(super) fn settle<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>
     }
 }
 
-fn of(account: &Account) -> BTreeSet<DueKey> {
+fn deadlines_of(account: &Account) -> BTreeSet<DueKey> {
     // An account with a legal hold has no deadline for its purge, so it is not purged.
     let purge = account
         .deletion

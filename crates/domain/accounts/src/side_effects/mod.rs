@@ -18,7 +18,7 @@ use holdfast_types::{
     Account, AccountId, AccountState, Credential, CredentialValue, LoginActivity, Payer, Secret,
 };
 
-use crate::draft::{Draft, Effect, Stop};
+use crate::draft::{Draft, Effect, OpResult};
 use crate::operation::LOCKED_OUT;
 use crate::secrets::secrets;
 use crate::size::protective_bytes;
@@ -27,14 +27,14 @@ use crate::{ChangeKind, Right, Row, RowKey, View, items, kind, usage_of};
 pub(crate) use codes::{end_codes, store_codes};
 
 /// Adds the side effects of the credentials that an operation has written.
-pub(crate) fn credentials<V: View>(draft: &mut Draft<'_, V>, effect: &Effect) -> Result<(), Stop<V::Error>> {
+pub(crate) fn after_credentials<V: View>(draft: &mut Draft<'_, V>, effect: &Effect) -> OpResult<(), V> {
     let changes = draft.credential_changes();
     if changes.iter().all(|change| change.before == change.after)
-        && !effect.kind.is_some_and(ChangeKind::is_of_two)
+        && !effect.kind.is_some_and(ChangeKind::has_two_accounts)
     {
         return Ok(());
     }
-    passkeys::settle(draft, effect, &changes)?;
+    passkeys::update_claims(draft, effect, &changes)?;
     if effect.after.state() == AccountState::Deleted {
         return Ok(());
     }
@@ -43,32 +43,32 @@ pub(crate) fn credentials<V: View>(draft: &mut Draft<'_, V>, effect: &Effect) ->
     for change in &changes {
         let had: Vec<_> = secrets(&change.before).collect();
         if !is_undo && secrets(&change.after).any(|secret| !had.contains(&secret)) {
-            draft.need(Right::LetIn);
+            draft.need_right(Right::LetIn);
         }
         sessions::after_credentials(draft, change);
         let is_new = effect.before.is_none() || (is_undo && change.account == effect.after.id);
-        let old = password(&change.before);
+        let old = find_password(&change.before);
         let is_rehash = |new: &Credential| change.before.iter().any(|old| new.is_rehash_of(old));
-        if !is_new && old != password(&change.after) && !change.after.iter().any(is_rehash) {
+        if !is_new && old != find_password(&change.after) && !change.after.iter().any(is_rehash) {
             codes::after_new_password(draft, &change.account, old.is_none().then_some(&effect.after))?;
-            forget_failures(draft, &change.account)?;
+            reset_failures(draft, &change.account)?;
         }
     }
-    usage::settle(draft, effect, changes)
+    usage::carry_over(draft, effect, changes)
 }
 
 /// Adds the side effects of a change of an account's record.
-pub(crate) fn account<V: View>(
+pub(crate) fn after_change<V: View>(
     draft: &mut Draft<'_, V>,
     kind: ChangeKind,
     before: Option<&Account>,
     after: &mut Account,
-) -> Result<(), Stop<V::Error>> {
-    sessions::settle(draft, kind, before, after);
-    deadlines::settle(draft, before, after);
-    holds::settle(draft, before, after);
-    erasures::settle(draft, before, after)?;
-    draft.grow(
+) -> OpResult<(), V> {
+    sessions::update_end_time(draft, kind, before, after);
+    deadlines::update_rows(draft, before, after);
+    holds::keep_revisions(draft, before, after);
+    erasures::add_entries(draft, before, after)?;
+    draft.add_usage(
         Payer::Realm,
         usage_of(after) - before.map(usage_of).unwrap_or_default(),
     );
@@ -80,12 +80,12 @@ pub(crate) fn account<V: View>(
     codes::after_change(draft, before, after)?;
     let is_locked = |account: &Account| account.restrictions.iter().any(|one| one.code == LOCKED_OUT);
     if is_locked(before) && !is_locked(after) {
-        forget_failures(draft, &after.id)?;
+        reset_failures(draft, &after.id)?;
     }
     Ok(())
 }
 
-fn password(credentials: &[Credential]) -> Option<&Secret<String>> {
+fn find_password(credentials: &[Credential]) -> Option<&Secret<String>> {
     credentials.iter().find_map(|credential| match &credential.value {
         CredentialValue::PasswordHash(hash) => Some(hash),
         _ => None,
@@ -93,7 +93,7 @@ fn password(credentials: &[Credential]) -> Option<&Secret<String>> {
 }
 
 /// Resets the count of failed logins. Otherwise one typing error could lock the account again.
-fn forget_failures<V: View>(draft: &mut Draft<'_, V>, account: &AccountId) -> Result<(), Stop<V::Error>> {
+fn reset_failures<V: View>(draft: &mut Draft<'_, V>, account: &AccountId) -> OpResult<(), V> {
     let activity = draft.as_planned::<kind::Activity>(account)?;
     if activity.failures > 0 {
         let activity = LoginActivity {

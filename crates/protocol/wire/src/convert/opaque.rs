@@ -15,9 +15,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 const FORMAT: u8 = 1;
 
 /// What is wrong with a page token that this cluster did not issue.
-pub(super) const DAMAGED: &str = "is not a valid page token; pass `next_page_token` unchanged";
+pub(super) const INVALID_TOKEN: &str = "is not a valid page token; pass `next_page_token` unchanged";
 
-/// The digest of parameters: the start of their hash.
+/// The digest of a request's parameters: the first 8 bytes of their hash.
 pub(super) fn digest(hash: &blake3::Hash) -> [u8; 8] {
     let mut digest = [0; 8];
     digest.copy_from_slice(&hash.as_bytes()[..8]);
@@ -25,7 +25,7 @@ pub(super) fn digest(hash: &blake3::Hash) -> [u8; 8] {
 }
 
 /// Encodes a position with the digest of its parameters and a checksum.
-pub(super) fn seal(digest: [u8; 8], position: &[u8]) -> Vec<u8> {
+pub(super) fn encode(digest: [u8; 8], position: &[u8]) -> Vec<u8> {
     let mut bytes = vec![FORMAT];
     bytes.extend_from_slice(&digest);
     bytes.extend_from_slice(position);
@@ -36,13 +36,13 @@ pub(super) fn seal(digest: [u8; 8], position: &[u8]) -> Vec<u8> {
 
 /// Decodes a position. The error is `damaged`, or `foreign` if the position belongs to other
 /// parameters.
-pub(super) fn open<'a>(
+pub(super) fn decode<'a>(
     digest: [u8; 8],
     bytes: &'a [u8],
     damaged: &'static str,
     foreign: &'static str,
 ) -> Result<&'a [u8], &'static str> {
-    let (found, position) = open_any(bytes).ok_or(damaged)?;
+    let (found, position) = decode_any(bytes).ok_or(damaged)?;
     if found == digest {
         Ok(position)
     } else {
@@ -51,7 +51,7 @@ pub(super) fn open<'a>(
 }
 
 /// Decodes the digest and the position. `None`: the bytes are damaged.
-pub(super) fn open_any(bytes: &[u8]) -> Option<([u8; 8], &[u8])> {
+pub(super) fn decode_any(bytes: &[u8]) -> Option<([u8; 8], &[u8])> {
     let (body, crc) = bytes.split_last_chunk::<4>()?;
     let (digest, position) = body.strip_prefix(&[FORMAT])?.split_first_chunk::<8>()?;
     (crc32fast::hash(body) == u32::from_be_bytes(*crc)).then_some((*digest, position))
@@ -59,18 +59,18 @@ pub(super) fn open_any(bytes: &[u8]) -> Option<([u8; 8], &[u8])> {
 
 /// The page token of a position.
 pub(super) fn to_page_token(digest: [u8; 8], position: &[u8]) -> String {
-    URL_SAFE_NO_PAD.encode(seal(digest, position))
+    URL_SAFE_NO_PAD.encode(encode(digest, position))
 }
 
 /// Returns the position of a page token. The error says what is wrong with the token: `foreign` if
 /// it belongs to other parameters.
-pub(super) fn of_page_token(
+pub(super) fn from_page_token(
     digest: [u8; 8],
     token: &str,
     foreign: &'static str,
 ) -> Result<Vec<u8>, &'static str> {
-    let bytes = URL_SAFE_NO_PAD.decode(token).map_err(|_| DAMAGED)?;
-    open(digest, &bytes, DAMAGED, foreign).map(<[u8]>::to_vec)
+    let bytes = URL_SAFE_NO_PAD.decode(token).map_err(|_| INVALID_TOKEN)?;
+    decode(digest, &bytes, INVALID_TOKEN, foreign).map(<[u8]>::to_vec)
 }
 
 /// Removes the first `N` bytes from `rest` and returns them.
@@ -84,13 +84,16 @@ pub(super) fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
 mod tests {
     use super::*;
 
-    /// Clients keep positions while the cluster is upgraded.
+    /// The format must not change, because clients keep tokens while the cluster is upgraded.
     #[test]
     fn the_form_never_changes() {
         let token = to_page_token([2; 8], b"ab");
         assert_eq!(token, "AQICAgICAgICYWIUbzTf");
-        assert_eq!(of_page_token([2; 8], &token, "foreign"), Ok(b"ab".to_vec()));
-        assert_eq!(of_page_token([3; 8], &token, "foreign"), Err("foreign"));
-        assert_eq!(of_page_token([2; 8], &token[1..], "foreign"), Err(DAMAGED));
+        assert_eq!(from_page_token([2; 8], &token, "foreign"), Ok(b"ab".to_vec()));
+        assert_eq!(from_page_token([3; 8], &token, "foreign"), Err("foreign"));
+        assert_eq!(
+            from_page_token([2; 8], &token[1..], "foreign"),
+            Err(INVALID_TOKEN)
+        );
     }
 }

@@ -1,6 +1,6 @@
-//! Decides which changes end an account's sessions. They only update the account's header, from
-//! which the [`SessionStamp`](holdfast_types::SessionStamp) is derived. `items::sessions` does the
-//! rest.
+//! Decides which changes end an account's sessions. These changes only update the account's header,
+//! from which the [`SessionStamp`](holdfast_types::SessionStamp) is derived. `items::sessions` does
+//! the rest.
 
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, Credential, CredentialValue, Feature, IdentifierKind, Restriction};
@@ -41,7 +41,7 @@ pub(super) fn after_credentials<V: View>(draft: &mut Draft<'_, V>, change: &Cred
 
 /// Sets [`Account::sessions_ended_ms`]. Nothing else does, so no operation that rebuilds an
 /// account can bring back an earlier value.
-pub(super) fn settle<V: View>(
+pub(super) fn update_end_time<V: View>(
     draft: &Draft<'_, V>,
     kind: ChangeKind,
     before: Option<&Account>,
@@ -49,7 +49,7 @@ pub(super) fn settle<V: View>(
 ) {
     after.sessions_ended_ms = match before {
         None => 0,
-        Some(before) if draft.has(Feature::Sessions) && ends(draft, kind, before, after) => {
+        Some(before) if draft.has(Feature::Sessions) && ends_sessions(draft, kind, before, after) => {
             reached!("sessions.ended");
             // A time, not a counter: a counter could repeat after a restore that keeps sessions,
             // and make an old session stamp valid again.
@@ -59,12 +59,12 @@ pub(super) fn settle<V: View>(
     };
 }
 
-fn ends<V: View>(draft: &Draft<'_, V>, kind: ChangeKind, before: &Account, after: &Account) -> bool {
+fn ends_sessions<V: View>(draft: &Draft<'_, V>, kind: ChangeKind, before: &Account, after: &Account) -> bool {
     if kind == ChangeKind::MergeUndone {
         return !planted!("undone-merge-keeps-sessions");
     }
     // Anyone can trigger a lockout with failed logins, so it must not log the owner out.
-    let bans = |one: &&Restriction| one.code != LOCKED_OUT && one.stands_at(draft.ctx.sure_time());
+    let bans = |one: &&Restriction| one.code != LOCKED_OUT && one.is_in_force(draft.ctx.sure_time());
     let is_new = |new: &Restriction| {
         let mut old = before.restrictions.iter().filter(bans);
         old.all(|old| old.code != new.code)

@@ -9,26 +9,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_markers::planted;
 use holdfast_types::{Credential, Feature, RetiredSecret};
 
-use crate::draft::{CredentialChange, Draft, Effect, Stop};
+use crate::draft::{CredentialChange, Draft, Effect, OpResult};
 use crate::limits::RETIRED_SECRETS_MAX;
 use crate::operation::store_credentials;
-use crate::secrets::{highest_uses, raise_use, uses};
+use crate::secrets::{max_usages, raise_usage, secret_usages};
 use crate::{ChangeKind, Row, RowKey, View, kind};
 
-pub(super) fn settle<V: View>(
+pub(super) fn carry_over<V: View>(
     draft: &mut Draft<'_, V>,
     effect: &Effect,
     changes: Vec<CredentialChange>,
-) -> Result<(), Stop<V::Error>> {
+) -> OpResult<(), V> {
     let realm = draft.ctx.realm;
     let fingerprints = |credentials: &[Credential]| -> BTreeSet<[u8; 16]> {
-        uses(realm, credentials)
+        secret_usages(realm, credentials)
             .map(|secret| secret.fingerprint)
             .collect()
     };
     let comes_or_goes =
         |change: &CredentialChange| fingerprints(&change.before) != fingerprints(&change.after);
-    let is_of_two = effect.kind.is_some_and(ChangeKind::is_of_two);
+    let is_of_two = effect.kind.is_some_and(ChangeKind::has_two_accounts);
     // A login retires nothing, and a new account has retired nothing.
     let remembers = draft.has(Feature::UsedSecrets)
         && effect.before.is_some()
@@ -43,8 +43,8 @@ pub(super) fn settle<V: View>(
     // The accounts of a merge belong to one person, so they share their retired secrets.
     let mut retired: Vec<RetiredSecret> = stored.values().flatten().copied().collect();
     let credentials = changes.iter().flat_map(|change| [&change.before, &change.after]);
-    let known = credentials.flat_map(|credentials| uses(realm, credentials));
-    let highest = highest_uses(known.chain(retired.iter().copied()));
+    let known = credentials.flat_map(|credentials| secret_usages(realm, credentials));
+    let highest = max_usages(known.chain(retired.iter().copied()));
     let live: BTreeSet<_> = changes
         .iter()
         .flat_map(|change| fingerprints(&change.after))
@@ -53,7 +53,7 @@ pub(super) fn settle<V: View>(
     for change in &changes {
         // Credentials that a merge leaves behind return if it is undone, so only their usage is
         // remembered.
-        retired.extend(uses(realm, &change.before).filter(|secret| !is_merge || secret.used > 0));
+        retired.extend(secret_usages(realm, &change.before).filter(|secret| !is_merge || secret.used > 0));
     }
     let mut seen = live;
     retired.retain(|secret| seen.insert(secret.fingerprint));
@@ -63,7 +63,7 @@ pub(super) fn settle<V: View>(
     retired.drain(..retired.len().saturating_sub(RETIRED_SECRETS_MAX));
     for change in changes {
         let mut after = change.after.clone();
-        raise_use(realm, &mut after, &highest);
+        raise_usage(realm, &mut after, &highest);
         if after != change.after && !planted!("use-forgotten") {
             store_credentials(draft, &change.account, after);
         }
