@@ -1,36 +1,37 @@
-//! Judges the scheduled backups. All nodes archive the log in one place, which survives them.
+//! Judges the scheduled backups. All nodes archive the log in one backup location, which survives
+//! them.
 //!
 //! At the end of a run, the newest state is restored from there. The restore compares it with the
-//! digests that the cluster's state had, and finds missing entries. Its disk loses power several
-//! times, so each attempt continues the one before.
+//! digests that the cluster's state had, and finds missing entries. The disk of the restore loses
+//! power several times, so each attempt continues the one before.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_backup::{Keys, Place};
-use holdfast_consensus::Moment;
+use holdfast_consensus::PointInTime;
 use holdfast_node::config::BackupSection;
 use holdfast_restore::restore;
-use holdfast_storage::faulty::FaultyDisk;
+use holdfast_storage_testing::faulty::FaultyDisk;
 
-/// The name of the place for backups, which is in memory.
-pub(crate) const PLACE: &str = "backups";
+/// The name of the backup location, which is in memory.
+pub(crate) const BACKUP_LOCATION: &str = "backups";
 
-/// The settings of every node.
-pub(crate) fn section() -> BackupSection {
+/// The backup settings of every node.
+pub(crate) fn backup_settings() -> BackupSection {
     BackupSection {
-        place: PLACE.into(),
+        place: BACKUP_LOCATION.into(),
         log_interval_seconds: 1,
         ..BackupSection::default()
     }
 }
 
-/// Restores the newest state. `applied`: the log index that it must include.
+/// Restores the newest state, which must include the log index `applied`.
 ///
 /// # Errors
 /// What is wrong with the backups.
-pub(crate) async fn check(applied: u64) -> Result<(), String> {
-    let place = Place::open(PLACE).map_err(|error| error.to_string())?;
+pub(crate) async fn check_restore(applied: u64) -> Result<(), String> {
+    let place = Place::open(BACKUP_LOCATION).map_err(|error| error.to_string())?;
     let mut backups = place.list().await.map_err(|error| error.to_string())?;
     if let Some(problem) = backups.iter().find_map(|backup| backup.problem.clone()) {
         return Err(problem);
@@ -42,11 +43,18 @@ pub(crate) async fn check(applied: u64) -> Result<(), String> {
     let disk = FaultyDisk::new(applied);
     disk.configure(|faults| faults.sync_jitter = Duration::from_millis(2));
     let keys = Keys::default();
-    // Each attempt has more time than the one before, so one of them ends.
+    // Each attempt has more time than the one before, so eventually one completes.
     let mut limit = Duration::from_millis(1 + applied % 8);
     let restored = loop {
         let engine = Arc::new(disk.open().map_err(|error| error.to_string())?);
-        let attempt = restore(&place, &manifest, Some(Moment::Newest), &keys, engine, |_| {});
+        let attempt = restore(
+            &place,
+            &manifest,
+            Some(PointInTime::Newest),
+            &keys,
+            engine,
+            |_| {},
+        );
         match tokio::time::timeout(limit, attempt).await {
             Ok(restored) => break restored.map_err(|error| error.to_string())?,
             Err(_) => limit = limit * 3 / 2,

@@ -15,16 +15,16 @@ use std::time::Duration;
 use holdfast_client::{Client, ClientConfig};
 use holdfast_node::config::InitialMember;
 use holdfast_node::{Config, NodeHandle};
-use holdfast_storage::faulty::{Faults, FaultyDisk};
+use holdfast_storage_testing::faulty::{Faults, FaultyDisk};
 use holdfast_types::NodeId;
 use holdfast_wire::v1;
 use madsim::runtime::{Handle, NodeHandle as MachineHandle};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc};
 
-use crate::config::{Configuration, Disk, Fault, Misnamed, Regions};
+use crate::config::{Configuration, Disk, Fault, IdentityPart, Regions};
 use crate::fail_stop::FailStop;
-use crate::faults::{Armed, Links, Slowdowns};
+use crate::faults::{ArmedFaults, Links, Slowdowns};
 use crate::suspects::Suspects;
 use crate::{privacy, trace};
 
@@ -37,25 +37,25 @@ mod settings;
 mod succession;
 
 pub use clock::SkewedClock;
-use machine::{Inside, Machine, MachineState};
-use membership::Change;
+use machine::{Machine, MachineState, ProcessContext};
+use membership::MembershipChanges;
 use processes::supervise;
 pub(crate) use regions::{ZONES, machine_of, region_name, zone_of};
-pub(crate) use settings::OPERATORS;
+pub(crate) use settings::OPERATOR_CALLER;
 use settings::{
-    ADMIN_PORT, CLIENT_PORT, OTHER_CLUSTER_ID, OTHER_PEER_PORT, PEER_PORT, address, client_config, member,
-    node_config,
+    ADMIN_PORT, CLIENT_PORT, OTHER_CLUSTER_ID, OTHER_PEER_PORT, PEER_PORT, address, client_config,
+    initial_member, node_config,
 };
 pub use settings::{admin_address, ip, member_addresses};
-use succession::Succession;
+use succession::LifeSettings;
 
 /// The node id of the other cluster's only machine.
-const STRANGER: NodeId = 99;
+const FOREIGN_NODE_ID: NodeId = 99;
 /// The size of a disk, bytes.
-const CAPACITY: u64 = 1 << 30;
+const DISK_BYTES: u64 = 1 << 30;
 /// The last byte of the IP address of the operators' machine.
-const OPERATORS_MACHINE: u8 = 255;
-/// How long a voter must be silent before a spare takes over, in seconds.
+const OPERATORS_IP_OCTET: u8 = 255;
+/// How long a voter must be silent before a standby takes over, in seconds.
 const REPLACE_AFTER_S: u64 = 5;
 
 /// A cluster of nodes, each on its own machine.
@@ -71,32 +71,32 @@ pub struct Cluster {
     /// Whether a node with an empty disk may return by itself.
     rebuilds_empty: bool,
     regions: Option<Regions>,
-    /// `None`: the run is no long life.
-    succession: Option<Succession>,
+    /// The settings of a long life. `None` in other runs.
+    succession: Option<LifeSettings>,
     /// The first node of each cluster that was restored or recovered.
     restored_nodes: Mutex<Vec<NodeId>>,
-    /// The machines in far regions, and the numbers of these.
+    /// The machines in far regions, each with the number of its region.
     far: Mutex<BTreeMap<madsim::task::NodeId, usize>>,
     machines: Mutex<BTreeMap<NodeId, Arc<Machine>>>,
     outsiders: Mutex<Vec<MachineHandle>>,
     operators_machine: MachineHandle,
     links: Links,
     slowdowns: Slowdowns,
-    armed: Armed,
+    armed: ArmedFaults,
     fail_stop: Arc<FailStop>,
     suspects: Suspects,
     /// Called for every crash point that a node passes.
-    steps: OnceLock<Steps>,
-    change: Mutex<Change>,
+    crash_hook: OnceLock<CrashPointHook>,
+    change: Mutex<MembershipChanges>,
     ended: mpsc::UnboundedSender<NodeId>,
 }
 
-/// A callback that learns which node passes which crash point. A crash point is a named place in
+/// A callback that learns which node passes which crash point. A crash point is a named point in
 /// production code where a fault can happen.
-type Steps = Box<dyn Fn(&Cluster, NodeId, &str) + Send + Sync>;
+type CrashPointHook = Box<dyn Fn(&Cluster, NodeId, &str) + Send + Sync>;
 
 impl Cluster {
-    /// Starts the founders on empty disks.
+    /// Starts the initial members on empty disks.
     pub fn start(handle: &Handle, configuration: &Configuration) -> Arc<Self> {
         let (ended, ends) = mpsc::unbounded_channel();
         let faults = || configuration.faults.iter().map(|scheduled| &scheduled.fault);
@@ -107,12 +107,13 @@ impl Cluster {
             healthy: configuration.disk.clone(),
             upgrade_final_after_s: configuration.upgrade_final_after_s,
             has_root_key: configuration.root_key,
-            // The number of founders, or one more if it is even, because the setting must be odd.
+            // The number of initial members, or one more if it is even, because the setting must be
+            // odd.
             voters_kept: if has_spares { configuration.nodes | 1 } else { 0 },
             rebuilds_empty: faults()
                 .any(|fault| matches!(fault, Fault::EmptyDisk { .. } | Fault::EmptyMajority { .. })),
             regions: configuration.regions.clone(),
-            succession: configuration.life.as_ref().map(|life| Succession {
+            succession: configuration.life.as_ref().map(|life| LifeSettings {
                 founds_on_command: life.founds_on_command,
                 log_entries: life.log_entries,
                 voters: configuration.nodes,
@@ -121,19 +122,19 @@ impl Cluster {
             far: Mutex::default(),
             machines: Mutex::default(),
             outsiders: Mutex::default(),
-            operators_machine: outsider(handle, "operators", OPERATORS_MACHINE),
+            operators_machine: create_client_machine(handle, "operators", OPERATORS_IP_OCTET),
             links: Links::default(),
             slowdowns: Slowdowns::none(&configuration.network),
-            armed: Armed::default(),
+            armed: ArmedFaults::default(),
             fail_stop: Arc::default(),
             suspects: Suspects::default(),
-            steps: OnceLock::new(),
+            crash_hook: OnceLock::new(),
             change: Mutex::default(),
             ended,
         });
-        privacy::keys::begin();
+        privacy::keys::init_sources();
         let founders: Vec<NodeId> = (1..=configuration.nodes).collect();
-        let initial: Vec<InitialMember> = founders.iter().map(|id| member(*id)).collect();
+        let initial: Vec<InitialMember> = founders.iter().map(|id| initial_member(*id)).collect();
         for id in founders {
             cluster.add_machine(node_config(id, initial.clone()));
         }
@@ -159,16 +160,16 @@ impl Cluster {
             config.automation.replace_after_s = REPLACE_AFTER_S;
         }
         config.automation.rebuild_empty = self.rebuilds_empty;
-        self.locate(&mut config);
-        self.enrol(&mut config);
-        let inside = Arc::new(Inside {
+        self.configure_zone(&mut config);
+        self.configure_for_life(&mut config);
+        let inside = Arc::new(ProcessContext {
             id,
             disks: Mutex::new(vec![disk]),
             clock: Arc::new(SkewedClock::default()),
             ended: self.ended.clone(),
             fail_stop: Arc::clone(&self.fail_stop),
             stop: Notify::new(),
-            held_up: Arc::default(),
+            write_blocked: Arc::default(),
             state: Mutex::new(MachineState {
                 config,
                 incarnation: 0,
@@ -176,13 +177,13 @@ impl Cluster {
                 fatal: Vec::new(),
                 held_down: 0,
                 pauses: 0,
-                hopeless: false,
+                unrestartable: false,
                 misnamed: None,
             }),
         });
         inside.watch_disk();
         let process = Arc::clone(&inside);
-        let place = self
+        let host = self
             .handle
             .create_node()
             .name(format!("node-{id}"))
@@ -190,7 +191,7 @@ impl Cluster {
             .init(move || Arc::clone(&process).run())
             .build();
         trace::event("machine", &format!("node={id}"));
-        lock(&self.machines).insert(id, Arc::new(Machine { id, place, inside }));
+        lock(&self.machines).insert(id, Arc::new(Machine { id, host, inside }));
     }
 
     /// An empty disk for a machine that has lost `lost` disks before.
@@ -198,7 +199,7 @@ impl Cluster {
         let seed = self.seed.wrapping_mul(31).wrapping_add(id);
         let disk = FaultyDisk::new(seed.wrapping_add(lost << 32));
         disk.configure(|faults| *faults = self.healthy_disk());
-        disk.keep_remnants_with(privacy::MARK.as_bytes());
+        disk.keep_remnants_with(privacy::MARKER_PREFIX.as_bytes());
         disk
     }
 
@@ -208,37 +209,40 @@ impl Cluster {
         trace::event("wipe", &format!("node={id}"));
     }
 
-    /// Replaces the disk by this one. The process must not be running.
+    /// Replaces the node's disk by `disk`. The process must not be running.
     pub(crate) fn insert_disk(&self, id: NodeId, disk: FaultyDisk) {
         let machine = self.machine(id);
-        self.fail_stop.ended(id, self.incarnation(id), disk.last());
+        self.fail_stop.record_exit(id, self.incarnation(id), disk.last());
         lock(&machine.inside.disks).push(disk);
         machine.inside.watch_disk();
     }
 
-    /// All disks that a node has had, the present one last.
+    /// All disks that a node has had, the current one last.
     pub(crate) fn disks(&self, id: NodeId) -> Vec<FaultyDisk> {
         lock(&self.machine(id).inside.disks).clone()
     }
 
-    /// A machine of another cluster, and the configuration of a node on it that wrongly lists two
-    /// members of this cluster as founders.
-    pub(crate) fn stranger(&self) -> (MachineHandle, Config) {
-        let place = self.outside("stranger");
+    /// A machine of another cluster, and the configuration of a node on that machine, which wrongly
+    /// lists two members of this cluster as initial members.
+    pub(crate) fn add_foreign_machine(&self) -> (MachineHandle, Config) {
+        let host = self.add_client_machine("stranger");
         let ip = IpAddr::V4(Ipv4Addr::new(10, 0, 1, lock(&self.outsiders).len() as u8));
         let at = |port| SocketAddr::new(ip, port);
         let itself = InitialMember {
-            id: STRANGER,
+            id: FOREIGN_NODE_ID,
             peer: at(PEER_PORT).to_string(),
             client: at(CLIENT_PORT).to_string(),
             admin: at(ADMIN_PORT).to_string(),
         };
-        let mut config = node_config(STRANGER, vec![itself, member(1), member(2)]);
+        let mut config = node_config(
+            FOREIGN_NODE_ID,
+            vec![itself, initial_member(1), initial_member(2)],
+        );
         config.cluster.id = OTHER_CLUSTER_ID;
         config.listen.client = Some(at(CLIENT_PORT));
         config.listen.admin = Some(at(ADMIN_PORT));
         config.listen.peer = Some(at(PEER_PORT));
-        (place, config)
+        (host, config)
     }
 
     /// Ends all processes on a machine that is not a node.
@@ -258,15 +262,15 @@ impl Cluster {
     }
 
     /// Adds a machine that is not a node, for example one for clients.
-    pub fn outside(&self, name: &str) -> MachineHandle {
+    pub fn add_client_machine(&self, name: &str) -> MachineHandle {
         let mut outsiders = lock(&self.outsiders);
-        let place = outsider(&self.handle, name, outsiders.len() as u8 + 1);
-        outsiders.push(place.clone());
-        place
+        let host = create_client_machine(&self.handle, name, outsiders.len() as u8 + 1);
+        outsiders.push(host.clone());
+        host
     }
 
     /// The simulator's ids of the machines for clients.
-    pub(crate) fn outsiders(&self) -> Vec<madsim::task::NodeId> {
+    pub(crate) fn client_machines(&self) -> Vec<madsim::task::NodeId> {
         lock(&self.outsiders).iter().map(MachineHandle::id).collect()
     }
 
@@ -286,7 +290,7 @@ impl Cluster {
     }
 
     /// The faults that wait until a node passes a crash point.
-    pub(crate) fn armed(&self) -> &Armed {
+    pub(crate) fn armed_faults(&self) -> &ArmedFaults {
         &self.armed
     }
 
@@ -300,22 +304,22 @@ impl Cluster {
         &self.suspects
     }
 
-    /// Calls `steps` for every crash point that a node passes from now on. There can be only one
-    /// such callback.
-    pub(crate) fn watch_steps(&self, steps: impl Fn(&Cluster, NodeId, &str) + Send + Sync + 'static) {
-        let _ = self.steps.set(Box::new(steps));
+    /// Calls `crash_hook` for every crash point that a node passes from now on. There can be only
+    /// one such callback.
+    pub(crate) fn on_crash_point(&self, crash_hook: impl Fn(&Cluster, NodeId, &str) + Send + Sync + 'static) {
+        let _ = self.crash_hook.set(Box::new(crash_hook));
     }
 
     /// Reports that a node passes a crash point.
-    pub(crate) fn passed(&self, id: NodeId, point: &str) {
-        self.fail_stop.passed(self, id, point);
-        if let Some(steps) = self.steps.get() {
-            steps(self, id, point);
+    pub(crate) fn pass_crash_point(&self, id: NodeId, point: &str) {
+        self.fail_stop.check_crash_point(self, id, point);
+        if let Some(crash_hook) = self.crash_hook.get() {
+            crash_hook(self, id, point);
         }
     }
 
-    /// The ids of all machines, including those whose nodes were removed. A machine has the first
-    /// id of its node.
+    /// The ids of all machines, including those whose nodes were removed. A machine is identified
+    /// by the first id that its node had.
     pub fn ids(&self) -> Vec<NodeId> {
         lock(&self.machines).keys().copied().collect()
     }
@@ -332,13 +336,13 @@ impl Cluster {
     }
 
     /// Why the node ended by itself: incarnations and reasons, oldest first.
-    pub fn fatal(&self, id: NodeId) -> Vec<(u64, String)> {
+    pub fn fatal_errors(&self, id: NodeId) -> Vec<(u64, String)> {
         self.machine(id).inside.state().fatal.clone()
     }
 
     /// Whether the node's last error said that a restart cannot help.
-    pub fn is_hopeless(&self, id: NodeId) -> bool {
-        self.machine(id).inside.state().hopeless
+    pub fn is_unrestartable(&self, id: NodeId) -> bool {
+        self.machine(id).inside.state().unrestartable
     }
 
     /// The disk of a node, for reading it or making it fail.
@@ -358,7 +362,7 @@ impl Cluster {
             sync_jitter: Duration::from_micros(self.healthy.sync_jitter_us),
             cold_percent: self.healthy.cold_percent,
             read_delay: Duration::from_micros(self.healthy.sync_min_us),
-            capacity_bytes: Some(CAPACITY),
+            capacity_bytes: Some(DISK_BYTES),
             ..Faults::default()
         }
     }
@@ -369,11 +373,11 @@ impl Cluster {
     }
 
     /// A client for operators. It knows all nodes except those that are switched off permanently.
-    /// The founders alone would not do, because all of them may have been replaced. Its calls about
-    /// accounts are sent in batches.
+    /// The initial members alone would not do, because all of them may have been replaced. Its
+    /// calls about accounts are batched.
     pub(crate) fn operators_client(&self) -> Client {
         let ids = self.ids();
-        let there = self.present();
+        let there = self.unretired_ids();
         let config = client_config(if there.is_empty() { &ids } else { &there });
         Client::connect(config)
             .expect("the simulated addresses are well formed")
@@ -381,13 +385,13 @@ impl Cluster {
     }
 
     /// Waits until the node tries to write while its engine accepts no writes.
-    pub(crate) async fn write_held_up(&self, id: NodeId) {
-        self.machine(id).inside.held_up.notified().await;
+    pub(crate) async fn wait_blocked_write(&self, id: NodeId) {
+        self.machine(id).inside.write_blocked.notified().await;
     }
 
     /// Gives the node a wrong identity in its configuration from its next start on, or the right
     /// one again if `what` is `None`.
-    pub(crate) fn set_wrong_identity(&self, id: NodeId, what: Option<Misnamed>) {
+    pub(crate) fn set_wrong_identity(&self, id: NodeId, what: Option<IdentityPart>) {
         self.machine(id).inside.state().misnamed = what;
     }
 
@@ -413,17 +417,17 @@ impl Cluster {
     }
 
     /// The node on the machine with this simulator id.
-    pub fn at(&self, place: madsim::task::NodeId) -> Option<NodeId> {
+    pub fn node_on(&self, host: madsim::task::NodeId) -> Option<NodeId> {
         let machines = lock(&self.machines);
         machines
             .values()
-            .find(|machine| machine.place.id() == place)
+            .find(|machine| machine.host.id() == host)
             .map(|machine| machine.id)
     }
 
     /// The simulator's id of a node's machine.
-    pub fn place(&self, id: NodeId) -> madsim::task::NodeId {
-        self.machine(id).place.id()
+    pub fn machine_id(&self, id: NodeId) -> madsim::task::NodeId {
+        self.machine(id).host.id()
     }
 
     fn machine(&self, id: NodeId) -> Arc<Machine> {
@@ -436,8 +440,8 @@ impl Cluster {
     }
 }
 
-/// A machine that is not a node.
-fn outsider(handle: &Handle, name: &str, number: u8) -> MachineHandle {
+/// Creates a machine that runs no node.
+fn create_client_machine(handle: &Handle, name: &str, number: u8) -> MachineHandle {
     handle
         .create_node()
         .name(name)

@@ -9,33 +9,33 @@ use clap::{CommandFactory, Parser, ValueEnum};
 use tracing::Level;
 
 use crate::runner::campaign::Campaign;
-use crate::runner::child::{self, How, What};
-use crate::runner::regressions::{self, Stored};
+use crate::runner::child::{self, RunOptions, RunSource};
+use crate::runner::regressions::{self, StoredRun};
 use crate::runner::{Failure, Totals, coverage, pairs, planted, shrink, swarm};
 use crate::{config, draw, faults, one_run};
 
 /// The minimum number of operations per simulated second in the safety phases of a swarm. With
-/// fewer, the runs test hardly anything.
-const OPERATIONS_MIN: f64 = 30.0;
-/// The maximum share of the judges' checks that may stay undecided in a swarm. A 200th of that is
-/// usual.
-const UNDECIDED_MAX: f64 = 0.001;
-/// The number of operations is checked only if a swarm has at least this many runs. In a single
-/// run, all clients may be waiting most of the time.
-const RUNS_MIN: u64 = 20;
+/// fewer operations, the runs test hardly anything.
+const OPERATION_RATE_MIN: f64 = 30.0;
+/// The maximum fraction of the judges' checks that may stay undecided in a swarm. A usual swarm
+/// reaches a 200th of this limit.
+const UNDECIDED_FRACTION_MAX: f64 = 0.001;
+/// The rate of operations is checked only if a swarm has at least this many runs. In a single run,
+/// all clients may be waiting most of the time.
+const RATE_CHECK_RUNS_MIN: u64 = 20;
 
 /// Executes the command in the arguments.
 pub fn main() -> ExitCode {
     let mut options = Options::parse();
     if let Some(name) = &options.scenario {
-        options.configuration = Some(regressions::named(name));
+        options.configuration = Some(regressions::path_of(name));
     }
     let is_one_run = options.seed.is_some() || options.scenario.is_some();
     let implied = if is_one_run { Action::Run } else { Action::Swarm };
     let outcome = match options.action.unwrap_or(implied) {
         Action::Swarm => run_swarm(&options),
         Action::Run => run(&options),
-        Action::Show => show(&options),
+        Action::Show => show_configuration(&options),
         Action::Shrink => run_shrink(&options),
         Action::Planted => run_planted(&options),
         Action::Pairs => run_pairs(&options),
@@ -142,19 +142,19 @@ struct Options {
 impl Options {
     /// The configuration that the options name. It is read in its own thread, so that a panic while
     /// reading becomes an error message.
-    fn stored(&self) -> Result<config::Configuration, Failure> {
+    fn load_configuration(&self) -> Result<config::Configuration, Failure> {
         std::thread::scope(|scope| {
-            let reading = scope.spawn(|| self.read());
+            let reading = scope.spawn(|| self.read_configuration());
             reading
                 .join()
                 .unwrap_or_else(|_| Err("the configuration cannot be read".to_owned()))
         })
     }
 
-    fn read(&self) -> Result<config::Configuration, Failure> {
+    fn read_configuration(&self) -> Result<config::Configuration, Failure> {
         let mut configuration = match (&self.configuration, self.seed) {
             (Some(path), seed) => {
-                let stored = Stored::read(path)?.configuration;
+                let stored = StoredRun::read(path)?.configuration;
                 let seed = seed.unwrap_or(stored.seed);
                 config::Configuration { seed, ..stored }
             }
@@ -171,14 +171,14 @@ impl Options {
 }
 
 fn run(options: &Options) -> Result<bool, Failure> {
-    create(options.reports.as_deref())?;
-    let configuration = options.stored()?;
+    create_report_dir(options.reports.as_deref())?;
+    let configuration = options.load_configuration()?;
     let what = match (&options.configuration, options.seed) {
-        (Some(path), None) => What::Stored(path),
-        (Some(path), Some(seed)) => What::Varied(path, seed),
-        (None, seed) => What::Seed(seed.unwrap_or(configuration.seed)),
+        (Some(path), None) => RunSource::Stored(path),
+        (Some(path), Some(seed)) => RunSource::Varied(path, seed),
+        (None, seed) => RunSource::Seed(seed.unwrap_or(configuration.seed)),
     };
-    let replay = what.replay(configuration.planted.as_deref());
+    let replay = what.replay_command(configuration.planted.as_deref());
     one_run::main(
         configuration,
         replay,
@@ -189,17 +189,17 @@ fn run(options: &Options) -> Result<bool, Failure> {
 }
 
 /// Creates the directory for reports before a run needs it.
-fn create(reports: Option<&Path>) -> Result<(), Failure> {
+fn create_report_dir(reports: Option<&Path>) -> Result<(), Failure> {
     reports.map_or(Ok(()), |directory| {
         std::fs::create_dir_all(directory)
             .map_err(|why| format!("cannot create {}: {why}", directory.display()))
     })
 }
 
-fn show(options: &Options) -> Result<bool, Failure> {
-    let stored = Stored {
+fn show_configuration(options: &Options) -> Result<bool, Failure> {
+    let stored = StoredRun {
         story: "Not described yet.".to_owned(),
-        configuration: options.stored()?,
+        configuration: options.load_configuration()?,
     };
     println!(
         "{}",
@@ -214,7 +214,7 @@ fn run_swarm(options: &Options) -> Result<bool, Failure> {
         (Some(_), None) => return Err("a ledger belongs to one commit; pass it with --commit".to_owned()),
         (None, _) => None,
     };
-    create(options.reports.as_deref())?;
+    create_report_dir(options.reports.as_deref())?;
     let defaults = swarm::Plan::default();
     let first = ledger.as_ref().map(|(_, ledger)| ledger.next_seed);
     let plan = swarm::Plan {
@@ -234,38 +234,38 @@ fn run_swarm(options: &Options) -> Result<bool, Failure> {
         reports: options.reports.clone(),
         ..defaults
     };
-    let swarm = swarm::run_and_keep(&plan, |so_far| match &ledger {
-        Some((path, ledger)) => ledger.with(so_far).save(path),
+    let swarm = swarm::run_and_save(&plan, |so_far| match &ledger {
+        Some((path, ledger)) => ledger.with_session(so_far).save(path),
         None => Ok(()),
     })?;
     println!("\nseeds {} to {}", plan.first, swarm.next - 1);
     print!("{}", swarm.totals);
     let mut all: Totals = swarm.totals.clone();
     if let Some((path, ledger)) = &ledger {
-        let ledger = ledger.with(&swarm);
+        let ledger = ledger.with_session(&swarm);
         ledger.save(path)?;
         all = ledger.totals();
         println!("\ntotals of the ledger, {} sessions:", ledger.sittings.len());
         print!("{all}");
     }
     println!();
-    for line in coverage::missing(&all, &faults::varieties())? {
+    for line in coverage::coverage_gaps(&all, &faults::varieties())? {
         println!("{line}");
     }
     for run in &swarm.failures {
-        swarm::announce(run);
+        swarm::print_failure(run);
     }
-    // A life has no safety phase.
-    let too_few = !options.lives && swarm.totals.operations_per_second() < OPERATIONS_MIN;
-    let busy = !(too_few && swarm.totals.runs >= RUNS_MIN);
+    // A long life has no safety phase, so its rate of operations is not checked.
+    let too_few = !options.lives && swarm.totals.operations_per_second() < OPERATION_RATE_MIN;
+    let busy = !(too_few && swarm.totals.runs >= RATE_CHECK_RUNS_MIN);
     if !busy {
-        println!("FAILED: clients began fewer than {OPERATIONS_MIN} operations per simulated second");
+        println!("FAILED: clients began fewer than {OPERATION_RATE_MIN} operations per simulated second");
     }
-    let decided = swarm.totals.undecided_share() <= UNDECIDED_MAX;
+    let decided = swarm.totals.undecided_share() <= UNDECIDED_FRACTION_MAX;
     if !decided {
         println!(
             "FAILED: the judges left more than {} % of their questions undecided",
-            UNDECIDED_MAX * 100.0
+            UNDECIDED_FRACTION_MAX * 100.0
         );
     }
     Ok(swarm.failures.is_empty() && busy && decided)
@@ -276,7 +276,7 @@ fn run_shrink(options: &Options) -> Result<bool, Failure> {
         .out
         .clone()
         .unwrap_or_else(|| Path::new("smallest.toml").to_path_buf());
-    shrink::shrink(options.stored()?, &out)?;
+    shrink::shrink(options.load_configuration()?, &out)?;
     println!("the smallest failing run is in {}", out.display());
     Ok(true)
 }
@@ -285,8 +285,10 @@ fn run_planted(options: &Options) -> Result<bool, Failure> {
     if cfg!(not(feature = "planted")) {
         return Err("this build contains no planted bugs: use `cargo xtask sim --planted`".to_owned());
     }
-    let names = options.pick.map_or_else(|| options.words.clone(), planted::pick);
-    let catches = planted::hunt(&names, options.first.unwrap_or(1))?;
+    let names = options
+        .pick
+        .map_or_else(|| options.words.clone(), planted::pick_bugs);
+    let catches = planted::detect_bugs(&names, options.first.unwrap_or(1))?;
     println!("\n{}", planted::table(&catches));
     Ok(catches.iter().all(|catch| catch.seeds.is_some()))
 }
@@ -301,16 +303,16 @@ fn run_pairs(options: &Options) -> Result<bool, Failure> {
 }
 
 fn run_regressions(options: &Options) -> Result<bool, Failure> {
-    create(options.reports.as_deref())?;
-    let how = How {
+    create_report_dir(options.reports.as_deref())?;
+    let how = RunOptions {
         reports: options.reports.as_deref(),
-        ..How::default()
+        ..RunOptions::default()
     };
     let passed = on_all_cores(&regressions::all()?, |path| {
-        let summary = child::run(&What::Stored(path), &how)?;
+        let summary = child::run(&RunSource::Stored(path), &how)?;
         println!("{}: {summary}", regressions::name_of(path).unwrap_or_default());
         if !summary.violations.is_empty() {
-            swarm::announce(&summary);
+            swarm::print_failure(&summary);
         }
         Ok(summary.violations.is_empty())
     })?;
@@ -349,7 +351,7 @@ fn show_ledger(options: &Options) -> Result<bool, Failure> {
     let totals = ledger.totals();
     println!("commit {}, {} sessions", ledger.commit, ledger.sittings.len());
     print!("{totals}");
-    for line in coverage::missing(&totals, &faults::varieties())? {
+    for line in coverage::coverage_gaps(&totals, &faults::varieties())? {
         println!("{line}");
     }
     Ok(true)

@@ -13,7 +13,7 @@ use std::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::fault::{DiskFailure, Fault, Misnamed, Part, Target};
+pub use self::fault::{DamagedPart, DiskFailure, Fault, IdentityPart, Target};
 pub use self::life::{Chapter, Life};
 
 /// A node's number, from 1.
@@ -24,9 +24,9 @@ pub type Node = u64;
 pub struct Configuration {
     /// The seed for the simulator (scheduling, latencies) and for the disks.
     pub seed: u64,
-    /// Its origin: `swarm`, or the name of a scenario.
+    /// The origin of the configuration: `swarm`, or the name of a scenario.
     pub scenario: String,
-    /// The number of founders, which are the nodes that create the cluster: 3 to 5.
+    /// The number of initial members, which bootstrap the cluster: 3 to 5.
     pub nodes: u64,
     /// How long faults and clients are active, in simulated milliseconds.
     pub safety_ms: u64,
@@ -41,27 +41,27 @@ pub struct Configuration {
     /// release created the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade_final_after_s: Option<u64>,
-    /// Whether that was the last release. Otherwise it was 0.1.0.
+    /// Whether the upgrade starts from the last release. Otherwise it starts from 0.1.0.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub upgrades_from_last: bool,
-    /// Whether the nodes have a root key, and so seal secrets.
+    /// Whether the nodes have a root key, and so encrypt secrets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub root_key: bool,
-    /// The zones and regions. `None`: the nodes know of none.
+    /// The zones and regions. `None`: no node has a zone or a region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regions: Option<Regions>,
     /// What clients do.
     pub workload: Workload,
-    /// A founder that loses its power while the cluster is being created, and is restarted a moment
-    /// later.
+    /// An initial member that loses its power during the bootstrap, and is restarted shortly
+    /// afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founding: Option<FoundingCrash>,
     /// The faults, ordered by time.
     pub faults: Vec<Scheduled>,
-    /// What stays wrong after the safety phase.
+    /// The fault that remains after the safety phase.
     pub ending: Ending,
-    /// A long life, which takes the place of the phases and their faults. Of the workload it uses
-    /// `clients`, `pause_ms`, `deadline_ms` and `sessions`, and of the rules the grace period.
+    /// A long life, which replaces the phases and their faults. It uses only the workload's
+    /// `clients`, `pause_ms`, `deadline_ms` and `sessions`, and the realm's grace period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub life: Option<Life>,
     /// A bug to plant in this run, if the program was built with planted bugs.
@@ -70,18 +70,19 @@ pub struct Configuration {
 }
 
 impl Configuration {
-    /// Whether the cluster begins without the features after release 0.1.0.
+    /// Whether the cluster starts at feature level 1, which is that of release 0.1.0.
     pub fn begins_at_level_1(&self) -> bool {
         self.upgrade_final_after_s.is_some() && !self.upgrades_from_last
     }
 
-    /// Whether the cluster has the features of this release, or gets them by itself.
+    /// Whether the cluster has the features of this release, or gets them by finalizing its upgrade
+    /// automatically.
     pub fn gets_all_features(&self) -> bool {
         self.upgrade_final_after_s != Some(0)
     }
 
     /// Whether the network may deliver a request twice.
-    pub fn has_twins(&self) -> bool {
+    pub fn has_duplicates(&self) -> bool {
         let is_twin = |scheduled: &Scheduled| matches!(scheduled.fault, Fault::Duplicates { .. });
         self.faults.iter().any(is_twin)
     }
@@ -94,9 +95,9 @@ pub struct Network {
     pub latency_min_us: u64,
     /// Maximum latency of a message, in microseconds.
     pub latency_max_us: u64,
-    /// The share of messages that are lost and retransmitted later.
+    /// The fraction of messages that are lost and retransmitted later.
     pub loss: f64,
-    /// The share of refused connections that get no reply until the caller gives up, as with a
+    /// The fraction of refused connections that get no reply until the caller gives up, as with a
     /// firewall that drops packets.
     pub silent: f64,
     /// The bandwidth of each link. `None`: no limit.
@@ -120,7 +121,7 @@ pub struct Disk {
     pub sync_min_us: u64,
     /// Each sync takes longer than the minimum by a random time up to this, in microseconds.
     pub sync_jitter_us: u64,
-    /// How likely it is that a row is not in memory. Reading it then takes as long as a sync.
+    /// How likely it is that a row is not in memory. Reading such a row takes as long as a sync.
     #[serde(default)]
     pub cold_percent: u8,
 }
@@ -155,7 +156,7 @@ pub struct Workload {
     pub hot_accounts: u32,
     /// The number of accounts that are rarely used.
     pub tail_accounts: u32,
-    /// The share of operations on hot accounts.
+    /// The fraction of operations on hot accounts.
     pub hot_share: f64,
     /// The number of identifiers that all clients compete for.
     pub identifiers: u32,
@@ -175,13 +176,14 @@ pub struct Workload {
     /// Whether callers need roles, and a caller's role changes during the run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub roles: bool,
-    /// Whether further clients use credentials, codes and restrictions.
+    /// Whether additional clients use credentials, codes and restrictions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub logins: bool,
-    /// Whether further clients use sessions that the store ends. Needs `logins`, or a long life.
+    /// Whether additional clients use session collections, whose sessions the server ends. Needs
+    /// `logins`, or a long life.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sessions: bool,
-    /// Whether further clients use items, and other realms.
+    /// Whether additional clients use items, and other realms.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub items: bool,
     /// Whether people are erased and withdraw their consent, and keys are rotated. Needs a root
@@ -236,20 +238,20 @@ pub enum Action {
     Import,
     /// Send the same request many times at once.
     RetryStorm,
-    /// Repeat a request long after it was answered.
+    /// Retry a request long after it was answered.
     LateDuplicate,
     /// Read all accounts as a stream.
     Export,
-    /// Restrict an account for a while, keep it for a case, or purge it at once.
+    /// Restrict an account temporarily, place a legal hold on it, or purge it immediately.
     Lifecycle,
 }
 
-/// A power cut at a named crash point, while the cluster is being created.
+/// A power cut at a named crash point, during the bootstrap.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundingCrash {
     /// The name of the crash point.
     pub point: String,
-    /// How many times founders pass it before the power cut.
+    /// How many times initial members pass the crash point before the power cut.
     pub passes: u64,
 }
 
@@ -261,15 +263,15 @@ pub struct Scheduled {
     /// How long the fault lasts, in milliseconds. Then it is undone, for example by restarting the
     /// node.
     pub for_ms: u64,
-    /// The fault.
+    /// The fault to inject.
     pub fault: Fault,
 }
 
-/// What stays wrong after the safety phase.
+/// The fault that remains after the safety phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Ending {
-    /// Nothing. All nodes must converge.
+    /// No fault remains. All nodes must converge.
     Healed,
     /// A minority of the voters stays down. The others must continue.
     MinorityDown,

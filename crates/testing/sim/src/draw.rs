@@ -18,37 +18,37 @@ pub fn draw(seed: u64) -> Configuration {
     }
 }
 
-/// A run that is no long life.
+/// Draws an ordinary run with phases, never a long life.
 pub fn draw_phases(seed: u64) -> Configuration {
     // The simulator and the disks also draw from the seed. A different number is used here, so that
     // their random choices do not repeat these.
     let mut choices = SplitMix64::new(seed ^ 0x686f_6c64_6661_7374);
     let nodes = [3, 3, 3, 4, 5, 5][choices.below(6) as usize];
     let safety_ms = 15_000 + choices.below(30_000);
-    let network = network(&mut choices);
+    let network = draw_network(&mut choices);
     let disk = Disk {
         sync_min_us: 50 + choices.below(3_000),
         sync_jitter_us: 1 + choices.below(8_000),
-        // Not drawn, so that the other choices of a seed stay what they are.
+        // Derived from the seed directly, so that it does not shift the other random choices.
         cold_percent: [50, 0, 20][(seed % 3) as usize],
     };
     let (mut workload, mut realm) = workload::draw(&mut choices);
     let (mut faults, ending) = faults::draw(&mut choices, nodes, safety_ms);
-    let founding = faults::draw_founding(&mut choices);
-    let upgrade_final_after_s = upgrade(&mut choices);
+    let founding = faults::draw_bootstrap_crash(&mut choices);
+    let upgrade_final_after_s = draw_upgrade_delay(&mut choices);
     let upgrades_from_last = upgrade_final_after_s.is_some() && choices.below(3) > 0;
     let has_features = upgrade_final_after_s.is_none() || upgrades_from_last;
     if !has_features {
-        // The cluster would refuse both until the upgrade is final.
+        // The cluster would refuse roles and search indexes until the upgrade is final.
         workload.roles = false;
         realm.search = false;
     }
     faults::draw_story(&mut choices, &mut faults, nodes, safety_ms);
-    // The cluster would refuse their calls until the upgrade is final.
+    // The cluster would refuse the calls for logins, sessions and items until the upgrade is final.
     workload.logins = has_features && choices.below(3) > 0;
     workload.sessions = workload.logins;
     if workload.logins {
-        realm.login_failures_max = workload::FAILURES_MAX;
+        realm.login_failures_max = workload::LOGIN_FAILURES_MAX;
     }
     workload.items = has_features && choices.below(2) == 0;
     let root_key = choices.below(4) > 0;
@@ -79,12 +79,12 @@ pub fn draw_phases(seed: u64) -> Configuration {
 /// See [`Configuration::upgrade_final_after_s`]. In a third of the runs, an earlier release created
 /// the cluster. In half of these, the upgrade becomes final during the run, unless nodes restart
 /// too often.
-fn upgrade(choices: &mut SplitMix64) -> Option<u64> {
+fn draw_upgrade_delay(choices: &mut SplitMix64) -> Option<u64> {
     let soon = 6 + choices.below(20);
     [None, None, None, None, Some(0), Some(soon)][choices.below(6) as usize]
 }
 
-fn network(choices: &mut SplitMix64) -> Network {
+fn draw_network(choices: &mut SplitMix64) -> Network {
     let latency_min_us = 50 + choices.below(2_000);
     Network {
         latency_min_us,

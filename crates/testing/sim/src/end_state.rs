@@ -13,7 +13,9 @@ use holdfast_types::{
     Account, AccountState, CanonicalIdentifier, Family, IdentifierKind, Realm, RealmNumber, ShardId,
 };
 
-use crate::history::{AccountView, Change, ChangeKind, ClaimView, EndState, SUPPORT, State, is_set_apart};
+use crate::history::{
+    AccountView, Change, ChangeKind, ClaimView, EndState, SUPPORT_CODE, State, has_own_judge,
+};
 
 /// The realm that all runs use.
 const REALM: RealmNumber = RealmNumber(1);
@@ -42,11 +44,11 @@ pub fn read(
         accounts: schema::account::accounts_after(view, &realm, None)
             .map(|account| Ok(account_view(account?.value)))
             .collect::<Result<_, EngineError>>()?,
-        claims: claims(view, &realm, identifiers)?,
+        claims: read_claims(view, &realm, identifiers)?,
         changes: schema::change::changes_from(view, SHARD, 0, 0)
             .filter(|row| {
                 !row.as_ref()
-                    .is_ok_and(|row| is_set_apart(row.event.value.account.as_str()))
+                    .is_ok_and(|row| has_own_judge(row.event.value.account.as_str()))
             })
             .map(|row| {
                 let row = row?;
@@ -63,17 +65,18 @@ pub fn read(
         changes_from,
         rows: Family::STATE
             .into_iter()
-            .map(|family| Ok((family.name().to_owned(), checksum(view, family)?)))
+            .map(|family| Ok((family.name().to_owned(), family_checksum(view, family)?)))
             .collect::<Result<_, EngineError>>()?,
     };
-    // Their rows are compared between the replicas, but have no counterpart in the operations.
-    end.accounts.retain(|row| !is_set_apart(&row.account));
-    end.claims.retain(|claim| !is_set_apart(&claim.owner));
+    // Accounts with their own judge are compared between the replicas, but do not occur in the
+    // history's operations.
+    end.accounts.retain(|row| !has_own_judge(&row.account));
+    end.claims.retain(|claim| !has_own_judge(&claim.owner));
     Ok(end)
 }
 
 /// How many rows a family has, and a checksum over all of them.
-fn checksum(view: &dyn View, family: Family) -> Result<(u64, u64), EngineError> {
+fn family_checksum(view: &dyn View, family: Family) -> Result<(u64, u64), EngineError> {
     // `DefaultHasher::new` uses fixed keys, so the result is the same in every process.
     let mut hasher = DefaultHasher::new();
     let mut count = 0;
@@ -84,7 +87,7 @@ fn checksum(view: &dyn View, family: Family) -> Result<(u64, u64), EngineError> 
     Ok((count, hasher.finish()))
 }
 
-fn claims(
+fn read_claims(
     view: &dyn View,
     realm: &Realm,
     identifiers: &BTreeSet<String>,
@@ -145,7 +148,7 @@ fn account_view(account: Account) -> AccountView {
         .collect();
     identifiers.sort();
     AccountView {
-        restricted: account.restrictions.iter().any(|one| one.code == SUPPORT),
+        restricted: account.restrictions.iter().any(|one| one.code == SUPPORT_CODE),
         held: !account.legal_holds.is_empty(),
         account: account.id.as_str().to_owned(),
         revision: account.revision,
@@ -160,7 +163,7 @@ fn account_view(account: Account) -> AccountView {
 fn change_kind(kind: StoredKind) -> ChangeKind {
     match kind {
         StoredKind::Created => ChangeKind::Created,
-        // Only accounts that are set apart have items.
+        // Only accounts with their own judge have items.
         StoredKind::Updated | StoredKind::ItemsChanged => ChangeKind::Updated,
         StoredKind::IdentifiersChanged => ChangeKind::IdentifiersChanged,
         StoredKind::DeletionRequested => ChangeKind::DeletionRequested,

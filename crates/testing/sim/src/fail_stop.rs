@@ -7,7 +7,7 @@
 //! ([`FaultyDisk::witness`]), listens to the network, and checks the crash points that nodes
 //! pass just before they acknowledge something.
 //!
-//! [`FaultyDisk::witness`]: holdfast_storage::faulty::FaultyDisk::witness
+//! [`FaultyDisk::witness`]: holdfast_storage_testing::faulty::FaultyDisk::witness
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use holdfast_storage::engine::{EngineError, Seq};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tonic::Code;
-use tonic::network::{Overheard, Said};
+use tonic::network::{MessageKind, SentMessage};
 
 use crate::cluster::Cluster;
 use crate::config::Node;
@@ -29,10 +29,10 @@ const SENDING_TIME_MAX: Duration = Duration::from_millis(1);
 /// A process must end within this time after the error of its disk. Pauses do not count.
 const RUN_TIME_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of violations that are kept.
-const KEPT_MAX: usize = 5;
+const VIOLATIONS_MAX: usize = 5;
 /// The services in which every answer is an acknowledgement, a vote or a result. A node with a
 /// failed disk must not give such answers. It may still tell operators and peers about itself.
-const BINDING: [&str; 6] = [
+const FORBIDDEN_SERVICES: [&str; 6] = [
     "/holdfast.v1.AccountService/",
     "/holdfast.v1.ItemService/",
     "/holdfast.v1.LifecycleService/",
@@ -41,26 +41,26 @@ const BINDING: [&str; 6] = [
     "/holdfast.internal.v1.PeerService/",
 ];
 /// Crash points that a node passes just before it announces a synced log entry, a vote or a result.
-const PROMISES: [&str; 3] = [
+const ACK_CRASH_POINTS: [&str; 3] = [
     "log.synced-not-acknowledged",
     "vote.synced-not-sent",
     "apply.written-not-answered",
 ];
 
-/// What is known about nodes whose disk has failed.
+/// The fail-stop judge, which tracks the nodes whose disk has failed.
 #[derive(Default)]
 pub struct FailStop(Mutex<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    failed: BTreeMap<Node, Failed>,
-    ended: BTreeMap<Node, Ended>,
+    failed: BTreeMap<Node, FailedProcess>,
+    ended: BTreeMap<Node, EndedProcess>,
     violations: Vec<Violation>,
     failures: BTreeMap<Node, u64>,
 }
 
 /// A process whose disk has failed.
-struct Failed {
+struct FailedProcess {
     incarnation: u64,
     what: String,
     /// How long the process has run since its disk failed, or since it was last resumed.
@@ -70,14 +70,14 @@ struct Failed {
 }
 
 /// A process that ended by itself.
-struct Ended {
+struct EndedProcess {
     incarnation: u64,
     written: Seq,
 }
 
 impl FailStop {
-    /// Notes that the disk has just reported a failure to its process.
-    pub fn disk_failed(&self, node: Node, incarnation: u64, error: &EngineError) {
+    /// Records that the disk has just reported a failure to its process.
+    pub fn record_disk_failure(&self, node: Node, incarnation: u64, error: &EngineError) {
         if matches!(error, EngineError::Stopped { .. }) {
             return;
         }
@@ -90,7 +90,7 @@ impl FailStop {
         trace::event("disk_failed", &format!("node={node} {error}"));
         inner.failed.insert(
             node,
-            Failed {
+            FailedProcess {
                 incarnation,
                 what: error.to_string(),
                 ran_for: Duration::ZERO,
@@ -100,14 +100,16 @@ impl FailStop {
         );
     }
 
-    /// Notes that the process has ended by itself. Its last write is `written`.
-    pub fn ended(&self, node: Node, incarnation: u64, written: Seq) {
-        self.lock().ended.insert(node, Ended { incarnation, written });
+    /// Records that the process has ended by itself. Its last write is `written`.
+    pub fn record_exit(&self, node: Node, incarnation: u64, written: Seq) {
+        self.lock()
+            .ended
+            .insert(node, EndedProcess { incarnation, written });
     }
 
-    /// Notes that a paused process continues. Its time limits start again, because it may still
+    /// Records that a paused process continues. Its time limits start again, because it may still
     /// send the messages that it was sending when it was paused.
-    pub fn resumed(&self, node: Node) {
+    pub fn record_resume(&self, node: Node) {
         if let Some(failed) = self.lock().failed.get_mut(&node) {
             failed.checked_at = Instant::now();
             failed.ran_for = Duration::ZERO;
@@ -115,50 +117,52 @@ impl FailStop {
     }
 
     /// Checks a message on the network.
-    pub fn heard(&self, cluster: &Cluster, overheard: &Overheard) {
-        // Refusals with these codes are answers, too: they say something about the stored state.
+    pub fn check_message(&self, cluster: &Cluster, overheard: &SentMessage) {
+        // Refusals with these codes count as answers, because they reveal the stored state.
         let binds = match overheard.said {
-            Said::Answers => true,
-            Said::Refuses(code) => matches!(code, Code::NotFound | Code::AlreadyExists | Code::Aborted),
-            Said::Asks | Said::AsksMore => false,
+            MessageKind::Answers => true,
+            MessageKind::Refuses(code) => {
+                matches!(code, Code::NotFound | Code::AlreadyExists | Code::Aborted)
+            }
+            MessageKind::Asks | MessageKind::AsksMore => false,
         };
         if !binds || self.lock().failed.is_empty() {
             return;
         }
         let path = overheard.path.path();
-        if !BINDING.iter().any(|binding| path.starts_with(binding)) {
+        if !FORBIDDEN_SERVICES.iter().any(|binding| path.starts_with(binding)) {
             return;
         }
-        if let Some(node) = cluster.at(overheard.from) {
+        if let Some(node) = cluster.node_on(overheard.from) {
             let incarnation = cluster.incarnation(node);
-            self.check_promise(node, incarnation, || format!("answered a call of {path}"));
+            self.check_ack(node, incarnation, || format!("answered a call of {path}"));
         }
     }
 
     /// Checks a crash point that a process passes.
-    pub fn passed(&self, cluster: &Cluster, node: Node, point: &str) {
-        if PROMISES.contains(&point) {
+    pub fn check_crash_point(&self, cluster: &Cluster, node: Node, point: &str) {
+        if ACK_CRASH_POINTS.contains(&point) {
             let incarnation = cluster.incarnation(node);
-            self.check_promise(node, incarnation, || format!("passed {point}"));
+            self.check_ack(node, incarnation, || format!("passed {point}"));
         }
     }
 
-    fn check_promise(&self, node: Node, incarnation: u64, did: impl FnOnce() -> String) {
+    fn check_ack(&self, node: Node, incarnation: u64, did: impl FnOnce() -> String) {
         let mut inner = self.lock();
         let Some(failed) = inner.failed.get_mut(&node) else {
             return;
         };
-        failed.run();
+        failed.update_run_time();
         if failed.incarnation != incarnation || failed.ran_for < SENDING_TIME_MAX || failed.reported {
             return;
         }
         failed.reported = true;
         let message = format!("node {node} {} after its disk had failed: {}", did(), failed.what);
-        inner.violation(message);
+        inner.report(message);
     }
 
     /// Checks that all processes whose disk failed end, and write nothing after that.
-    pub fn look(&self, cluster: &Cluster) {
+    pub fn check_processes(&self, cluster: &Cluster) {
         let mut inner = self.lock();
         let mut wrong = Vec::new();
         inner.failed.retain(|node, failed| {
@@ -170,7 +174,7 @@ impl FailStop {
             if cluster.is_paused(*node) {
                 return true;
             }
-            failed.run();
+            failed.update_run_time();
             if failed.ran_for > RUN_TIME_MAX && !failed.reported {
                 failed.reported = true;
                 wrong.push(format!(
@@ -195,7 +199,7 @@ impl FailStop {
             written <= ended.written
         });
         for message in wrong {
-            inner.violation(message);
+            inner.report(message);
         }
     }
 
@@ -205,7 +209,7 @@ impl FailStop {
     }
 
     /// How many processes of this node received an error from their disk.
-    pub fn failures(&self, node: Node) -> u64 {
+    pub fn failure_count(&self, node: Node) -> u64 {
         self.lock().failures.get(&node).copied().unwrap_or_default()
     }
 
@@ -214,16 +218,16 @@ impl FailStop {
     }
 }
 
-impl Failed {
-    fn run(&mut self) {
+impl FailedProcess {
+    fn update_run_time(&mut self) {
         self.ran_for += self.checked_at.elapsed();
         self.checked_at = Instant::now();
     }
 }
 
 impl Inner {
-    fn violation(&mut self, message: String) {
-        if self.violations.len() < KEPT_MAX {
+    fn report(&mut self, message: String) {
+        if self.violations.len() < VIOLATIONS_MAX {
             trace::event("violation", &message);
             self.violations.push(Violation::new("fail-stop", message));
         }

@@ -6,7 +6,8 @@
 //! all remaining faults.
 //!
 //! Each class of faults has its own file. A fault is a function that begins it, waits and undoes
-//! it. To add one, add a variant to [`Fault`], a line to `draw` and an arm to [`Run::inject`].
+//! it. To add one, add a variant to [`Fault`], a line to `draw` and an arm to
+//! [`FaultContext::inject`].
 
 mod clock;
 mod crash_points;
@@ -32,36 +33,36 @@ use crate::config::{Configuration, Ending, Fault, FoundingCrash, Scheduled, Targ
 use crate::judges::Violation;
 use crate::{trace, workload};
 
-pub(crate) use crash_points::{Armed, listen};
-pub use draw::{draw, draw_founding, draw_regions, draw_story, varieties};
+pub(crate) use crash_points::{ArmedFaults, install_crash_hook};
+pub use draw::{draw, draw_bootstrap_crash, draw_regions, draw_story, varieties};
 pub(crate) use network::{Links, Slowdowns};
 pub(crate) use operators::add_voter;
 
-/// How long the fault during the cluster's creation lasts. A founder that reaches the drawn crash
+/// How long the fault during the bootstrap lasts. An initial member that reaches the drawn crash
 /// point in this time loses its power, and gets it back when the fault ends.
-const FOUNDING: Duration = Duration::from_millis(1_500);
+const BOOTSTRAP_FAULT_DURATION: Duration = Duration::from_millis(1_500);
 
 /// What a running fault can access.
-struct Run {
+struct FaultContext {
     cluster: Arc<Cluster>,
     seed: u64,
-    happened: Mutex<Happened>,
+    happened: Mutex<FaultResults>,
 }
 
-/// What the faults of a run have done and found.
+/// The faults that happened in a run, and the violations that they detected.
 #[derive(Debug, Default, Clone)]
-pub struct Happened {
+pub struct FaultResults {
     /// The number of faults of each kind.
     pub counts: BTreeMap<String, u64>,
-    /// The checks of stories that failed.
+    /// The violations that multi-step faults (stories) have detected.
     pub violations: Vec<Violation>,
 }
 
-/// Cuts the power of a founder while the cluster is being created, if the run includes that.
-/// Returns the fault that happened.
-pub async fn found(cluster: Arc<Cluster>, configuration: &Configuration) -> Option<String> {
+/// Cuts the power of an initial member during the bootstrap, if the configuration says so. Returns
+/// the fault that happened.
+pub async fn crash_during_bootstrap(cluster: Arc<Cluster>, configuration: &Configuration) -> Option<String> {
     let FoundingCrash { point, passes } = configuration.founding.as_ref()?;
-    let run = Run {
+    let run = FaultContext {
         cluster,
         seed: configuration.seed,
         happened: Mutex::default(),
@@ -70,13 +71,13 @@ pub async fn found(cluster: Arc<Cluster>, configuration: &Configuration) -> Opti
         "fault",
         &format!("kind=founding-crash point={point} passes={passes}"),
     );
-    let happened = crash_points::cut_power_at(&run, point, *passes, FOUNDING).await;
+    let happened = crash_points::cut_power_at(&run, point, *passes, BOOTSTRAP_FAULT_DURATION).await;
     happened.then(|| format!("founding-crash {point}"))
 }
 
 /// Executes the timeline of a run, and returns when the last fault has been undone.
-pub async fn run(cluster: Arc<Cluster>, configuration: &Configuration) -> Happened {
-    let run = Arc::new(Run {
+pub async fn run(cluster: Arc<Cluster>, configuration: &Configuration) -> FaultResults {
+    let run = Arc::new(FaultContext {
         cluster,
         seed: configuration.seed,
         happened: Mutex::default(),
@@ -90,7 +91,7 @@ pub async fn run(cluster: Arc<Cluster>, configuration: &Configuration) -> Happen
             let run = Arc::clone(&run);
             madsim::task::spawn(async move {
                 sleep(Duration::from_millis(scheduled.at_ms)).await;
-                run.carry_out(number as u64, &scheduled).await;
+                run.run_scheduled(number as u64, &scheduled).await;
             })
         })
         .collect();
@@ -98,21 +99,21 @@ pub async fn run(cluster: Arc<Cluster>, configuration: &Configuration) -> Happen
         // If a fault panicked, the process has already ended.
         let _ = task.await;
     }
-    run.happened().clone()
+    run.results().clone()
 }
 
-/// Undoes everything that is still wrong, and replaces nodes that cannot be repaired. Then it
-/// begins the run's permanent ending. After that, all members must converge, except those that
-/// [`Left`] allows to stay behind.
-pub async fn heal(cluster: &Arc<Cluster>, configuration: &Configuration) -> Left {
+/// Undoes all remaining faults, and replaces nodes that cannot be repaired. Then it begins the
+/// run's permanent ending. After that, all members must converge, except those that
+/// [`AllowedLaggards`] allows to stay behind.
+pub async fn heal(cluster: &Arc<Cluster>, configuration: &Configuration) -> AllowedLaggards {
     trace::event("heal", &format!("ending={:?}", configuration.ending));
     crash_points::disarm(cluster);
-    cluster.links().mend_all();
-    cluster.slowdowns().end_all();
+    cluster.links().uncut_all();
+    cluster.slowdowns().reset();
     for id in cluster.ids() {
         disk::heal(cluster, id);
         clock::heal(cluster, id);
-        cluster.free(id);
+        cluster.clear_process_faults(id);
     }
     operators::heal(cluster).await;
     if configuration.realm.search
@@ -138,7 +139,9 @@ pub async fn heal(cluster: &Arc<Cluster>, configuration: &Configuration) -> Left
         }
         Ending::OneWayLink => match voters[..] {
             [.., one, other] => {
-                cluster.links().cut(cluster.place(one), cluster.place(other));
+                cluster
+                    .links()
+                    .cut(cluster.machine_id(one), cluster.machine_id(other));
                 // If one of the two is the leader, the other may be unable to follow it. No other
                 // node has a reason to take over, so either of the two may stay behind.
                 vec![BTreeSet::from([one]), BTreeSet::from([other])]
@@ -146,12 +149,12 @@ pub async fn heal(cluster: &Arc<Cluster>, configuration: &Configuration) -> Left
             _ => Vec::new(),
         },
     };
-    Left { behind }
+    AllowedLaggards { behind }
 }
 
-/// What is still wrong after [`heal`].
+/// The members that may still lag after [`heal`], because of the run's ending.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Left {
+pub struct AllowedLaggards {
     /// Sets of members. The members in one of these sets may stay behind until everything is
     /// repaired, and all others must converge. If there are no sets, all members must converge.
     pub behind: Vec<BTreeSet<NodeId>>,
@@ -159,34 +162,34 @@ pub struct Left {
 
 /// Undoes the run's ending too, so that all members can answer the final reads.
 pub fn heal_fully(cluster: &Arc<Cluster>) {
-    cluster.links().mend_all();
+    cluster.links().uncut_all();
     for id in cluster.ids() {
-        cluster.free(id);
+        cluster.clear_process_faults(id);
     }
 }
 
-impl Run {
-    fn happened(&self) -> MutexGuard<'_, Happened> {
+impl FaultContext {
+    fn results(&self) -> MutexGuard<'_, FaultResults> {
         self.happened.lock()
     }
 
-    fn violation(&self, judge: &str, message: String) {
+    fn report(&self, judge: &str, message: String) {
         trace::event("violation", &message);
-        self.happened().violations.push(Violation::new(judge, message));
+        self.results().violations.push(Violation::new(judge, message));
     }
 
-    async fn carry_out(&self, number: u64, scheduled: &Scheduled) {
-        let lasting = Duration::from_millis(scheduled.for_ms);
+    async fn run_scheduled(&self, number: u64, scheduled: &Scheduled) {
+        let duration = Duration::from_millis(scheduled.for_ms);
         let kind = scheduled.fault.kind();
         trace::event(
             "fault",
             &format!("number={number} kind={kind} for_ms={}", scheduled.for_ms),
         );
         let mut choices = SplitMix64::new(self.seed ^ (number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        let happened = self.inject(&scheduled.fault, lasting, &mut choices).await;
+        let happened = self.inject(&scheduled.fault, duration, &mut choices).await;
         if happened {
             *self
-                .happened()
+                .results()
                 .counts
                 .entry(scheduled.fault.variety())
                 .or_default() += 1;
@@ -199,19 +202,21 @@ impl Run {
 
     /// Begins a fault, waits and undoes it. Returns whether it happened.
     #[allow(clippy::too_many_lines, reason = "one arm for each fault")]
-    async fn inject(&self, fault: &Fault, lasting: Duration, choices: &mut SplitMix64) -> bool {
+    async fn inject(&self, fault: &Fault, duration: Duration, choices: &mut SplitMix64) -> bool {
         match fault {
-            Fault::Partition { side, one_way } => network::partition(self, side, *one_way, lasting).await,
+            Fault::Partition { side, one_way } => network::partition(self, side, *one_way, duration).await,
             Fault::Isolate { target, heard, hears } => {
-                network::isolate(self, *target, *heard, *hears, lasting).await
+                network::isolate(self, *target, *heard, *hears, duration).await
             }
-            Fault::Bridge { over, side } => network::bridge(self, *over, side, lasting).await,
-            Fault::RandomClogs { every_ms } => network::random_clogs(self, *every_ms, lasting, choices).await,
-            Fault::Slow { factor } => network::slow(self, *factor, lasting).await,
-            Fault::Lossy { loss } => network::lossy(*loss, lasting).await,
-            Fault::Duplicates { share } => network::duplicates(*share, lasting).await,
-            Fault::LoseAnswers { target } => network::lose_answers(self, *target, lasting).await,
-            Fault::LoseRequests { target } => network::lose_requests(self, *target, lasting).await,
+            Fault::Bridge { over, side } => network::bridge(self, *over, side, duration).await,
+            Fault::RandomClogs { every_ms } => {
+                network::random_clogs(self, *every_ms, duration, choices).await
+            }
+            Fault::Slow { factor } => network::slow_links(self, *factor, duration).await,
+            Fault::Lossy { loss } => network::lossy_links(*loss, duration).await,
+            Fault::Duplicates { share } => network::duplicate_requests(*share, duration).await,
+            Fault::LoseAnswers { target } => network::lose_answers(self, *target, duration).await,
+            Fault::LoseRequests { target } => network::lose_requests(self, *target, duration).await,
             Fault::PoorLink {
                 from,
                 to,
@@ -219,73 +224,73 @@ impl Run {
                 loss,
             } => {
                 let latency = Duration::from_millis(*latency_ms);
-                network::poor_link(self, *from, *to, latency, *loss, lasting).await
+                network::poor_link(self, *from, *to, latency, *loss, duration).await
             }
-            Fault::ResetAt { point, passes } => crash_points::reset_at(self, point, *passes, lasting).await,
+            Fault::ResetAt { point, passes } => crash_points::reset_at(self, point, *passes, duration).await,
             Fault::ResetStreams { target, every_ms } => {
-                network::reset_streams(self, *target, *every_ms, lasting).await
+                network::reset_streams(self, *target, *every_ms, duration).await
             }
-            Fault::Kill { target } => process::kill(self, *target, lasting).await,
-            Fault::CutPower { target } => process::cut_power(self, *target, lasting).await,
+            Fault::Kill { target } => process::kill(self, *target, duration).await,
+            Fault::CutPower { target } => process::cut_power(self, *target, duration).await,
             Fault::CutPowerAt { point, passes } => {
-                crash_points::cut_power_at(self, point, *passes, lasting).await
+                crash_points::cut_power_at(self, point, *passes, duration).await
             }
-            Fault::Stop { target } => process::stop(self, *target, lasting).await,
+            Fault::Stop { target } => process::stop(self, *target, duration).await,
             Fault::RestartStorm { target, every_ms } => {
-                process::restart_storm(self, *target, *every_ms, lasting).await
+                process::restart_storm(self, *target, *every_ms, duration).await
             }
-            Fault::Pause { target } => process::pause(self, *target, lasting).await,
-            Fault::Blackout => process::blackout(self, lasting).await,
-            Fault::LongAbsence { target } => process::long_absence(self, *target, lasting).await,
+            Fault::Pause { target } => process::pause(self, *target, duration).await,
+            Fault::Blackout => process::blackout(self, duration).await,
+            Fault::LongAbsence { target } => process::long_absence(self, *target, duration).await,
             Fault::SlowSyncs { target, delay_ms } => {
-                disk::slow_syncs(self, *target, *delay_ms, lasting).await
+                disk::slow_syncs(self, *target, *delay_ms, duration).await
             }
-            Fault::StalledSyncs { target } => disk::stalled_syncs(self, *target, lasting).await,
-            Fault::StoppedWrites { target } => disk::stopped_writes(self, *target, lasting).await,
-            Fault::FailedSync { target } => disk::failed_sync(self, *target, lasting).await,
-            Fault::ReadErrors { target } => disk::read_errors(self, *target, lasting).await,
-            Fault::BitFlip { target, part } => disk::bit_flip(self, *target, *part, lasting).await,
-            Fault::BitRot { target } => disk::bit_rot(self, *target, lasting).await,
-            Fault::Full { target } => disk::full(self, *target, lasting, choices).await,
+            Fault::StalledSyncs { target } => disk::stalled_syncs(self, *target, duration).await,
+            Fault::StoppedWrites { target } => disk::stopped_writes(self, *target, duration).await,
+            Fault::FailedSync { target } => disk::failed_sync(self, *target, duration).await,
+            Fault::ReadErrors { target } => disk::read_errors(self, *target, duration).await,
+            Fault::BitFlip { target, part } => disk::bit_flip(self, *target, *part, duration).await,
+            Fault::BitRot { target } => disk::bit_rot(self, *target, duration).await,
+            Fault::Full { target } => disk::fill_disk(self, *target, duration, choices).await,
             Fault::DiskFailsAt { point, passes, how } => {
-                crash_points::disk_fails_at(self, point, *passes, *how, lasting).await
+                crash_points::disk_fails_at(self, point, *passes, *how, duration).await
             }
-            Fault::Wipe { target, told } => disk::wipe(self, *target, *told, lasting).await,
+            Fault::Wipe { target, told } => disk::wipe(self, *target, *told, duration).await,
             Fault::ClockOffset { target, offset_ms } => {
-                clock::offset(self, *target, *offset_ms, lasting).await
+                clock::offset_clock(self, *target, *offset_ms, duration).await
             }
-            Fault::ClockDrift { target, ppm } => clock::drift(self, *target, *ppm, lasting).await,
-            Fault::AddNode => operators::add_node(self, lasting).await,
-            Fault::RemoveNode { target } => operators::remove_node(self, *target, lasting).await,
-            Fault::ReplaceNode { target } => operators::replace_node(self, *target, lasting).await,
-            Fault::Move { target } => operators::move_node(self, *target, lasting).await,
-            Fault::SpareTakesOver { target } => operators::spare_takes_over(self, *target, lasting).await,
-            Fault::TransferLeadership => operators::transfer_leadership(self, lasting).await,
-            Fault::Drain { target } => operators::drain(self, *target, lasting).await,
-            Fault::TriggerSnapshot { target } => operators::trigger_snapshot(self, *target, lasting).await,
-            Fault::Reindex => operators::reindex(self, lasting).await,
-            Fault::Reconfigure { target } => operators::reconfigure(self, *target, lasting).await,
-            Fault::Misname { target, what } => mistakes::wrong_identity(self, *target, *what, lasting).await,
-            Fault::Stranger => mistakes::stranger(self, lasting).await,
+            Fault::ClockDrift { target, ppm } => clock::drift_clock(self, *target, *ppm, duration).await,
+            Fault::AddNode => operators::add_node(self, duration).await,
+            Fault::RemoveNode { target } => operators::remove_node(self, *target, duration).await,
+            Fault::ReplaceNode { target } => operators::replace_node(self, *target, duration).await,
+            Fault::Move { target } => operators::move_node(self, *target, duration).await,
+            Fault::SpareTakesOver { target } => operators::spare_takes_over(self, *target, duration).await,
+            Fault::TransferLeadership => operators::transfer_leadership(self, duration).await,
+            Fault::Drain { target } => operators::drain(self, *target, duration).await,
+            Fault::TriggerSnapshot { target } => operators::trigger_snapshot(self, *target, duration).await,
+            Fault::Reindex => operators::reindex(self, duration).await,
+            Fault::Reconfigure { target } => operators::reconfigure(self, *target, duration).await,
+            Fault::Misname { target, what } => mistakes::wrong_identity(self, *target, *what, duration).await,
+            Fault::Stranger => mistakes::start_foreign_node(self, duration).await,
             Fault::WrongState { target, restart } => {
-                stories::wrong_state(self, *target, *restart, lasting).await
+                stories::corrupt_state(self, *target, *restart, duration).await
             }
-            Fault::SnapshotPause => stories::snapshot_pause(self, lasting).await,
+            Fault::SnapshotPause => stories::snapshot_pause(self, duration).await,
             Fault::AddReplica { region } => regions::add_replica(self, *region),
             Fault::PromoteReplica => operators::promote_replica(self).await,
-            Fault::LoseZone { target } => regions::lose_zone(self, *target, lasting).await,
-            Fault::LoseRegion { region } => regions::lose_region(self, *region, lasting).await,
-            Fault::IsolateRegion { region } => regions::isolate_region(self, *region, lasting).await,
-            Fault::Failover => regions::failover(self, lasting).await,
+            Fault::LoseZone { target } => regions::lose_zone(self, *target, duration).await,
+            Fault::LoseRegion { region } => regions::lose_region(self, *region, duration).await,
+            Fault::IsolateRegion { region } => regions::isolate_region(self, *region, duration).await,
+            Fault::Failover => regions::failover(self, duration).await,
             Fault::EmptyDisk { target, told, times } => {
                 regions::empty_disk(self, *target, *told, *times).await
             }
-            Fault::EmptyMajority { told } => regions::empty_majority(self, *told, lasting).await,
+            Fault::EmptyMajority { told } => regions::empty_majority(self, *told, duration).await,
         }
     }
 
     /// The node that a fault affects now, or `None` if it does not exist or has left permanently.
-    fn find(&self, target: Target) -> Option<NodeId> {
+    fn resolve_target(&self, target: Target) -> Option<NodeId> {
         let leader = self.cluster.leader();
         let found = match target {
             Target::Node(id) => self.cluster.ids().contains(&id).then_some(id),
@@ -296,7 +301,7 @@ impl Run {
                 self.cluster.voters().into_iter().find(running)
             }
         };
-        let found = found.filter(|id| !self.cluster.is_gone(*id));
+        let found = found.filter(|id| !self.cluster.is_retired(*id));
         trace::event("target", &format!("wanted={target:?} found={found:?}"));
         found
     }

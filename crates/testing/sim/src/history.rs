@@ -6,7 +6,7 @@
 //! How calls are recorded:
 //!
 //! - One call of the client is one operation, however often the client retried internally. If the
-//!   workload itself repeats a request (a retry storm, a late duplicate), that is another operation
+//!   workload itself retries a request (a retry storm, a late duplicate), that is another operation
 //!   with the same `request_id` and the same input. The judges match them.
 //! - The move of an identifier changes two accounts, and so does a merge. It is recorded as one
 //!   operation for each of them, with the same `request_id`.
@@ -34,13 +34,15 @@ pub use self::end_state::{Change, ChangeKind, ClaimView, EndState, Rules};
 pub use self::feed::{FeedChange, FeedMessage, FeedStart};
 pub use self::input::{Consistency, ImportMode, Input};
 pub use self::items::{
-    CREDIT_MIN, Collection, Expected, ITEM_ACCOUNTS, ItemAnswer, ItemCall, ItemEvent, ItemView, NO_ACCOUNT,
-    Place, Side, Writes,
+    CREDIT_MIN, Collection, ITEM_ACCOUNT_PREFIX, ItemAnswer, ItemCall, ItemEvent, ItemView, NO_ACCOUNT,
+    Place, Precondition, Side, Writes,
 };
-pub use self::lifecycle::{LifecycleChange, SUPPORT};
-pub use self::logins::{LOGIN_ACCOUNTS, LoginEvent, LoginFact, RestrictionEnds};
-pub use self::outcome::{AccountView, ImportAction, Outcome, Output, RESTRICTING, Reason, State, restricts};
-pub use self::sessions::{DeviceFact, Ends, SessionEvent, SessionFact, Ticket};
+pub use self::lifecycle::{LifecycleChange, SUPPORT_CODE};
+pub use self::logins::{LOGIN_ACCOUNT_PREFIX, LoginEvent, LoginFact, RestrictionEnds};
+pub use self::outcome::{
+    AccountView, ImportAction, Outcome, Output, RESTRICTING_SUFFIX, Reason, State, restricts,
+};
+pub use self::sessions::{DeviceFact, EndScope, SessionEvent, SessionFact, Ticket};
 
 /// All operations of a run, in any order, and the changes that consumers received.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,18 +53,18 @@ pub struct History {
     pub feed: Vec<FeedMessage>,
     /// What was acknowledged about credentials, codes and restrictions, in the order of arrival.
     pub logins: Vec<LoginEvent>,
-    /// The calls about items, in the order of their ends.
+    /// The calls about items, in the order in which they ended.
     pub items: Vec<ItemEvent>,
-    /// What is known about sessions and their stamps, in the order of arrival.
+    /// The events about sessions and their stamps, in the order of arrival.
     pub sessions: Vec<SessionEvent>,
 }
 
-/// The ids of the accounts whose erasure is judged begin with this.
-pub const PEOPLE_ACCOUNTS: &str = "person.";
+/// The id prefix of the accounts whose erasure is judged.
+pub const PERSON_ID_PREFIX: &str = "person.";
 
-/// Whether only the judge of logins, that of items, or that of erasures knows this account.
-pub fn is_set_apart(account: &str) -> bool {
-    [LOGIN_ACCOUNTS, ITEM_ACCOUNTS, PEOPLE_ACCOUNTS, "-"]
+/// Whether an account is checked only by the judge of logins, of items or of erasures.
+pub fn has_own_judge(account: &str) -> bool {
+    [LOGIN_ACCOUNT_PREFIX, ITEM_ACCOUNT_PREFIX, PERSON_ID_PREFIX, "-"]
         .iter()
         .any(|start| account.starts_with(start))
 }
@@ -81,10 +83,10 @@ impl History {
     /// The same history for a network that may deliver a request twice. If the server refused one
     /// copy, the other one may still have been executed. So the outcome is unknown, unless the
     /// refusal was recorded under the request id.
-    pub fn with_twins(mut self) -> Self {
+    pub fn allow_duplicates(mut self) -> Self {
         for operation in &mut self.operations {
             if let Outcome::DefinitelyNot(reason) = &operation.outcome
-                && operation.input.changes().is_some()
+                && operation.input.changed_account().is_some()
                 && !reason.is_recorded()
                 && !matches!(reason, Reason::EtagMismatch { .. })
             {
@@ -95,7 +97,7 @@ impl History {
     }
 
     /// The number of operations by outcome: `ok`, `not`, `unknown`.
-    pub fn outcomes(&self) -> BTreeMap<String, u64> {
+    pub fn outcome_counts(&self) -> BTreeMap<String, u64> {
         let mut outcomes = BTreeMap::new();
         for operation in &self.operations {
             let outcome = match operation.outcome {
@@ -124,20 +126,20 @@ impl History {
 /// One call and its outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// Unique within the run; from 1.
+    /// The operation's id. It is unique within the run, and starts at 1.
     pub id: u64,
     /// The client that called. Its calls may overlap. The number helps people who read a history;
     /// no judge uses it.
     pub client: u32,
-    /// When it called, in simulated nanoseconds since the run began.
+    /// When the call began, in simulated nanoseconds since the run began.
     pub invoked: u64,
     /// When the answer came. `None` if the run ended before that.
     pub returned: Option<u64>,
     /// The request id of a mutation. `None` for reads and for items of imports.
     pub request_id: Option<String>,
-    /// The request.
+    /// The request that the client sent.
     pub input: Input,
-    /// The outcome.
+    /// The outcome of the call.
     pub outcome: Outcome,
 }
 
@@ -164,7 +166,7 @@ mod tests {
                 operations: vec![operation],
                 ..History::default()
             };
-            history.with_twins().operations.remove(0).outcome
+            history.allow_duplicates().operations.remove(0).outcome
         };
         assert_eq!(outcome(Reason::Other("NO_LEADER".into())), Outcome::Unknown);
         assert_eq!(outcome(Reason::RequestIdExpired), Outcome::Unknown);

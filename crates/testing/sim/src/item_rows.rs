@@ -1,5 +1,5 @@
-//! Compares the counts of a replica with its rows, at the end of a run, and looks for rows that a
-//! purge has left behind.
+//! Compares the usage counters of a replica with its rows, at the end of a run, and searches for
+//! rows that a purge has left behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::Unbounded;
@@ -16,8 +16,8 @@ use holdfast_types::{
     Tally, Usage,
 };
 
-use crate::history::ITEM_ACCOUNTS;
-use crate::privacy::keys::ring_of;
+use crate::history::ITEM_ACCOUNT_PREFIX;
+use crate::privacy::keys::read_keyring;
 
 /// What is wrong with the items and the realms in this view. The cluster must have been at rest for
 /// so long that its purges are complete.
@@ -26,7 +26,7 @@ use crate::privacy::keys::ring_of;
 /// If something stored cannot be read.
 pub(crate) fn check(view: &Arc<dyn View>, log_clock: Millis) -> Result<Vec<String>, EngineError> {
     let (mut problems, mut realms) = (Vec::new(), BTreeSet::new());
-    let ring = ring_of(&**view)?;
+    let ring = read_keyring(&**view)?;
     for realm in schema::realm::all(&**view) {
         let rows = RowView::new(Arc::clone(view), Arc::new(realm?)).opening(&ring);
         let (realm, id) = (rows.realm(), &rows.realm().id);
@@ -73,7 +73,7 @@ pub(crate) fn check(view: &Arc<dyn View>, log_clock: Millis) -> Result<Vec<Strin
             ));
         }
     }
-    problems.extend(without_realm(&**view, &realms)?);
+    problems.extend(check_orphan_rows(&**view, &realms)?);
     Ok(problems)
 }
 
@@ -110,7 +110,7 @@ fn check_inventory(
     } else if inventory.collections.iter().any(is_stamped_wrongly) {
         "has sessions without a stamp, or other items with one"
     } else if inventory.moving.is_some() || scanned.values().any(|[_, deleted, _]| *deleted > 0) {
-        "has items that no pass has moved or removed"
+        "has items that no cleanup has moved or removed"
     } else {
         return Ok(None);
     };
@@ -120,7 +120,8 @@ fn check_inventory(
     )))
 }
 
-/// A later scan of the index finds each item of the realm that expires, and nothing else.
+/// Checks that the expiry index has an entry for each of the realm's own items that expires, and no
+/// others.
 fn check_expiries(ring: &Keyring, rows: &RowView) -> Result<Option<String>, EngineError> {
     let (view, realm, owner) = (rows.stored(), rows.realm(), AccountId::realm());
     let index = item::inventory(view, realm, &owner)?.unwrap_or_default().expiries;
@@ -146,7 +147,8 @@ fn check_expiries(ring: &Keyring, rows: &RowView) -> Result<Option<String>, Engi
     }))
 }
 
-/// The deadlines are those that the sessions name. An inventory lists only sessions that it has.
+/// Checks that the stored deadlines are exactly those of the sessions, and that inventories list
+/// only existing sessions for eviction.
 fn check_sessions(ring: &Keyring, rows: &RowView) -> Result<Vec<String>, EngineError> {
     let (view, realm) = (rows.stored(), rows.realm());
     let all = schema::session::due_until(view, Millis(u64::MAX), None, usize::MAX)?.into_iter();
@@ -181,7 +183,8 @@ fn check_sessions(ring: &Keyring, rows: &RowView) -> Result<Vec<String>, EngineE
     Ok(problems)
 }
 
-/// Each item with a unique key has the claim on it, and each such claim has the row of an item.
+/// Checks that each item with a unique key has a claim on that key, and that each such claim has an
+/// item.
 fn check_claims(ring: &Keyring, rows: &RowView, log_clock: Millis) -> Result<Vec<String>, EngineError> {
     let (view, realm) = (rows.stored(), rows.realm());
     let (mut problems, mut explained) = (Vec::new(), BTreeSet::new());
@@ -203,7 +206,8 @@ fn check_claims(ring: &Keyring, rows: &RowView, log_clock: Millis) -> Result<Vec
             ));
         }
     }
-    // These accounts have neither passkeys nor external identifiers, whose claims look the same.
+    // The accounts of the item workload have neither passkeys nor external identifiers, whose
+    // claims look the same.
     let prefix = [
         &realm.number.0.to_be_bytes()[..],
         &[LoginNamespace::External as u8],
@@ -216,7 +220,7 @@ fn check_claims(ring: &Keyring, rows: &RowView, log_clock: Millis) -> Result<Vec
         })?;
         let owner = schema::claim::decode(stored.body)?.owner;
         if key[4..].starts_with(&prefix)
-            && owner.as_str().starts_with(ITEM_ACCOUNTS)
+            && owner.as_str().starts_with(ITEM_ACCOUNT_PREFIX)
             && !explained.contains(&key)
         {
             problems.push(format!(
@@ -228,16 +232,16 @@ fn check_claims(ring: &Keyring, rows: &RowView, log_clock: Millis) -> Result<Vec
     Ok(problems)
 }
 
-/// The kinds of which a realm that no longer exists has rows.
-fn without_realm(view: &dyn View, realms: &BTreeSet<[u8; 4]>) -> Result<BTreeSet<String>, EngineError> {
-    /// These outlast a purge, until their own time is over.
-    const EXPIRING: [RowKind; 3] = [RowKind::Request, RowKind::Due, RowKind::Change];
+/// Reports each row kind that still has rows of a realm that no longer exists.
+fn check_orphan_rows(view: &dyn View, realms: &BTreeSet<[u8; 4]>) -> Result<BTreeSet<String>, EngineError> {
+    /// Rows of these kinds survive the purge of their realm, until they expire.
+    const EXPIRING_KINDS: [RowKind; 3] = [RowKind::Request, RowKind::Due, RowKind::Change];
     let mut problems = BTreeSet::new();
     for kind in RowKind::ALL {
-        if !matches!(kind.owner(), Owner::Account | Owner::Realm) || EXPIRING.contains(kind) {
+        if !matches!(kind.owner(), Owner::Account | Owner::Realm) || EXPIRING_KINDS.contains(kind) {
             continue;
         }
-        // The realm follows a prefix, or the placement and the slot.
+        // In a key, the realm's number follows a prefix, or the placement and the slot.
         let at = if matches!(
             kind.family(),
             Family::Meta | Family::Search | Family::Audit | Family::Due

@@ -46,11 +46,11 @@ mod item_rows;
 #[cfg(madsim)]
 mod life;
 #[cfg(madsim)]
+mod message_log;
+#[cfg(madsim)]
 pub mod monitor;
 #[cfg(madsim)]
 pub mod one_run;
-#[cfg(madsim)]
-mod overheard;
 #[cfg(madsim)]
 mod privacy;
 #[cfg(madsim)]

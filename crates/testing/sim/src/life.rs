@@ -2,7 +2,7 @@
 //! grows and loses disks.
 //!
 //! A life is a list of [`Chapter`]s. People work during each. Between two chapters all requests
-//! have their answers, so the model is exact there, and restores go back to these moments.
+//! have their answers, so the model is exact there, and restores go back to these points in time.
 //!
 //! | judge | where |
 //! |---|---|
@@ -29,8 +29,8 @@ mod draw;
 mod fence;
 mod mirror;
 mod people;
+mod read_back;
 mod readiness;
-mod reading;
 mod receipts;
 mod repair;
 mod sessions;
@@ -53,25 +53,25 @@ use crate::config::{Chapter, Configuration, Fault, Life, Scheduled, Target};
 use crate::judges::Violation;
 use crate::judges::person::Person;
 use crate::monitor::Monitor;
-use crate::one_run::{PATIENCE, converge};
+use crate::one_run::{RECOVERY_TIMEOUT, converge};
 use crate::workload::Recorder;
 use crate::workload::dice::Dice;
-use crate::workload::sessions::Known;
+use crate::workload::sessions::KnownSessions;
 use crate::{faults, trace};
 
-/// Separates these random choices from all others.
-const CHOICES: u64 = 500;
-/// The pause between two looks at the cluster, and before a request is sent again.
-const PAUSE: Duration = Duration::from_millis(150);
+/// The number of this module's random stream, which separates its choices from all others.
+const RNG_STREAM: u64 = 500;
+/// The pause between two polls of the cluster, and before a retry.
+const POLL_INTERVAL: Duration = Duration::from_millis(150);
 /// How long people work where a chapter has nothing else to wait for.
-const A_WHILE: Duration = Duration::from_secs(3);
+const WORK_DURATION: Duration = Duration::from_secs(3);
 
 /// A result, or the violation that ends the life.
-type Judged<T = ()> = Result<T, Violation>;
+type JudgeResult<T = ()> = Result<T, Violation>;
 
-/// What has happened in a life.
+/// The counts and the violation of a long life.
 #[derive(Default)]
-pub(crate) struct Lived {
+pub(crate) struct LifeResults {
     /// The number of faults of each kind.
     pub(crate) faults: BTreeMap<String, u64>,
     /// The number of calls with each outcome.
@@ -81,24 +81,26 @@ pub(crate) struct Lived {
     pub(crate) violation: Option<Violation>,
 }
 
-/// What all parts of a life share. They run in one task, on a machine that no fault affects.
-struct World<'w> {
+/// The state that all parts of a long life share. They run in one task, on a machine that no fault
+/// affects.
+struct LifeContext<'w> {
     cluster: &'w Arc<Cluster>,
     configuration: &'w Configuration,
     monitor: &'w Monitor,
     client: RefCell<Client>,
     dice: RefCell<Dice>,
     people: RefCell<Vec<Person>>,
-    /// The moments that can be restored, oldest first.
+    /// The points in time that can be restored, oldest first.
     checkpoints: RefCell<Vec<Checkpoint>>,
-    /// The clusters and accounts for which the disks were searched.
+    /// The clusters and accounts for which the disks were already searched for leftover data.
     searched: RefCell<BTreeSet<(uuid::Uuid, String)>>,
-    /// Has only the events about sessions.
+    /// Records only the events about sessions.
     recorder: Recorder,
-    sessions: Known,
-    /// The codes that the next restore must end, or that an earlier one has.
-    codes: RefCell<Vec<codes::Mailed>>,
-    lived: RefCell<Lived>,
+    sessions: KnownSessions,
+    /// The login codes that the next restore must invalidate, or that an earlier restore has
+    /// invalidated.
+    codes: RefCell<Vec<codes::MailedCode>>,
+    results: RefCell<LifeResults>,
 }
 
 /// Runs a life on a cluster whose nodes have just started.
@@ -107,26 +109,26 @@ pub(crate) async fn run(
     configuration: &Configuration,
     life: &Life,
     monitor: &Monitor,
-) -> Lived {
-    let world = World {
+) -> LifeResults {
+    let world = LifeContext {
         cluster,
         configuration,
         monitor,
         client: cluster.operators_client().into(),
-        dice: Dice::new(configuration.seed, CHOICES).into(),
+        dice: Dice::new(configuration.seed, RNG_STREAM).into(),
         people: RefCell::default(),
         checkpoints: RefCell::default(),
         searched: RefCell::default(),
         recorder: Recorder::new(),
-        sessions: Known::default(),
+        sessions: KnownSessions::default(),
         codes: RefCell::default(),
-        lived: RefCell::default(),
+        results: RefCell::default(),
     };
     let judged = async {
         Box::pin(world.prepare(life)).await?;
         tokio::select! {
             biased;
-            judged = Box::pin(world.live(life)) => judged,
+            judged = Box::pin(world.run_chapters(life)) => judged,
             judged = Box::pin(world.watch_readiness()) => judged,
             judged = Box::pin(world.watch_receipts()) => judged,
         }
@@ -135,40 +137,40 @@ pub(crate) async fn run(
         .await
         .inspect_err(|wrong| trace::event("violation", &wrong.message))
         .err();
-    Lived {
+    LifeResults {
         violation,
-        ..world.lived.take()
+        ..world.results.take()
     }
 }
 
-impl World<'_> {
-    async fn live(&self, life: &Life) -> Judged {
-        self.work_for(A_WHILE).await?;
+impl LifeContext<'_> {
+    async fn run_chapters(&self, life: &Life) -> JudgeResult {
+        self.work_for(WORK_DURATION).await?;
         for chapter in &life.chapters {
             self.mail_a_code().await?;
-            self.settle().await?;
+            self.await_convergence().await?;
             self.checkpoint().await?;
             trace::event("chapter", &format!("{chapter:?}"));
-            Box::pin(self.tell(chapter)).await?;
+            Box::pin(self.run_chapter(chapter)).await?;
         }
-        self.settle().await?;
+        self.await_convergence().await?;
         self.await_purges().await?;
         self.judge_everyone().await?;
-        self.read_sessions().await?;
-        self.forget().await?;
+        self.reread_sessions().await?;
+        self.request_erasure_compaction().await?;
         self.await_erasures("clean", |status| status.clean_number).await?;
-        sleep(receipts::ROUND * 2).await;
+        sleep(receipts::CHECK_INTERVAL * 2).await;
         Ok(())
     }
 
-    async fn tell(&self, chapter: &Chapter) -> Judged {
+    async fn run_chapter(&self, chapter: &Chapter) -> JudgeResult {
         match chapter {
             Chapter::Fault { fault, for_ms } => {
-                self.forget().await?;
+                self.request_erasure_compaction().await?;
                 self.work_during(self.inject(fault.clone(), *for_ms)).await
             }
             Chapter::EmptyFirstNode => {
-                let target = Target::Node(self.cluster.present()[0]);
+                let target = Target::Node(self.cluster.unretired_ids()[0]);
                 let fault = Fault::EmptyDisk {
                     target,
                     told: false,
@@ -185,23 +187,23 @@ impl World<'_> {
                 for_ms,
                 restarts,
             } => Box::pin(self.wrong_clocks(*by_ms, *for_ms, *restarts)).await,
-            Chapter::Sliding => Box::pin(self.slide_in_peace()).await,
+            Chapter::Sliding => Box::pin(self.slide_undisturbed()).await,
             Chapter::Restore { back } => self.restore(*back).await,
             Chapter::Mirror { fault, for_ms } => self.mirror(fault, *for_ms).await,
             Chapter::Repair { fault, for_ms } => Box::pin(self.repair(fault, *for_ms)).await,
             Chapter::Fence => Box::pin(self.replace_while_serving()).await,
             Chapter::Stop => Box::pin(self.replace_after_stop()).await,
-            Chapter::Spare => self.spare().await,
+            Chapter::Spare => self.restore_excluding_purge().await,
             Chapter::Recover => self.recover().await,
         }
     }
 
     /// Lets people work until `event` is over and their last requests have answers.
-    async fn work_during(&self, event: impl Future<Output = Judged>) -> Judged {
+    async fn work_during(&self, event: impl Future<Output = JudgeResult>) -> JudgeResult {
         let is_over = Cell::new(false);
         let event = async { event.await.map(|()| is_over.set(true)) };
         let clients =
-            (0..self.configuration.workload.clients).map(|client| self.work(client as usize, &is_over));
+            (0..self.configuration.workload.clients).map(|client| self.run_client(client as usize, &is_over));
         futures::try_join!(
             Box::pin(event),
             try_join_all(clients),
@@ -210,7 +212,7 @@ impl World<'_> {
         .map(drop)
     }
 
-    async fn work_for(&self, time: Duration) -> Judged {
+    async fn work_for(&self, time: Duration) -> JudgeResult {
         let wait = async {
             sleep(time).await;
             Ok(())
@@ -219,7 +221,7 @@ impl World<'_> {
     }
 
     /// Begins a fault, waits and undoes it.
-    async fn inject(&self, fault: Fault, for_ms: u64) -> Judged {
+    async fn inject(&self, fault: Fault, for_ms: u64) -> JudgeResult {
         let only_this = Configuration {
             faults: vec![Scheduled {
                 at_ms: 0,
@@ -234,45 +236,61 @@ impl World<'_> {
     }
 
     fn count_fault(&self, kind: &str) {
-        *self.lived.borrow_mut().faults.entry(kind.to_owned()).or_default() += 1;
+        *self
+            .results
+            .borrow_mut()
+            .faults
+            .entry(kind.to_owned())
+            .or_default() += 1;
     }
 
     /// Waits until all members have the same state, and are ready.
-    async fn settle(&self) -> Judged {
+    async fn await_convergence(&self) -> JudgeResult {
         let converged = converge(self.cluster, &[BTreeSet::new()]).await;
         converged.map_err(|why| Violation::new("one history", why))?;
-        let all_ready = async || Ok(self.cluster.present().into_iter().all(|id| self.is_ready(id)));
+        let all_ready = async || {
+            Ok(self
+                .cluster
+                .unretired_ids()
+                .into_iter()
+                .all(|id| self.is_ready(id)))
+        };
         eventually("ready", "all nodes are ready", all_ready).await
     }
 
-    /// The last log entry that a node has applied. 0: it does not run.
-    fn applied(&self, id: NodeId) -> u64 {
+    /// The last log entry that a node has applied. 0 if the node is not running.
+    fn applied_index(&self, id: NodeId) -> u64 {
         self.cluster.node(id).map_or(0, |node| node.group().applied().0)
     }
 
     /// The last log entry that any node has applied.
-    fn newest(&self) -> u64 {
-        let all = self.cluster.present().into_iter().map(|id| self.applied(id));
+    fn newest_index(&self) -> u64 {
+        let all = self
+            .cluster
+            .unretired_ids()
+            .into_iter()
+            .map(|id| self.applied_index(id));
         all.max().unwrap_or(0)
     }
 
     /// A random number below `bound`.
-    fn below(&self, bound: usize) -> usize {
+    fn random_below(&self, bound: usize) -> usize {
         self.dice.borrow_mut().below(bound as u64) as usize
     }
 }
 
-/// Waits until `condition` holds. `judge` objects if that takes longer than [`PATIENCE`].
-async fn eventually(judge: &str, what: &str, condition: impl AsyncFn() -> Judged<bool>) -> Judged {
-    let give_up = Instant::now() + PATIENCE;
+/// Waits until `condition` holds. Reports a violation of `judge` if that takes longer than
+/// [`RECOVERY_TIMEOUT`].
+async fn eventually(judge: &str, what: &str, condition: impl AsyncFn() -> JudgeResult<bool>) -> JudgeResult {
+    let give_up = Instant::now() + RECOVERY_TIMEOUT;
     while !condition().await? {
         if Instant::now() >= give_up {
             return Err(Violation::new(
                 judge,
-                format!("it takes more than {PATIENCE:?} until {what}"),
+                format!("it takes more than {RECOVERY_TIMEOUT:?} until {what}"),
             ));
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

@@ -1,10 +1,10 @@
 //! Judges that check the nodes during the run: Raft's invariants, equal replicas, and bounds.
 //!
-//! The monitor checks every node's status, log and disk each [`PERIOD`] of simulated time, and a
-//! single node when it passes one of the [`STEPS`]. It only observes, and draws no random numbers,
-//! so a run is the same without it. It cannot see states that come and go between two checks. So
-//! the invariants are stated such that a violation stays visible: if a term had two leaders, two
-//! nodes remember leading it, and a lost entry stays lost.
+//! The monitor checks every node's status, log and disk each [`CHECK_INTERVAL`] of simulated time,
+//! and a single node when it passes one of the [`CHECKED_CRASH_POINTS`]. It only observes, and
+//! draws no random numbers, so a run is the same without it. It cannot see states that come and go
+//! between two checks. So the invariants are stated such that a violation stays visible: if a term
+//! had two leaders, two nodes remember leading it, and a lost entry stays lost.
 //!
 //! Source of the invariants: Ongaro, *Consensus: Bridging Theory and Practice*, 2014, figure 3.2.
 
@@ -19,16 +19,16 @@ use holdfast_storage::engine::View;
 use holdfast_types::Family;
 use parking_lot::{Mutex, MutexGuard};
 
-use self::stored::{EntryId, durably_applied, durably_purged, entries, holds_durably, vote_in};
+use self::stored::{EntryId, decode_vote, durably_applied, durably_purged, holds_durably, read_log_entries};
 use crate::cluster::Cluster;
 use crate::config::Node;
 use crate::judges::Violation;
 use crate::trace;
 
 /// How often the monitor checks the nodes.
-const PERIOD: Duration = Duration::from_millis(20);
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The crash points that a node passes right after a change that an invariant is about.
-const STEPS: [&str; 7] = [
+const CHECKED_CRASH_POINTS: [&str; 7] = [
     "apply.written-not-answered",
     "install.marked",
     "leadership.changed",
@@ -39,9 +39,9 @@ const STEPS: [&str; 7] = [
 ];
 /// How many log entries are compared at most: entries that a node has not applied yet, and entries
 /// that a new leader must have.
-const TAIL_MAX: u64 = 64;
+const COMPARED_ENTRIES_MAX: u64 = 64;
 /// The maximum number of violations of one kind that are kept.
-const KEPT_MAX: usize = 5;
+const VIOLATIONS_MAX: usize = 5;
 /// The maximum number of tasks alive at once: clients, nodes, and every call between them. Several
 /// hundred runs had at most 1,100.
 const TASKS_MAX: usize = 3_000;
@@ -49,11 +49,11 @@ const TASKS_MAX: usize = 3_000;
 /// The maximum number of requests on one node that wait for its log writer, and of reads that wait
 /// for their barrier. The clients and peers of a node send fewer at once, so a longer queue means
 /// that requests pile up.
-const QUEUE_MAX: u64 = 500;
+const QUEUE_LENGTH_MAX: u64 = 500;
 
 /// The monitor's state.
 #[derive(Default)]
-struct Seen {
+struct MonitorState {
     violations: Vec<Violation>,
     /// The leader of each term.
     leaders: BTreeMap<u64, Node>,
@@ -73,17 +73,17 @@ struct Seen {
     applied: BTreeMap<u64, u64>,
     /// Digests of the state: applied index → digest, and the first node that had it.
     digests: BTreeMap<u64, ([u8; 16], Node)>,
-    nodes: BTreeMap<Node, NodeSeen>,
+    nodes: BTreeMap<Node, NodeState>,
     /// The number of terms with a leader in the clusters before this one.
     earlier_elections: u64,
-    looks: u64,
+    checks: u64,
     most_tasks: usize,
     longest_queue: u64,
 }
 
 /// What the last check of a node found.
 #[derive(Default)]
-struct NodeSeen {
+struct NodeState {
     /// The number of disks that the node has had. A node that lost its disk has also forgotten its
     /// votes.
     disks: usize,
@@ -96,19 +96,19 @@ struct NodeSeen {
 
 /// Checks a cluster until [`finish`](Self::finish) is called.
 pub struct Monitor {
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<MonitorState>>,
     task: madsim::task::JoinHandle<()>,
 }
 
 /// The results of a monitor.
 #[derive(Debug, Default, Clone)]
-pub struct Observed {
+pub struct MonitorResults {
     /// The violations found.
     pub violations: Vec<Violation>,
     /// The number of terms that had a leader.
     pub elections: u64,
     /// How often the monitor checked a node.
-    pub looks: u64,
+    pub checks: u64,
     /// The highest number of tasks that were alive at once in the whole simulation.
     pub most_tasks: usize,
     /// The highest number of requests on one node that waited for its log writer, or of reads that
@@ -119,69 +119,69 @@ pub struct Observed {
 impl Monitor {
     /// Starts the checks.
     pub fn start(cluster: Arc<Cluster>) -> Self {
-        let seen = Arc::new(Mutex::new(Seen::default()));
+        let seen = Arc::new(Mutex::new(MonitorState::default()));
         let stepping = Arc::clone(&seen);
-        cluster.watch_steps(move |cluster, id, point| {
-            if STEPS.contains(&point) {
-                lock(&stepping).look_at(cluster, id);
+        cluster.on_crash_point(move |cluster, id, point| {
+            if CHECKED_CRASH_POINTS.contains(&point) {
+                lock(&stepping).check_node(cluster, id);
             }
         });
         let watching = Arc::clone(&seen);
         let task = madsim::task::spawn(async move {
             loop {
-                tokio::time::sleep(PERIOD).await;
-                lock(&watching).look(&cluster);
+                tokio::time::sleep(CHECK_INTERVAL).await;
+                lock(&watching).check_cluster(&cluster);
             }
         });
         Monitor { seen, task }
     }
 
-    /// Forgets the terms and the log of a cluster, because another one takes its place.
-    pub(crate) fn begin_again(&self) {
+    /// Forgets the terms and the log of a cluster, because a restored cluster replaces it.
+    pub(crate) fn reset_for_new_cluster(&self) {
         let mut seen = lock(&self.seen);
-        *seen = Seen {
+        *seen = MonitorState {
             violations: std::mem::take(&mut seen.violations),
             earlier_elections: seen.earlier_elections + seen.leaders.len() as u64,
-            looks: seen.looks,
+            checks: seen.checks,
             most_tasks: seen.most_tasks,
             longest_queue: seen.longest_queue,
-            ..Seen::default()
+            ..MonitorState::default()
         };
     }
 
     /// Ends the checks and returns their results.
-    pub fn finish(self) -> Observed {
+    pub fn finish(self) -> MonitorResults {
         self.task.abort();
         let seen = lock(&self.seen);
-        Observed {
+        MonitorResults {
             violations: seen.violations.clone(),
             elections: seen.earlier_elections + seen.leaders.len() as u64,
-            looks: seen.looks,
+            checks: seen.checks,
             most_tasks: seen.most_tasks,
             longest_queue: seen.longest_queue,
         }
     }
 }
 
-impl Seen {
-    fn look(&mut self, cluster: &Cluster) {
-        self.looks += 1;
+impl MonitorState {
+    fn check_cluster(&mut self, cluster: &Cluster) {
+        self.checks += 1;
         let tasks = madsim::runtime::Handle::current().metrics().num_tasks();
         self.most_tasks = self.most_tasks.max(tasks);
         if tasks > TASKS_MAX {
-            self.violation(
+            self.report(
                 "bounds",
                 format!("{tasks} tasks are alive; no run needs more than {TASKS_MAX}"),
             );
         }
-        cluster.fail_stop().look(cluster);
-        cluster.suspects().look(cluster);
+        cluster.fail_stop().check_processes(cluster);
+        cluster.suspects().check_nodes(cluster);
         for id in cluster.ids() {
-            self.look_at(cluster, id);
+            self.check_node(cluster, id);
         }
     }
 
-    fn look_at(&mut self, cluster: &Cluster, id: Node) {
+    fn check_node(&mut self, cluster: &Cluster, id: Node) {
         let Some(node) = cluster.node(id) else {
             return;
         };
@@ -189,33 +189,33 @@ impl Seen {
         let disks = cluster.disks(id).len();
         let seen = self.nodes.entry(id).or_default();
         if seen.disks != disks {
-            *seen = NodeSeen {
+            *seen = NodeState {
                 disks,
-                ..NodeSeen::default()
+                ..NodeState::default()
             };
         }
         let status = node.group().status();
         if status.fatal.is_some() || status.role == Role::Stopped {
             return;
         }
-        self.queues(id, &status);
-        self.voters(cluster, id, &status);
+        self.check_queues(id, &status);
+        self.check_voters(cluster, id, &status);
         let (applied, state) = node.group().applied();
         let seen_applied = self.nodes.get(&id).map_or(0, |seen| seen.applied);
         let durable = cluster.disk(id).durable();
         let promised = node.group().promised_term();
-        self.monotonic(id, incarnation, &status, promised, applied);
-        self.purged(id, &*durable);
+        self.check_monotonic(id, incarnation, &status, promised, applied);
+        self.check_log_purge(id, &*durable);
         // The term in Raft's status may lag slightly behind the applied entries, so the term of the
         // node's vote counts, too.
         let term = status.term.max(node.group().voted_term());
         let most = self.applied.entry(term).or_default();
         *most = applied.max(*most);
         let written = cluster.disk(id).written();
-        self.elections(id, &status, &*written);
-        self.vote(id, disks, &*durable);
+        self.check_leader(id, &status, &*written);
+        self.check_vote(id, disks, &*durable);
         if !cluster.suspects().is_damaged(id) {
-            self.digest(id, applied, state.digest);
+            self.check_digest(id, applied, state.digest);
         }
         // The last few entries that had already been applied are compared again, to find one that
         // was wrongly replaced. Purged entries are skipped: they may stay on disk for a while, but
@@ -223,17 +223,22 @@ impl Seen {
         // obsolete.
         let purged = status.purged.map_or(0, |purged| purged.index);
         let from = seen_applied.saturating_sub(4).max(purged + 1);
-        self.log_matching(id, from, applied, &*written);
+        self.check_applied_entries(id, from, applied, &*written);
         let last = status.last_log.map_or(0, |last| last.index);
-        self.tail_matching(id, applied + 1, last.min(applied + TAIL_MAX), &*written);
-        self.quorum(cluster, id, &status, applied);
+        self.check_unapplied_entries(
+            id,
+            applied + 1,
+            last.min(applied + COMPARED_ENTRIES_MAX),
+            &*written,
+        );
+        self.check_quorum(cluster, id, &status, applied);
     }
 
     /// A read replica is never among the voters.
-    fn voters(&mut self, cluster: &Cluster, id: Node, status: &GroupStatus) {
+    fn check_voters(&mut self, cluster: &Cluster, id: Node, status: &GroupStatus) {
         let mut voters = status.voter_sets.iter().flatten();
         if let Some(replica) = voters.find(|voter| cluster.is_replica(**voter)) {
-            self.violation(
+            self.report(
                 "vote",
                 format!("node {id} counts the read replica {replica} as a voter"),
             );
@@ -242,14 +247,14 @@ impl Seen {
 
     /// The queues of a node must stay short: only admitted requests wait in them, and the number of
     /// admitted requests is limited.
-    fn queues(&mut self, id: Node, status: &GroupStatus) {
+    fn check_queues(&mut self, id: Node, status: &GroupStatus) {
         for (queue, length) in [
             ("requests wait for the log writer", status.log_requests),
             ("reads wait for their barrier", status.readers),
         ] {
             self.longest_queue = self.longest_queue.max(length);
-            if length > QUEUE_MAX {
-                self.violation("bounds", format!("node {id}: {length} {queue}"));
+            if length > QUEUE_LENGTH_MAX {
+                self.report("bounds", format!("node {id}: {length} {queue}"));
             }
         }
     }
@@ -257,7 +262,14 @@ impl Seen {
     /// A term that a node has reported as durable survives every restart. The term and the applied
     /// index never decrease while a process runs. (What openraft calls committed may decrease: a
     /// new leader starts with what it can confirm itself.)
-    fn monotonic(&mut self, id: Node, incarnation: u64, status: &GroupStatus, promised: u64, applied: u64) {
+    fn check_monotonic(
+        &mut self,
+        id: Node,
+        incarnation: u64,
+        status: &GroupStatus,
+        promised: u64,
+        applied: u64,
+    ) {
         let seen = self.nodes.entry(id).or_default();
         let mut wrong = Vec::new();
         if promised < seen.promised {
@@ -289,32 +301,32 @@ impl Seen {
             ));
         }
         for message in wrong {
-            self.violation("monotonic", format!("node {id}: {message}"));
+            self.report("monotonic", format!("node {id}: {message}"));
         }
     }
 
     /// After a power cut, the state must include everything that is purged from the log.
-    fn purged(&mut self, id: Node, durable: &dyn View) {
+    fn check_log_purge(&mut self, id: Node, durable: &dyn View) {
         let (purged, applied) = (durably_purged(durable), durably_applied(durable));
         if purged > applied && !stored::is_installing(durable) {
             let message = format!(
                 "node {id}: the log is durably purged up to {purged}, but the durable state ends with entry {applied}"
             );
-            self.violation("monotonic", message);
+            self.report("monotonic", message);
         }
     }
 
     /// Each term has at most one leader, and a leader has every entry that was committed in earlier
     /// terms. (It may lack entries of later terms: a node that was elected but could not act for a
     /// while may find itself leader after others have led later terms.)
-    fn elections(&mut self, id: Node, status: &GroupStatus, disk: &dyn View) {
+    fn check_leader(&mut self, id: Node, status: &GroupStatus, disk: &dyn View) {
         if status.role != Role::Leader {
             return;
         }
         match self.leaders.get(&status.term) {
             Some(other) if *other != id => {
                 let message = format!("nodes {other} and {id} both lead term {}", status.term);
-                self.violation("election-safety", message);
+                self.report("election-safety", message);
             }
             Some(_) => {}
             None => {
@@ -328,24 +340,24 @@ impl Seen {
                         "node {id} leads term {} with a log up to entry {last}, but entry {committed} was applied in an earlier term",
                         status.term
                     );
-                    self.violation("leader-completeness", message);
+                    self.report("leader-completeness", message);
                 }
                 // The entries must also be the same. A different entry at the same index is found
                 // here.
                 let purged = status.purged.map_or(0, |purged| purged.index);
-                let from = committed.saturating_sub(TAIL_MAX).max(purged + 1);
-                self.log_matching(id, from, committed, disk);
+                let from = committed.saturating_sub(COMPARED_ENTRIES_MAX).max(purged + 1);
+                self.check_applied_entries(id, from, committed, disk);
             }
         }
     }
 
     /// Nodes that have applied the same index have the same state.
-    fn digest(&mut self, id: Node, applied: u64, digest: [u8; 16]) {
+    fn check_digest(&mut self, id: Node, applied: u64, digest: [u8; 16]) {
         match self.digests.get(&applied) {
             Some((first, other)) if *first != digest => {
                 let message =
                     format!("nodes {other} and {id} have different states after applying entry {applied}");
-                self.violation("replicas", message);
+                self.report("replicas", message);
             }
             Some(_) => {}
             None => {
@@ -356,15 +368,15 @@ impl Seen {
 
     /// An applied entry is the same on every node that has it, now and later. (A follower may not
     /// yet have an entry that it was told is committed.)
-    fn log_matching(&mut self, id: Node, from: u64, applied: u64, disk: &dyn View) {
-        for (index, entry) in entries(disk, from, applied) {
+    fn check_applied_entries(&mut self, id: Node, from: u64, applied: u64, disk: &dyn View) {
+        for (index, entry) in read_log_entries(disk, from, applied) {
             match self.entries.get(&index) {
                 Some(first) if *first != entry => {
                     let message = format!(
                         "node {id} has entry {index} of term {}, but a different entry of term {} was applied at that index",
                         entry.term, first.term
                     );
-                    self.violation("log-matching", message);
+                    self.report("log-matching", message);
                 }
                 Some(_) => {}
                 None => {
@@ -375,15 +387,15 @@ impl Seen {
     }
 
     /// Entries with the same index and term are identical, whether applied or not.
-    fn tail_matching(&mut self, id: Node, from: u64, to: u64, disk: &dyn View) {
-        for (index, entry) in entries(disk, from, to) {
+    fn check_unapplied_entries(&mut self, id: Node, from: u64, to: u64, disk: &dyn View) {
+        for (index, entry) in read_log_entries(disk, from, to) {
             let known = self.tails.entry((index, entry.term)).or_insert(entry.checksum);
             if *known != entry.checksum {
                 let message = format!(
                     "entry {index} of term {} on node {id} differs from that on another node",
                     entry.term
                 );
-                self.violation("log-matching", message);
+                self.report("log-matching", message);
             }
         }
     }
@@ -392,7 +404,7 @@ impl Seen {
     /// membership change, a majority of the new voters is needed. A majority of the old voters is
     /// needed, too, as long as the leader uses both sets. A leader that has written the final entry
     /// of the change asks only the new voters, even for earlier entries.
-    fn quorum(&mut self, cluster: &Cluster, id: Node, status: &GroupStatus, applied: u64) {
+    fn check_quorum(&mut self, cluster: &Cluster, id: Node, status: &GroupStatus, applied: u64) {
         let Some(last) = status.applied.filter(|last| last.index == applied) else {
             return;
         };
@@ -400,7 +412,7 @@ impl Seen {
             return;
         }
         self.commit = applied;
-        // The entry of the present membership and all later ones need a majority of it. Older
+        // The entry of the current membership and all later ones need a majority of it. Older
         // entries are not checked, because it is no longer known which majority they needed.
         let since = status
             .membership_id
@@ -430,7 +442,7 @@ impl Seen {
                 let message = format!(
                     "node {id} applied {last}, but it is durable on only {durable} of the voters {voters:?}"
                 );
-                self.violation("quorum", message);
+                self.report("quorum", message);
             }
         }
     }
@@ -441,13 +453,13 @@ impl Seen {
     /// The stored vote contains the format, the term, the node and whether a quorum granted it.
     /// (When a node learns of an elected leader, it replaces its own vote by the leader's. So a
     /// vote that no quorum has confirmed is one that the node *gave*.)
-    fn vote(&mut self, id: Node, disks: usize, disk: &dyn View) {
+    fn check_vote(&mut self, id: Node, disks: usize, disk: &dyn View) {
         let key = [0, 0, 0, 0, b'v'];
         let Ok(Some(stored)) = disk.get(Family::RaftMeta, &key) else {
             return;
         };
-        let Some((term, candidate, elected)) = vote_in(&stored) else {
-            self.violation("vote", format!("node {id} stored an unreadable vote: {stored:?}"));
+        let Some((term, candidate, elected)) = decode_vote(&stored) else {
+            self.report("vote", format!("node {id} stored an unreadable vote: {stored:?}"));
             return;
         };
         let (known, what) = if elected {
@@ -462,18 +474,18 @@ impl Seen {
             let message = format!(
                 "in term {term}, node {id} stored {what} node {candidate}, but before that one of node {known} was stored"
             );
-            self.violation("vote", message);
+            self.report("vote", message);
         }
     }
 
-    fn violation(&mut self, invariant: &str, message: String) {
+    fn report(&mut self, invariant: &str, message: String) {
         let judge = match invariant {
             "bounds" => "bounds",
             "vote" => "votes",
             _ => "replicas",
         };
         let same = |violation: &&Violation| violation.message.starts_with(invariant);
-        if self.violations.iter().filter(same).count() >= KEPT_MAX {
+        if self.violations.iter().filter(same).count() >= VIOLATIONS_MAX {
             return;
         }
         let message = format!("{invariant}: {message}");
@@ -482,6 +494,6 @@ impl Seen {
     }
 }
 
-fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
+fn lock(seen: &Mutex<MonitorState>) -> MutexGuard<'_, MonitorState> {
     seen.lock()
 }

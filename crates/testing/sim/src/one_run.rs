@@ -3,10 +3,10 @@
 //! 1. *Safety*: clients work while faults happen.
 //! 2. *Liveness*: faults stop, operators finish what they have begun, and the run's permanent
 //!    ending begins (a minority of nodes down, or a link that works in one direction only). Within
-//!    [`PATIENCE`], the cluster must accept a write and serve a linearizable read. Within another
-//!    [`PATIENCE`], all reachable members must have applied the same index.
-//! 3. *Rest*: everything is repaired. Within [`PATIENCE`], all members must have applied the same
-//!    index. Then everything that clients ever named is read from every node.
+//!    [`RECOVERY_TIMEOUT`], the cluster must accept a write and serve a linearizable read. Within
+//!    another [`RECOVERY_TIMEOUT`], all reachable members must have applied the same index.
+//! 3. *Rest*: everything is repaired. Within [`RECOVERY_TIMEOUT`], all members must have applied
+//!    the same index. Then everything that clients ever named is read from every node.
 //! 4. *Power cycle*: all nodes lose power at the same moment. Everything must still be there, and
 //!    consumers of changes continue with the cursors that they had before. The scheduled backups
 //!    must have the newest state. Erased people must leave all disks, and stay erased in restores.
@@ -29,36 +29,36 @@ use tokio::time::sleep;
 use tracing::Level;
 
 pub(crate) use self::at_rest::converge;
-use self::at_rest::{end_states, more, one_membership, tasks};
+use self::at_rest::{check_same_membership, extra_tasks, read_end_states, task_counts};
 use crate::cluster::Cluster;
 use crate::config::{Configuration, Fault, Scheduled};
 use crate::history::{EndState, History, Operation, Rules};
 use crate::judges::{self, Verdict, Violation};
-use crate::monitor::{Monitor, Observed};
-use crate::privacy::People;
-use crate::run_end::{self, RunEnd};
+use crate::monitor::{Monitor, MonitorResults};
+use crate::privacy::PrivacyWorkload;
+use crate::run_end::{self, RunReporter};
 use crate::runner::Failure;
-use crate::runner::child::{self, PATIENCE as PATIENCE_WALL};
+use crate::runner::child::{self, RUN_TIMEOUT};
 use crate::summary::Summary;
 use crate::workload::{self, Recorder};
-use crate::{backups, faults, life, overheard, trace};
+use crate::{backups, faults, life, message_log, trace};
 
 /// How long the cluster may take to recover once no fault prevents it.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait until no request is in progress any more, so that the cluster is at rest when
 /// its tasks are counted.
-const LAST_ANSWERS: Duration = Duration::from_secs(20);
+const DRAIN_DURATION: Duration = Duration::from_secs(20);
 /// The maximum memory of a run in MiB: the whole cluster, all its disks, and the history. In some
 /// hundred runs, at most 240 were measured. More means that something grows without limit.
 const MEMORY_MAX_MIB: u64 = 400;
 /// A cluster at rest may have this many tasks more than after a restart of all its nodes. A few are
 /// normal, such as streams to former members. More than this is a leak.
-const TASKS_MORE_MAX: usize = 40;
+const EXTRA_TASKS_MAX: usize = 40;
 
-/// The mark at which a new cluster begins as if release 0.1.0 had created it.
-const FOUNDED_AT_LEVEL_1: &str = "founding.at-level-1";
-/// The same for the last release.
-const FOUNDED_AT_LAST_RELEASE: &str = "founding.at-last-release";
+/// The `unlucky!` mark that makes a new cluster bootstrap as if release 0.1.0 had created it.
+const BOOTSTRAP_AT_LEVEL_1: &str = "founding.at-level-1";
+/// The `unlucky!` mark that makes a new cluster bootstrap as if the last release had created it.
+const BOOTSTRAP_AT_LAST_RELEASE: &str = "founding.at-last-release";
 
 /// Runs a configuration in this process, prints its trace and its summary, and writes a report if
 /// it fails. Then ends the process, with exit code 0 if the run passed, and 1 if it failed.
@@ -72,18 +72,18 @@ pub fn main(
     quiet: bool,
     reports: Option<&Path>,
 ) -> Result<bool, Failure> {
-    plant(configuration.planted.as_deref())?;
-    draw_luck(&configuration);
+    plant_bug(configuration.planted.as_deref())?;
+    install_unlucky_hook(&configuration);
     trace::capture_logs(logs);
-    let run_end = Arc::new(RunEnd {
+    let run_end = Arc::new(RunReporter {
         configuration,
         replay,
         recorder: Recorder::new(),
         quiet,
         reports: reports.map(Path::to_owned),
     });
-    run_end.leave_on_panic();
-    run_end.leave_when_it_hangs(PATIENCE_WALL);
+    run_end.report_on_panic();
+    run_end.report_on_hang(RUN_TIMEOUT);
     let mut summary = on_a_fresh_thread(|| {
         let configuration = &run_end.configuration;
         let runtime = Runtime::with_seed_and_config(configuration.seed, madsim::Config::default());
@@ -92,13 +92,13 @@ pub fn main(
     summary.replay.clone_from(&run_end.replay);
     // The memory use is printed only if it is too high, because it differs between runs of the same
     // seed.
-    let memory_mib = child::most_memory_mib("self").unwrap_or(0);
+    let memory_mib = child::peak_memory_mib("self").unwrap_or(0);
     if memory_mib > MEMORY_MAX_MIB {
         let message =
             format!("the run had {memory_mib} MiB in memory; no run needs more than {MEMORY_MAX_MIB}");
         summary.violations.push(violation("bounds", message));
     }
-    let passed = run_end.leave(&summary, &run_end.recorder.history())?;
+    let passed = run_end.report(&summary, &run_end.recorder.history())?;
     // Ends the process without waiting for the simulator's threads of killed nodes.
     std::process::exit(i32::from(!passed));
 }
@@ -117,24 +117,24 @@ fn on_a_fresh_thread<T: Send>(act: impl FnOnce() -> T + Send) -> T {
 
 /// Production code uses `unlucky!` where an unlikely but allowed event can happen. In runs with an
 /// odd seed, this makes one in four of them happen. In the others, none does. The configuration
-/// decides about [`FOUNDED_AT_LEVEL_1`] and [`FOUNDED_AT_LAST_RELEASE`].
-fn draw_luck(configuration: &Configuration) {
-    let founded_at_level_1 = configuration.begins_at_level_1();
+/// decides about [`BOOTSTRAP_AT_LEVEL_1`] and [`BOOTSTRAP_AT_LAST_RELEASE`].
+fn install_unlucky_hook(configuration: &Configuration) {
+    let is_level_1 = configuration.begins_at_level_1();
     let is_upgraded = configuration.upgrade_final_after_s.is_some();
     let is_life = configuration.life.is_some();
     let has_bad_luck = !configuration.seed.is_multiple_of(2);
     let mut choices = SplitMix64::new(configuration.seed ^ 0x6c75_636b);
     holdfast_markers::simulated::set_luck_hook(Box::new(move |name| match name {
-        FOUNDED_AT_LEVEL_1 => founded_at_level_1,
-        FOUNDED_AT_LAST_RELEASE => is_upgraded,
-        // A life waits for the first backup of each cluster, and a retry comes a minute later.
+        BOOTSTRAP_AT_LEVEL_1 => is_level_1,
+        BOOTSTRAP_AT_LAST_RELEASE => is_upgraded,
+        // A long life waits for the first backup of each cluster, and a retry comes a minute later.
         "backup.interrupted" if is_life => false,
         _ => has_bad_luck && choices.below(4) == 0,
     }));
 }
 
 #[cfg(feature = "planted")]
-fn plant(bug: Option<&str>) -> Result<(), Failure> {
+fn plant_bug(bug: Option<&str>) -> Result<(), Failure> {
     if let Some(bug) = bug {
         holdfast_markers::simulated::plant(bug);
     }
@@ -142,7 +142,7 @@ fn plant(bug: Option<&str>) -> Result<(), Failure> {
 }
 
 #[cfg(not(feature = "planted"))]
-fn plant(bug: Option<&str>) -> Result<(), Failure> {
+fn plant_bug(bug: Option<&str>) -> Result<(), Failure> {
     match bug {
         Some(bug) => Err(format!(
             "this build has no bug `{bug}` to plant: use `cargo xtask sim --planted`"
@@ -155,8 +155,8 @@ async fn simulate(configuration: Configuration, recorder: Recorder) -> Summary {
     let handle = Handle::current();
     let cluster = Cluster::start(&handle, &configuration);
     let monitor = Monitor::start(Arc::clone(&cluster));
-    faults::listen(&cluster);
-    overheard::listen(&cluster, cluster.fail_stop());
+    faults::install_crash_hook(&cluster);
+    message_log::listen(&cluster, cluster.fail_stop());
     if let Some(chapters) = &configuration.life {
         let lived = Box::pin(life::run(&cluster, &configuration, chapters, &monitor)).await;
         let verdict = Verdict {
@@ -180,10 +180,10 @@ async fn simulate(configuration: Configuration, recorder: Recorder) -> Summary {
             ..summary
         };
     }
-    Box::pin(phases(cluster, configuration, recorder, monitor)).await
+    Box::pin(run_phases(cluster, configuration, recorder, monitor)).await
 }
 
-async fn phases(
+async fn run_phases(
     cluster: Arc<Cluster>,
     configuration: Configuration,
     recorder: Recorder,
@@ -192,12 +192,12 @@ async fn phases(
     let mut wrong = Vec::new();
     let founding = madsim::task::spawn({
         let (cluster, configuration) = (Arc::clone(&cluster), configuration.clone());
-        async move { faults::found(cluster, &configuration).await }
+        async move { faults::crash_during_bootstrap(cluster, &configuration).await }
     });
     let mut counts = BTreeMap::new();
     let mut ends = Vec::new();
     let mut safety_from = 0;
-    let people = People::new(&cluster, &configuration);
+    let people = PrivacyWorkload::new(&cluster, &configuration);
     let prepared = workload::prepare(&cluster, &configuration).await;
     if let Err(why) = prepared.and(people.prepare().await) {
         wrong.push(violation("liveness", format!("the cluster did not begin: {why}")));
@@ -214,7 +214,7 @@ async fn phases(
         if let Ok(Some(happened)) = founding.await {
             *counts.entry(happened).or_default() += 1;
         }
-        ends = after_the_faults(&cluster, &configuration, &recorder, &people, &mut wrong).await;
+        ends = check_after_faults(&cluster, &configuration, &recorder, &people, &mut wrong).await;
     }
     let observed = monitor.finish();
     let history = recorder.history();
@@ -224,7 +224,7 @@ async fn phases(
             .into_iter()
             .map(|what| violation("clients", what)),
     );
-    let mut verdict = judge(&history, &ends, &configuration);
+    let mut verdict = judge_history(&history, &ends, &configuration);
     verdict.violations.extend(wrong);
     verdict.violations.extend(people.violations());
     verdict.violations.extend(cluster.fail_stop().violations());
@@ -238,15 +238,15 @@ async fn phases(
 }
 
 /// Checks everything that must hold once no more faults happen.
-async fn after_the_faults(
+async fn check_after_faults(
     cluster: &Arc<Cluster>,
     configuration: &Configuration,
     recorder: &Recorder,
-    people: &People,
+    people: &PrivacyWorkload,
     wrong: &mut Vec<Violation>,
 ) -> Vec<EndState> {
     let left = faults::heal(cluster, configuration).await;
-    if let Err(why) = workload::probe(cluster, recorder, PATIENCE).await {
+    if let Err(why) = workload::probe(cluster, recorder, RECOVERY_TIMEOUT).await {
         wrong.push(violation("liveness", format!("after the faults, {why}")));
     }
     if !left.behind.is_empty()
@@ -262,8 +262,8 @@ async fn after_the_faults(
         Err(why) => wrong.push(violation("liveness", why)),
         Ok(()) => {
             workload::final_reads(cluster, recorder, &configuration.realm).await;
-            sleep(LAST_ANSWERS).await;
-            at_rest = tasks();
+            sleep(DRAIN_DURATION).await;
+            at_rest = task_counts();
         }
     }
     for id in cluster.ids() {
@@ -277,10 +277,10 @@ async fn after_the_faults(
     match converge(cluster, &none_behind).await {
         Err(why) => wrong.push(violation("liveness", format!("after the power cycle, {why}"))),
         Ok(()) => {
-            if let Err(why) = one_membership(cluster) {
+            if let Err(why) = check_same_membership(cluster) {
                 wrong.push(violation("membership", why));
             }
-            if let Err(why) = workload::catch_up(cluster, configuration, recorder, PATIENCE).await {
+            if let Err(why) = workload::catch_up(cluster, configuration, recorder, RECOVERY_TIMEOUT).await {
                 wrong.push(violation("liveness", format!("after the power cycle, {why}")));
             }
             workload::final_reads(cluster, recorder, &configuration.realm).await;
@@ -288,16 +288,16 @@ async fn after_the_faults(
             if configuration.workload.sessions {
                 workload::read_sessions(cluster, recorder).await;
             }
-            ends = end_states(cluster, &recorder.history(), wrong);
-            sleep(LAST_ANSWERS).await;
+            ends = read_end_states(cluster, &recorder.history(), wrong);
+            sleep(DRAIN_DURATION).await;
             let applied = ends.iter().map(|end| end.applied).max().unwrap_or(0);
-            if let Err(why) = backups::check(applied).await {
+            if let Err(why) = backups::check_restore(applied).await {
                 wrong.push(violation("backups", why));
             }
-            let fresh = tasks();
-            people.finish(PATIENCE).await;
-            let more = more(&at_rest, &fresh);
-            if more.iter().map(|(count, _)| count).sum::<usize>() > TASKS_MORE_MAX {
+            let fresh = task_counts();
+            people.finish(RECOVERY_TIMEOUT).await;
+            let more = extra_tasks(&at_rest, &fresh);
+            if more.iter().map(|(count, _)| count).sum::<usize>() > EXTRA_TASKS_MAX {
                 let message = format!("tasks at rest that freshly started nodes have not: {more:?}");
                 wrong.push(violation("bounds", message));
             }
@@ -310,7 +310,7 @@ async fn after_the_faults(
 }
 
 /// Calls the judges that need the whole run.
-fn judge(history: &History, ends: &[EndState], configuration: &Configuration) -> Verdict {
+fn judge_history(history: &History, ends: &[EndState], configuration: &Configuration) -> Verdict {
     let rules = Rules {
         quarantine_ms: configuration.realm.quarantine_ms,
         deletion_grace_ms: configuration.realm.deletion_grace_ms,
@@ -318,12 +318,14 @@ fn judge(history: &History, ends: &[EndState], configuration: &Configuration) ->
     };
     // If a request arrives twice, one copy may be refused and the other executed. So a refusal does
     // not prove that the request had no effect.
-    let doubted = configuration.has_twins().then(|| history.clone().with_twins());
+    let doubted = configuration
+        .has_duplicates()
+        .then(|| history.clone().allow_duplicates());
     let history = doubted.as_ref().unwrap_or(history);
     judges::all(history, ends, &rules)
 }
 
-/// How wrong a clock is if all faults of clocks hit it at once, and a little more for rounding.
+/// The largest possible clock error: the sum of all clock faults, plus a margin for rounding.
 fn clock_error_ms(configuration: &Configuration) -> u64 {
     let error_ms = |scheduled: &Scheduled| match scheduled.fault {
         Fault::ClockOffset { offset_ms, .. } => offset_ms.unsigned_abs(),
@@ -337,7 +339,7 @@ fn summarize(
     configuration: &Configuration,
     history: &History,
     faults: BTreeMap<String, u64>,
-    observed: Observed,
+    observed: MonitorResults,
     verdict: Verdict,
 ) -> Summary {
     let mut violations = verdict.violations;
@@ -350,12 +352,12 @@ fn summarize(
         simulated_ms: trace::now_ms(),
         safety_ms: 0,
         safety_operations: 0,
-        operations: history.outcomes(),
+        operations: history.outcome_counts(),
         faults,
         elections: observed.elections,
         checked: verdict.checked,
         undecided: verdict.undecided,
-        reached: run_end::reached(),
+        reached: run_end::mark_counts(),
         most_tasks: observed.most_tasks as u64,
         longest_queue: observed.longest_queue,
         most_memory_mib: 0,

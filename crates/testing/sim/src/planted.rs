@@ -1,30 +1,30 @@
 //! The bugs that can be planted (`cargo xtask sim --planted`) to check that the judges notice them.
 //!
-//! Each is a realistic bug that a review could miss. It is behind `planted!` at the place in the
-//! production code where it would be made. It exists only in a simulated build with the feature
+//! Each is a realistic bug that a review could miss. It is behind `planted!` at the point in the
+//! production code where it would occur. It exists only in a simulated build with the feature
 //! `planted`, and only in runs that select it.
 
 /// A bug behind `holdfast_markers::planted!`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Planted {
-    /// Its name in the sources.
+pub struct PlantedBug {
+    /// The bug's name in `planted!`.
     pub name: &'static str,
     /// What the code does wrong.
     pub what: &'static str,
     /// The judges that should notice.
     pub caught_by: &'static str,
-    /// What a run needs to show it.
+    /// The faults and requests that a run needs to expose the bug.
     pub needs: &'static str,
-    /// The stored run that has these faults, if drawn runs hardly ever do. Seeds then vary only its
+    /// The stored run that exposes the bug, if drawn runs hardly ever do. Seeds then vary only its
     /// timing and its requests.
     pub scenario: Option<&'static str>,
-    /// The maximum number of seeds until a judge must notice it.
+    /// The maximum number of seeds until a judge must notice the bug.
     pub within: u64,
 }
 
 /// All planted bugs.
-pub const PLANTED: &[Planted] = &[
-    Planted {
+pub const PLANTED: &[PlantedBug] = &[
+    PlantedBug {
         name: "flush-reported-before-sync",
         what: "the log writer reports entries as durable once they are written, before they are synced",
         caught_by: "quorum, durability, leader completeness",
@@ -32,7 +32,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "vote-not-synced",
         what: "a vote is sent once it is queued, before it is synced",
         caught_by: "monotonic (the term goes back at a restart), election safety",
@@ -40,7 +40,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 400,
     },
-    Planted {
+    PlantedBug {
         name: "purge-mark-ahead",
         what: "the stored mark of a purge names the last entry of the log instead of the last purged one",
         caught_by: "replicas, process (a restarted node lacks entries)",
@@ -48,7 +48,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "stale-follower-read",
         what: "a follower answers linearizable reads from its own state, without asking the leader",
         caught_by: "linearizability, order by tokens",
@@ -56,7 +56,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "batch-skips-its-barrier",
         what: "the reads of a batch are answered from the node's own state, without a barrier",
         caught_by: "linearizability, order by tokens",
@@ -64,7 +64,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 50,
     },
-    Planted {
+    PlantedBug {
         name: "frame-mixes-consistencies",
         what: "the point reads of a batch all get the consistency of the first, which may accept stale rows",
         caught_by: "linearizability, order by tokens",
@@ -72,7 +72,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 100,
     },
-    Planted {
+    PlantedBug {
         name: "lookup-outlives-its-rows",
         what: "the cached answer to a lookup by key is used although one of its rows was written",
         caught_by: "items, sessions",
@@ -80,7 +80,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 50,
     },
-    Planted {
+    PlantedBug {
         name: "lookup-outlives-its-realm",
         what: "the cached answer to a lookup by key is used although all sessions of its realm have ended",
         caught_by: "sessions",
@@ -88,7 +88,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("sessions-that-end"),
         within: 100,
     },
-    Planted {
+    PlantedBug {
         name: "lookup-outlives-its-item",
         what: "the cached answer to a lookup by key is used although its item has expired",
         caught_by: "items",
@@ -96,7 +96,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("items-that-expire"),
         within: 100,
     },
-    Planted {
+    PlantedBug {
         name: "announced-commit-overlooked",
         what: "a read on the leader does not wait for entries whose commit only followers have applied",
         caught_by: "linearizability, order by tokens",
@@ -104,7 +104,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("leader-applies-last"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "barrier-skipped",
         what: "a leader answers linearizable reads without confirming its leadership with a quorum",
         caught_by: "linearizability, order by tokens",
@@ -112,7 +112,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 100,
     },
-    Planted {
+    PlantedBug {
         name: "later-vote-overlooked",
         what: "a voter's answer confirms a leader even if the voter has voted in a later term",
         caught_by: "linearizability, order by tokens",
@@ -120,7 +120,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 1_500,
     },
-    Planted {
+    PlantedBug {
         name: "read-before-own-entry-committed",
         what: "a new leader uses the commit index from before its election, although more may be committed",
         caught_by: "linearizability, order by tokens",
@@ -128,7 +128,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 1_500,
     },
-    Planted {
+    PlantedBug {
         name: "round-answers-later-readers",
         what: "a quorum round also answers readers that arrived after it began",
         caught_by: "linearizability, order by tokens",
@@ -136,7 +136,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 2_000,
     },
-    Planted {
+    PlantedBug {
         name: "hot-row-outlives-its-write",
         what: "a write does not invalidate the account or claim in memory",
         caught_by: "linearizability, order by tokens, exactly once (changes based on outdated reads)",
@@ -144,7 +144,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 5,
     },
-    Planted {
+    PlantedBug {
         name: "early-row-is-stale",
         what: "a row that a request has read before the queue counts as unchanged after a write was applied",
         caught_by: "the replicas' check of each evaluation, linearizability",
@@ -152,7 +152,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "requests-of-one-account-out-of-order",
         what: "a request that waits for the disk is overtaken by later ones of its batch or import",
         caught_by: "order of the items of an import",
@@ -160,7 +160,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 400,
     },
-    Planted {
+    PlantedBug {
         name: "request-record-forgotten-after-leader-change",
         what: "a new leader's first entry deletes the request records",
         caught_by: "exactly once, linearizability",
@@ -168,7 +168,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "refusal-not-recorded",
         what: "a refusal is returned but not stored under its request id",
         caught_by: "exactly once (an effect after a refusal)",
@@ -176,7 +176,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 50,
     },
-    Planted {
+    PlantedBug {
         name: "applied-id-written-apart",
         what: "the applied log id is written in a separate batch after the data",
         caught_by: "replicas (an entry applied twice), exactly once",
@@ -184,7 +184,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 50,
     },
-    Planted {
+    PlantedBug {
         name: "claim-not-released",
         what: "a removed identifier keeps its claim",
         caught_by: "uniqueness (orphan claims), linearizability per identifier",
@@ -192,7 +192,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 10,
     },
-    Planted {
+    PlantedBug {
         name: "index-row-left-behind",
         what: "an account that changes or is purged keeps its index rows",
         caught_by: "search (rows that no account lists)",
@@ -200,7 +200,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 10,
     },
-    Planted {
+    PlantedBug {
         name: "absence-guard-dropped",
         what: "a plan guards only rows that exist, not those that are absent",
         caught_by: "uniqueness, exactly once, linearizability per identifier",
@@ -210,7 +210,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 200,
     },
-    Planted {
+    PlantedBug {
         name: "change-event-dropped-at-leader-change",
         what: "a new leader's change log begins at its own first entry, and the entry before that is lost",
         caught_by: "durability and feed: the change log has a gap in an account's revisions",
@@ -218,7 +218,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "changes-skipped-after-election",
         what: "a stream of changes that waits during an election continues after the entries applied since, not before them",
         caught_by: "feed (a change is missing)",
@@ -226,7 +226,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 50,
     },
-    Planted {
+    PlantedBug {
         name: "last-change-repeated-after-snapshot",
         what: "after the accounts of a snapshot, a stream continues with the last entry that they include, not after it",
         caught_by: "feed (a change that the snapshot included comes again)",
@@ -234,7 +234,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "complete-time-ahead-of-changes",
         what: "`complete_time` is that of the whole change log, although the stream has read only a part of it",
         caught_by: "feed (a change from before `complete_time` comes later)",
@@ -242,7 +242,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 10,
     },
-    Planted {
+    PlantedBug {
         name: "double-apply-on-restart",
         what: "a batch is stored with the applied id of the batch before it",
         caught_by: "replicas",
@@ -250,7 +250,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 10,
     },
-    Planted {
+    PlantedBug {
         name: "retry-after-failed-sync",
         what: "a failed sync is retried, and the second result is trusted",
         caught_by: "fail-stop, durability, quorum",
@@ -258,7 +258,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 50,
     },
-    Planted {
+    PlantedBug {
         name: "membership-lost-on-snapshot-install",
         what: "the membership of an installed snapshot is not stored",
         caught_by: "replicas (memberships differ), liveness (a node waits for a cluster it does not know)",
@@ -266,7 +266,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 300,
     },
-    Planted {
+    PlantedBug {
         name: "damage-taken-for-absence",
         what: "a read of a damaged row returns that there is no such row",
         caught_by: "fail-stop (the disk has reported damage, and the node continues)",
@@ -274,7 +274,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 300,
     },
-    Planted {
+    PlantedBug {
         name: "doors-left-open-after-failure",
         what: "a node that must stop continues to serve until its process is ended",
         caught_by: "fail-stop (an answer after the disk's failure)",
@@ -282,7 +282,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 100,
     },
-    Planted {
+    PlantedBug {
         name: "memory-of-calls-kept",
         what: "each call leaks 256 KiB of memory",
         caught_by: "bounds (memory)",
@@ -290,7 +290,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 5,
     },
-    Planted {
+    PlantedBug {
         name: "calls-leave-tasks-behind",
         what: "each call leaks a task that never ends",
         caught_by: "bounds (tasks)",
@@ -298,7 +298,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 5,
     },
-    Planted {
+    PlantedBug {
         name: "half-an-install-accepted",
         what: "the applied id of a snapshot is stored, and its mark removed, before its rows are ingested",
         caught_by: "replicas, durability, uniqueness",
@@ -307,7 +307,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 300,
     },
-    Planted {
+    PlantedBug {
         name: "backup-resumed-with-a-hole",
         what: "a backup that is continued leaves out the last file before the interruption",
         caught_by: "backups",
@@ -315,7 +315,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 30,
     },
-    Planted {
+    PlantedBug {
         name: "expiry-by-local-clock",
         what: "each replica expires request records by its own clock",
         caught_by: "replicas, exactly once",
@@ -323,7 +323,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "digest-of-request-ignored",
         what: "a request id that is reused with different content returns the outcome of the first request",
         caught_by: "exactly once, linearizability (an acknowledged write that never becomes visible)",
@@ -331,7 +331,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 50,
     },
-    Planted {
+    PlantedBug {
         name: "unknown-said-to-be-definite",
         what: "if the deadline passes after the proposal, the caller is told that nothing happened",
         caught_by: "exactly once, linearizability (an effect after a refusal)",
@@ -339,7 +339,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 200,
     },
-    Planted {
+    PlantedBug {
         name: "lookup-without-recheck",
         what: "a look-up reads the claim during the barrier and the account after it, and does not compare them",
         caught_by: "linearizability per identifier, uniqueness (an answer that does not list the identifier)",
@@ -347,7 +347,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 50,
     },
-    Planted {
+    PlantedBug {
         name: "overlay-outlives-its-term",
         what: "the leader still evaluates requests on rows that it proposed earlier, although their entries had no effect or belong to an earlier term",
         caught_by: "the guards that each replica checks (a panic)",
@@ -355,7 +355,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "entry-applied-without-its-predecessor",
         what: "an entry of the sequencer takes effect although the state is not the one that it was evaluated on",
         caught_by: "the guards that each replica checks (a panic), durability, uniqueness, exactly once",
@@ -363,7 +363,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 50,
     },
-    Planted {
+    PlantedBug {
         name: "answer-before-its-predecessor",
         what: "the recorded outcome of an earlier call is returned before the entry with the record is committed",
         caught_by: "linearizability, order, exactly once",
@@ -371,7 +371,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 50,
     },
-    Planted {
+    PlantedBug {
         name: "refused-by-old-rules",
         what: "a node refuses a caller by the rules that it has applied, without checking that they are the newest",
         caught_by: "clients (a caller cannot use a role that it has got)",
@@ -379,7 +379,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 150,
     },
-    Planted {
+    PlantedBug {
         name: "use-forgotten",
         what: "a secret that is stored again does not get the marks of its earlier use",
         caught_by: "logins (something that was used up is accepted)",
@@ -387,7 +387,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "totp-step-reused",
         what: "the time step of an authenticator app is accepted again",
         caught_by: "logins (something that was used up is accepted)",
@@ -395,7 +395,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "failed-login-stores-its-session",
         what: "a login stores its session whatever its result is",
         caught_by: "logins (a session without a success)",
@@ -403,7 +403,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "restricted-account-gets-a-session",
         what: "a login stores its session without looking at the account's state",
         caught_by: "logins (a restricted account got a session)",
@@ -411,7 +411,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "older-code-survives",
         what: "redeeming a code ends no other code",
         caught_by: "logins (a code that had ended is redeemed)",
@@ -419,7 +419,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "code-survives-password",
         what: "a new password ends no code",
         caught_by: "logins (a code that had ended is redeemed)",
@@ -427,7 +427,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "restriction-shortened",
         what: "a merge or a lockout keeps the earlier of two ends",
         caught_by: "logins (a restriction is shortened)",
@@ -435,7 +435,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "item-outlives-its-purge",
         what: "a purge leaves the account's inventory as it is",
         caught_by: "items (an item is read after the purge), item rows",
@@ -443,15 +443,15 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "key-outlives-its-purge",
-        what: "the pass after a purge removes the items, but not the claims on their unique keys",
+        what: "the cleanup after a purge removes the items, but not the claims on their unique keys",
         caught_by: "item rows",
         needs: "the purge of an account with a unique key; no fault",
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "half-a-transfer",
         what: "a transaction reports the increment of its second part, but does not store it",
         caught_by: "items (the sum changes)",
@@ -459,7 +459,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "expiry-forgets-its-item",
         what: "an expired item of the realm loses its entry in the index, but keeps its row",
         caught_by: "item rows",
@@ -467,7 +467,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "take-succeeds-twice",
         what: "a take returns the item, but does not delete it",
         caught_by: "items",
@@ -475,7 +475,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "read-across-realms",
         what: "gets of items read the realm `default`, whichever they name",
         caught_by: "items",
@@ -483,15 +483,15 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "expired-item-is-read",
-        what: "reads show an expired item until a pass has removed its row",
+        what: "reads show an expired item until cleanup has removed its row",
         caught_by: "items",
         needs: "a read after an expiry and a later write; no fault",
         scenario: None,
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "jumped-clock-believed",
         what: "a leader uses its wall clock although it has jumped since it was last compared with others",
         caught_by: "liveness (every request id is older than the window), uniqueness (quarantines end early)",
@@ -499,7 +499,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 400,
     },
-    Planted {
+    PlantedBug {
         name: "state-used-without-confirmation",
         what: "a node that has started or skipped an entry uses its state, and leaves the check to the next regular comparison",
         caught_by: "linearizability, order, durability (reads miss acknowledged writes)",
@@ -507,7 +507,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("damaged-follower-while-a-voter-is-down"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "suspect-serves",
         what: "a node that knows that its state differs admits calls",
         caught_by: "suspects",
@@ -515,7 +515,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("damaged-follower-while-a-voter-is-down"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "suspect-stands-for-election",
         what: "a node that knows that its state differs asks for votes and gives them",
         caught_by: "suspects",
@@ -523,7 +523,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("damaged-follower-while-a-voter-is-down"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "suspicion-forgotten-at-restart",
         what: "a node does not read its stored disputes",
         caught_by: "suspects",
@@ -531,7 +531,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("damaged-follower-while-a-voter-is-down"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "resumed-transfer-with-a-hole",
         what: "a snapshot continues one chunk too late, and its receiver does not count the rows",
         caught_by: "process (the member lacks rows on which a later entry was evaluated), replicas",
@@ -539,7 +539,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("snapshot-resumed"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "snapshot-pings-impatient",
         what: "the connection of a snapshot ends as soon as the others if a ping is not answered",
         caught_by: "snapshots (the transfer begins again)",
@@ -547,31 +547,31 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("snapshot-across-a-pause"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "pass-ignores-open-view",
-        what: "a pass rewrites the files while a view from before it is open, so they keep what that view can see",
+        what: "an erasure compaction rewrites the files while a view from before it is open, so they keep what that view can see",
         caught_by: "erasure (a clean member's disk has a marker)",
-        needs: "a purge, and a pass during a slow read or a stream",
+        needs: "a purge, and an erasure compaction during a slow read or a stream",
         scenario: None,
         within: 200,
     },
-    Planted {
+    PlantedBug {
         name: "pass-skips-the-log",
-        what: "a pass rewrites the files although Raft's log still has the entries from before the purge",
+        what: "an erasure compaction rewrites the files although Raft's log still has the entries from before the purge",
         caught_by: "erasure (a clean member's disk has a marker)",
-        needs: "a purge and a pass; no fault",
+        needs: "a purge and an erasure compaction; no fault",
         scenario: None,
         within: 40,
     },
-    Planted {
+    PlantedBug {
         name: "absent-member-counts-as-clean",
         what: "the leader counts only the members that answer",
         caught_by: "erasure (a clean member's disk has a marker)",
-        needs: "a member that is down during a pass",
+        needs: "a member that is down during an erasure compaction",
         scenario: None,
         within: 200,
     },
-    Planted {
+    PlantedBug {
         name: "gap-in-the-ledger-ignored",
         what: "a restore takes the entries of the ledger that it finds",
         caught_by: "restores",
@@ -579,31 +579,31 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 40,
     },
-    Planted {
+    PlantedBug {
         name: "merge-not-followed",
         what: "a restore purges the survivor again, but not the accounts that were merged into it later",
         caught_by: "restores",
-        needs: "a restore of the moment before a merge; no fault",
+        needs: "a restore to a point in time before a merge; no fault",
         scenario: None,
         within: 200,
     },
-    Planted {
+    PlantedBug {
         name: "withdrawn-key-returns",
-        what: "a restore does not repeat withdrawals",
+        what: "a restore does not re-apply withdrawals",
         caught_by: "restores",
-        needs: "a restore of a moment before a withdrawal; no fault",
+        needs: "a restore to a point in time before a withdrawal; no fault",
         scenario: None,
         within: 200,
     },
-    Planted {
+    PlantedBug {
         name: "data-key-dropped-early",
-        what: "the old data key is dropped after a visit that has sealed with it",
+        what: "the old data key is dropped after a re-encryption scan that has still encrypted with it",
         caught_by: "erasure (secrets cannot be read), restores",
         needs: "a rotation, and a restart",
         scenario: None,
         within: 40,
     },
-    Planted {
+    PlantedBug {
         name: "keys-used-before-all-have-them",
         what: "new keys take effect although a member has not opened them",
         caught_by: "keys",
@@ -611,7 +611,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 200,
     },
-    Planted {
+    PlantedBug {
         name: "sent-counts-as-acknowledged",
         what: "an acknowledgement counts up to the newest change, not up to its cursor",
         caught_by: "receipts",
@@ -619,7 +619,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: None,
         within: 40,
     },
-    Planted {
+    PlantedBug {
         name: "replica-ignores-the-bound",
         what: "a read replica serves a stale read however old its state is",
         caught_by: "freshness",
@@ -627,7 +627,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("replicas-far-away"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "replica-ignores-the-token",
         what: "a read replica does not wait for the position of a token",
         caught_by: "freshness",
@@ -635,7 +635,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("replicas-far-away"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "staleness-understated",
         what: "the answer to a stale read names a tenth of its age",
         caught_by: "freshness",
@@ -643,7 +643,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("replicas-far-away"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "replica-gets-a-vote",
         what: "a read replica is promoted like any learner",
         caught_by: "votes",
@@ -651,7 +651,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("replicas-far-away"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "preferred-zone-ignored",
         what: "the leader never hands over to a preferred zone",
         caught_by: "zones",
@@ -659,7 +659,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("replicas-far-away"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "refusal-overlooked",
         what: "voters wait for the election timeout although the leader's machine refuses connections",
         caught_by: "failover",
@@ -667,7 +667,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("leader-killed-and-disks-emptied"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "emptied-node-keeps-its-id",
         what: "a node with an empty disk starts under its used id",
         caught_by: "empty disks",
@@ -675,15 +675,15 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("leader-killed-and-disks-emptied"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "founds-again",
-        what: "an empty founder asks neither the backup place nor the nodes in `cluster.join`",
+        what: "an empty initial member asks neither the backup location nor the nodes in `cluster.join`",
         caught_by: "one history, ready",
-        needs: "a restored node that lists only itself as a founder, and loses its disk while it is cut off",
+        needs: "a restored node that lists only itself as an initial member, and loses its disk while it is cut off",
         scenario: Some("life-restored-and-emptied"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "expiry-by-stale-clock",
         what: "expiry goes by the log clock, although that has stood still",
         caught_by: "ready",
@@ -691,15 +691,15 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("life-with-outages-and-a-slow-link"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "leap-followed",
-        what: "the cluster's time follows any leap on which a quorum agrees",
+        what: "the cluster's time follows any clock jump on which a quorum agrees",
         caught_by: "true time, nothing lost, liveness",
         needs: "clocks that are ahead together",
         scenario: Some("life-with-wrong-clocks"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "unconfirmed-time-destroys",
         what: "purges and the window of request ids go by a log clock that no node has seen pass",
         caught_by: "true time, nothing lost, liveness",
@@ -707,7 +707,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("life-with-wrong-clocks"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "clock-never-returns",
         what: "the log clock stays ahead after the clocks are corrected",
         caught_by: "true time",
@@ -715,39 +715,39 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("life-with-wrong-clocks"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "replaced-cluster-writes",
         what: "a cluster takes writes although its fence stands",
         caught_by: "fence",
-        needs: "the replacement of a cluster that still serves; no fault",
+        needs: "a restore that replaces a cluster that still serves; no fault",
         scenario: Some("life-with-a-fence"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "last-erasures-not-read",
-        what: "a replacement does not read the ledger and the log again after its fence",
+        what: "a restore that replaces a cluster does not read the ledger and the log again after its fence",
         caught_by: "fence",
-        needs: "the replacement of a cluster that still serves; no fault",
+        needs: "a restore that replaces a cluster that still serves; no fault",
         scenario: Some("life-with-a-fence"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "replacement-lifts-bans",
-        what: "a replacement repeats no restrictions and revocations",
+        what: "a restore that replaces a cluster re-applies no restrictions and revocations",
         caught_by: "fence",
-        needs: "the replacement of a cluster that still serves; no fault",
+        needs: "a restore that replaces a cluster that still serves; no fault",
         scenario: Some("life-with-a-fence"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "stop-archives-nothing",
-        what: "a node that stops in order leaves the last interval out of the ledger and the archive",
+        what: "a node that shuts down cleanly leaves the last interval out of the ledger and the archive",
         caught_by: "fence",
-        needs: "the replacement of a cluster that has just stopped; no fault",
+        needs: "a restore that replaces a cluster that has just stopped; no fault",
         scenario: Some("life-with-a-stop"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "append-times-out-on-slow-link",
         what: "a request with entries has a fixed time, however large it is",
         caught_by: "ready",
@@ -755,23 +755,23 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("life-with-outages-and-a-slow-link"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "spared-stays-pending",
-        what: "a restore skips the purge of a spared account, but leaves its deletion",
+        what: "a restore skips the purge of an excluded account, but leaves its deletion",
         caught_by: "nothing lost",
-        needs: "a restore of a moment between a deletion and its purge",
+        needs: "a restore to a point in time between a deletion and its purge",
         scenario: Some("life-spared-and-recovered"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "restore-forgets-deletion",
-        what: "a restore does not repeat requests for deletion",
+        what: "a restore does not re-apply requests for deletion",
         caught_by: "nothing forgotten",
         needs: "a restore within the grace period",
         scenario: Some("life-restored-and-emptied"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "any-cursor-acknowledges",
         what: "a cursor counts for receipts although its stream has left out purges",
         caught_by: "receipts",
@@ -779,7 +779,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("life-spared-and-recovered"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "stopped-caller-writes",
         what: "the writes of a stopped caller take effect",
         caught_by: "repair",
@@ -787,7 +787,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("life-repaired"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "etag-of-restriction-ignored",
         what: "AddRestriction ignores its etag",
         caught_by: "repair",
@@ -795,7 +795,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("life-repaired"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "old-generation-mirrors",
         what: "an import mirrors although another process has taken over",
         caught_by: "mirror",
@@ -803,7 +803,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("life-mirrored"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "mirrored-realm-takes-writes",
         what: "a mirrored realm takes ordinary changes",
         caught_by: "mirror",
@@ -811,7 +811,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("life-mirrored"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "ban-keeps-sessions",
         what: "a new restriction does not end the account's sessions",
         caught_by: "sessions",
@@ -819,7 +819,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("sessions-that-end"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "new-password-keeps-sessions",
         what: "a replaced password does not end the account's sessions",
         caught_by: "sessions",
@@ -827,7 +827,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("sessions-that-end"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "undone-merge-keeps-sessions",
         what: "the undoing of a merge does not end sessions",
         caught_by: "sessions",
@@ -835,7 +835,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("sessions-that-end"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "old-stamp-makes-a-session",
         what: "a write with an outdated stamp creates a session",
         caught_by: "sessions",
@@ -843,7 +843,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("sessions-that-end"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "unstamped-put-makes-a-session",
         what: "a put without a stamp creates a session",
         caught_by: "sessions",
@@ -851,7 +851,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("sessions-that-end"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "extension-revives-a-session",
         what: "an extension brings back a session that has ended",
         caught_by: "sessions",
@@ -859,7 +859,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("sessions-that-end"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "rehash-ends-sessions",
         what: "a new hash of the same password ends the account's sessions",
         caught_by: "sessions",
@@ -867,15 +867,15 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("sessions-that-end"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "restore-keeps-sessions",
-        what: "a restore keeps sessions although its order does not ask for that",
+        what: "a restore keeps sessions although its options do not ask for that",
         caught_by: "sessions",
         needs: "a restore or a recovery",
         scenario: Some("life-with-sessions"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "restore-keeps-codes",
         what: "a restore gives the realm no new generation of codes",
         caught_by: "codes",
@@ -883,7 +883,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("life-with-sessions"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "first-password-keeps-sessions",
         what: "a first password ignores `end_sessions`",
         caught_by: "sessions",
@@ -891,7 +891,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("life-with-sessions"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "ended-session-changes-credentials",
         what: "a change of credentials ignores that its session is required",
         caught_by: "sessions",
@@ -899,7 +899,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("sessions-that-end"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "slide-outlives-a-ban",
         what: "a slide gives its session a revision that the inventory has not reached",
         caught_by: "sessions",
@@ -907,7 +907,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("sessions-that-end"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "late-slide-counts-from-now",
         what: "a slide counts the idle timeout from its arrival, so a late duplicate extends the session",
         caught_by: "sessions",
@@ -915,7 +915,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("sessions-that-end"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "slide-hides-from-retention",
         what: "a slide never records that its account is in use",
         caught_by: "sliding",
@@ -923,7 +923,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("life-with-sliding-sessions"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "session-outlives-its-absolute-timeout",
         what: "reads do not apply the absolute timeout",
         caught_by: "sessions",
@@ -931,15 +931,15 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("life-with-sliding-sessions"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "deadline-ends-a-session-that-slid",
-        what: "the visit at a session's deadline removes it although it has slid",
+        what: "the cleanup at a session's deadline removes it although it has slid",
         caught_by: "sessions",
         needs: "a session that outlives its first expiry; no fault",
         scenario: Some("life-with-sliding-sessions"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "rotation-starts-anew",
         what: "a rotation gives its session a new start",
         caught_by: "sessions",
@@ -947,7 +947,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("sessions-that-end"),
         within: 20,
     },
-    Planted {
+    PlantedBug {
         name: "rotation-escapes-an-end",
         what: "an end by ID believes its scan although the session has been rotated since",
         caught_by: "sessions",
@@ -955,7 +955,7 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("sessions-that-end"),
         within: 100,
     },
-    Planted {
+    PlantedBug {
         name: "eviction-takes-the-newest",
         what: "a login at the limit ends the newest session",
         caught_by: "sessions",
@@ -974,7 +974,7 @@ mod tests {
     use super::*;
 
     /// The names in every `planted!("…")` of all other crates.
-    fn in_sources() -> BTreeSet<String> {
+    fn bug_names_in_sources() -> BTreeSet<String> {
         let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let mut found = BTreeSet::new();
         let mut waiting = vec![crates];
@@ -1000,6 +1000,6 @@ mod tests {
     fn the_table_is_what_the_sources_can_do() {
         let listed: BTreeSet<String> = PLANTED.iter().map(|bug| bug.name.to_owned()).collect();
         assert_eq!(listed.len(), PLANTED.len(), "each is listed once");
-        assert_eq!(listed, in_sources());
+        assert_eq!(listed, bug_names_in_sources());
     }
 }

@@ -1,15 +1,16 @@
-//! People who consent, withdraw, are merged and are erased, while passes run and keys are rotated.
+//! People who consent, withdraw, are merged and are erased, while erasure compactions run and keys
+//! are rotated.
 //!
 //! Each account's values contain a *marker* of its own. The disks keep every row with a marker
-//! until a pass removes it, as files do. `stories` makes the requests, and notes what is certain.
-//! Four judges go by these notes:
+//! until an erasure compaction removes it, as files do. `stories` makes the requests, and records
+//! the expected state. Four judges check against it:
 //!
 //! - *erasure*: once the cluster calls a purge clean, no member's disk has the marker. Nothing of
 //!   the other people is lost.
 //! - *receipts*: a receipt is right about whether the consumer has stored the purge.
 //! - *keys*: new keys take effect only if every member has their root key. In the end, every node
 //!   reads all secrets with the newest root key alone.
-//! - *restores*: an earlier moment lacks exactly the erased people and the withdrawn keys.
+//! - *restores*: an earlier point in time lacks exactly the erased people and the withdrawn keys.
 
 mod consumer;
 pub(crate) mod keys;
@@ -27,49 +28,49 @@ use tokio::time::{Instant, sleep};
 use crate::cluster::{self, Cluster};
 use crate::config::Configuration;
 use crate::judges::Violation;
-use crate::judges::person::{Deed, FIRST, Person, Stage};
+use crate::judges::person::{Effect, ErasureStage, FIRST, Person};
 use crate::trace;
 use crate::workload::convert::duration;
 
-/// All markers begin with this.
-pub(crate) const MARK: &str = "zq9:";
+/// The prefix of all markers, by which an account's data is found on a disk.
+pub(crate) const MARKER_PREFIX: &str = "zq9:";
 pub(crate) const REALM: &str = "realms/people";
 pub(crate) const PURPOSE: &str = "ads";
-/// The attribute that the realm's rules remove.
-const EXPIRING: &str = "address";
-/// The pause between two looks at the cluster, and before a request is sent again.
-const PAUSE: Duration = Duration::from_millis(150);
+/// The attribute that the realm's retention rules remove.
+const EXPIRING_ATTRIBUTE: &str = "address";
+/// The pause between two polls of the cluster, and before a retry.
+const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
 /// Where an account is in the log and in the ledger.
 #[derive(Debug, Clone)]
-struct Progress {
-    /// It had its values and its purpose key after this log entry.
+struct ErasureProgress {
+    /// The log index after which the account had its values and its purpose key.
     complete_at: u64,
-    /// Its purge has at most this number in the ledger.
+    /// An upper bound for the number of the account's purge in the erasure ledger.
     number: Option<u64>,
-    /// The disks were searched for it.
+    /// Whether the disks were searched for the account's marker.
     is_checked: bool,
 }
 
 /// The person of one story.
 #[derive(Debug, Clone)]
-struct Subject {
+struct DataSubject {
     person: Person,
     /// A withdrawal or a purge of the first account that has had no answer.
-    pending: Option<Deed>,
-    /// By side, for the accounts that are complete. Only they are judged.
-    progress: Vec<Progress>,
+    pending: Option<Effect>,
+    /// The progress of each fully created account, indexed by side. Only those accounts are judged.
+    progress: Vec<ErasureProgress>,
 }
 
-impl Subject {
-    /// The complete accounts, each as this subject and a side.
+impl DataSubject {
+    /// The fully created accounts, each as this subject and a side.
     fn accounts(&self) -> impl Iterator<Item = (&Self, usize)> {
         (0..self.progress.len()).map(move |side| (self, side))
     }
 
     /// Whether a purge that covers this account has had no answer.
-    fn is_purge_open(&self, side: usize) -> bool {
-        self.pending == Some(Deed::Purged) && self.person.holder(side) == FIRST
+    fn is_purge_unanswered(&self, side: usize) -> bool {
+        self.pending == Some(Effect::Purged) && self.person.effective_side(side) == FIRST
     }
 
     /// Accepts the state before the pending request, or the state after it.
@@ -79,57 +80,57 @@ impl Subject {
             return before;
         };
         let mut after = self.person.clone();
-        after.note(FIRST, deed.clone());
+        after.apply(FIRST, deed.clone());
         after.judge_erasure(side, is_gone, keys).or(before)
     }
 }
 
 #[derive(Debug, Default)]
-struct Notes {
-    /// By the id of the first account.
-    people: BTreeMap<String, Subject>,
-    /// The log entries after which a story was in the middle.
+struct ExpectedState {
+    /// All people, by the id of their first account.
+    people: BTreeMap<String, DataSubject>,
+    /// Log indexes in the middle of stories. Restores go back to these.
     moments: Vec<u64>,
-    /// The last of them at which a person who was erased later still had two accounts.
+    /// The last such log index at which a person who was erased later still had two accounts.
     before_a_merge: Option<u64>,
     violations: Vec<Violation>,
 }
 
-/// The people of a run, and their judges. All clones share the notes.
+/// The people of a run, and their judges. All clones share the expected state.
 #[derive(Clone)]
-pub(crate) struct People {
+pub(crate) struct PrivacyWorkload {
     cluster: Arc<Cluster>,
     configuration: Arc<Configuration>,
-    notes: Arc<Mutex<Notes>>,
+    notes: Arc<Mutex<ExpectedState>>,
 }
 
-pub(crate) fn name(id: &str) -> String {
+pub(crate) fn account_name(id: &str) -> String {
     format!("{REALM}/accounts/{id}")
 }
 
 pub(crate) fn marker(id: &str) -> String {
-    format!("{MARK}{id};")
+    format!("{MARKER_PREFIX}{id};")
 }
 
-/// Repeats `$attempt` with new clients until it succeeds. After `$until`, its error is the result.
-macro_rules! insist {
+/// Retries `$attempt` with new clients until it succeeds. After `$until`, its error is the result.
+macro_rules! retry_until {
     ($people:expr, $until:expr, |$client:ident, $options:ident| $attempt:expr) => {
         loop {
             let ($client, $options) = (&$people.cluster.operators_client(), &$people.options());
             match Box::pin($attempt).await {
                 Err(_) if tokio::time::Instant::now() < $until => {
-                    tokio::time::sleep($crate::privacy::PAUSE).await
+                    tokio::time::sleep($crate::privacy::POLL_INTERVAL).await
                 }
                 answer => break answer,
             }
         }
     };
 }
-use insist;
+use retry_until;
 
-impl People {
+impl PrivacyWorkload {
     pub(crate) fn new(cluster: &Arc<Cluster>, configuration: &Configuration) -> Self {
-        People {
+        PrivacyWorkload {
             cluster: Arc::clone(cluster),
             configuration: Arc::new(configuration.clone()),
             notes: Arc::default(),
@@ -140,7 +141,7 @@ impl People {
         self.notes.lock().violations.clone()
     }
 
-    fn wrong(&self, judge: &str, message: String) {
+    fn report(&self, judge: &str, message: String) {
         trace::event("violation", &message);
         self.notes.lock().violations.push(Violation::new(judge, message));
     }
@@ -157,13 +158,14 @@ impl People {
             return Ok(());
         }
         let (people, until) = (self.clone(), Instant::now() + Duration::from_secs(60));
-        let work = async move { insist!(people, until, |client, options| create_realm(client, options)) };
+        let work =
+            async move { retry_until!(people, until, |client, options| create_realm(client, options)) };
         let done = self.cluster.operators_machine().spawn(work).await;
         done.map_err(|error| error.to_string())?
             .map_err(|error| error.to_string())
     }
 
-    /// Works for the safety phase.
+    /// Runs the stories, key rotations and status checks during the safety phase.
     pub(crate) async fn run(&self) {
         if !self.configuration.workload.privacy {
             return;
@@ -173,26 +175,26 @@ impl People {
         let work = self.cluster.operators_machine().spawn(async move {
             let watch = async {
                 while Instant::now() < until {
-                    drop(Box::pin(people.look()).await);
-                    sleep(PAUSE).await;
+                    drop(Box::pin(people.check_status()).await);
+                    sleep(POLL_INTERVAL).await;
                 }
             };
             futures::join!(
-                Box::pin(people.tell_stories(until)),
-                Box::pin(people.rotate(until)),
+                Box::pin(people.run_stories(until)),
+                Box::pin(people.rotate_keys_until(until)),
                 watch
             );
         });
         if let Err(error) = work.await {
-            self.wrong(
+            self.report(
                 "clients",
                 format!("the people's client ended unexpectedly: {error}"),
             );
         }
     }
 
-    /// Reads the status, and judges what it claims.
-    async fn look(&self) -> Result<v1::GetPrivacyStatusResponse, ClientError> {
+    /// Reads the privacy status, and judges what it claims.
+    async fn check_status(&self) -> Result<v1::GetPrivacyStatusResponse, ClientError> {
         let (client, request) = (self.cluster.operators_client(), v1::GetPrivacyStatusRequest {});
         let status = client.get_privacy_status(request, &self.options()).await?;
         self.judge_keys(&status);
@@ -214,7 +216,7 @@ impl People {
             .flat_map(|id| status.members.iter().map(move |one| (id, one.node_id)))
         {
             if let Some(place) = self.cluster.disk(member).find(marker(id).as_bytes()) {
-                self.wrong(
+                self.report(
                     "erasure",
                     format!("the purge of {id} is clean, but node {member} has it in {place}"),
                 );
@@ -224,26 +226,27 @@ impl People {
     }
 
     /// Judges the cluster once all faults are over.
-    pub(crate) async fn finish(&self, patience: Duration) {
+    pub(crate) async fn finish(&self, timeout: Duration) {
         if !self.configuration.workload.privacy {
             return;
         }
-        let (people, until) = (self.clone(), Instant::now() + patience);
+        let (people, until) = (self.clone(), Instant::now() + timeout);
         let work = self.cluster.operators_machine().spawn(async move {
-            insist!(people, until, |client, options| people.settle(client, options))?;
+            retry_until!(people, until, |client, options| people
+                .check_erasures_done(client, options))?;
             for node in people.cluster.voters() {
                 let address = cluster::member_addresses(node).client;
-                insist!(people, until, |_client, options| people
-                    .read_all(&address, options))?;
+                retry_until!(people, until, |_client, options| people
+                    .read_people(&address, options))?;
             }
-            // A restore stays on the thread of its command.
+            // A restore must stay on the thread that starts it.
             let restores = madsim::task::spawn_local(async move { Box::pin(people.judge_restores()).await });
             restores.await.map_err(|error| error.to_string())?
         });
         match work.await {
             Ok(Ok(())) => {}
-            Ok(Err(why)) => self.wrong("erasure", format!("in the end, {why}")),
-            Err(error) => self.wrong(
+            Ok(Err(why)) => self.report("erasure", format!("in the end, {why}")),
+            Err(error) => self.report(
                 "clients",
                 format!("the people's client ended unexpectedly: {error}"),
             ),
@@ -251,12 +254,12 @@ impl People {
     }
 
     /// Succeeds once all erasures are recorded, and clean unless a member no longer runs.
-    async fn settle(&self, client: &Client, options: &CallOptions) -> Result<(), String> {
+    async fn check_erasures_done(&self, client: &Client, options: &CallOptions) -> Result<(), String> {
         let number = self
-            .forget(client, options)
+            .request_compaction(client, options)
             .await
             .map_err(|error| error.to_string())?;
-        let status = self.look().await.map_err(|error| error.to_string())?;
+        let status = self.check_status().await.map_err(|error| error.to_string())?;
         let (erasures, mut members) = (status.erasures.clone().unwrap_or_default(), status.members.iter());
         let may_wait = members.any(|member| self.cluster.node(member.node_id).is_none());
         match erasures.recorded_number >= number && (erasures.clean_number >= number || may_wait) {
@@ -265,13 +268,13 @@ impl People {
         }
     }
 
-    /// Asks for a pass, and notes that it covers all purges so far.
-    async fn forget(&self, client: &Client, options: &CallOptions) -> Result<u64, ClientError> {
+    /// Requests an erasure compaction, and records that it covers all purges so far.
+    async fn request_compaction(&self, client: &Client, options: &CallOptions) -> Result<u64, ClientError> {
         let number = client.forget(v1::ForgetRequest::default(), options).await?.number;
         let mut notes = self.notes.lock();
         for subject in notes.people.values_mut() {
             for (side, progress) in subject.progress.iter_mut().enumerate() {
-                if subject.person.stage(side) == Stage::Gone {
+                if subject.person.stage(side) == ErasureStage::Gone {
                     progress.number.get_or_insert(number);
                 }
             }
@@ -280,29 +283,29 @@ impl People {
     }
 
     /// Reads all people from one node. Fails until the rules for retention have been applied.
-    async fn read_all(&self, address: &str, options: &CallOptions) -> Result<(), String> {
+    async fn read_people(&self, address: &str, options: &CallOptions) -> Result<(), String> {
         let config = ClientConfig {
             endpoints: vec![address.to_owned()],
             ..self.cluster.client_config()
         };
         let client = Client::connect(config).map_err(|error| error.to_string())?;
         let people = self.notes.lock().people.clone();
-        let accounts: Vec<_> = people.values().flat_map(Subject::accounts).collect();
+        let accounts: Vec<_> = people.values().flat_map(DataSubject::accounts).collect();
         for (subject, side) in accounts {
-            if subject.is_purge_open(side) {
+            if subject.is_purge_unanswered(side) {
                 continue;
             }
             let (id, stage) = (&subject.person.ids[side], subject.person.stage(side));
-            let is_gone = stage == Stage::Gone;
+            let is_gone = stage == ErasureStage::Gone;
             let failed = |error: ClientError| format!("{id} cannot be read from {address}: {error}");
             let keys = purpose_keys(&client, id, options).await.map_err(failed)?;
             let key_ids: Vec<_> = keys.iter().map(|key| &key.id[..]).collect();
             // The next read shows whether the account really is at this stage.
             if let Err(why) = subject.judge_erasure(side, is_gone, &key_ids) {
-                self.wrong("erasure", format!("on {address}, {id} {why}"));
+                self.report("erasure", format!("on {address}, {id} {why}"));
             }
             let request = v1::GetAccountRequest {
-                name: name(id),
+                name: account_name(id),
                 ..Default::default()
             };
             let account = match client.get_account(request, options).await {
@@ -311,12 +314,12 @@ impl People {
             };
             let is_merged = !account.merged_into.is_empty();
             if !is_merged && (is_gone || account.display_name != marker(id)) {
-                self.wrong("erasure", format!("{id} is {stage:?}, but reads {account:?}"));
+                self.report("erasure", format!("{id} is {stage:?}, but reads {account:?}"));
             }
-            if account.attributes.contains_key(EXPIRING) {
+            if account.attributes.contains_key(EXPIRING_ATTRIBUTE) {
                 // The rules are applied soon after the realm has changed.
                 let operator = self.cluster.operators_client();
-                drop(retain(&operator, 1_000_000 + trace::now_ms(), options).await);
+                drop(set_retention(&operator, 1_000_000 + trace::now_ms(), options).await);
                 sleep(Duration::from_secs(3)).await;
                 return Err(format!("{id} still has an attribute that has expired"));
             }
@@ -332,13 +335,13 @@ async fn purpose_keys(
 ) -> Result<Vec<v1::PurposeKey>, ClientError> {
     let request = v1::BatchGetPurposeKeysRequest {
         parent: REALM.into(),
-        names: vec![name(id)],
+        names: vec![account_name(id)],
         purpose: PURPOSE.into(),
     };
     Ok(client.batch_get_purpose_keys(request, options).await?.keys)
 }
 
-pub(crate) fn with_rules(
+pub(crate) fn realm_with_config(
     config: v1::RealmConfig,
     fields: &[&str],
 ) -> (Option<v1::Realm>, Option<prost_types::FieldMask>) {
@@ -358,7 +361,7 @@ async fn create_realm(client: &Client, options: &CallOptions) -> Result<(), Clie
         search_indexes: vec!["display_name".into()],
         ..Default::default()
     };
-    let (realm, update_mask) = with_rules(config, &["purposes", "collections", "search_indexes"]);
+    let (realm, update_mask) = realm_with_config(config, &["purposes", "collections", "search_indexes"]);
     let request = v1::CreateRealmRequest {
         realm,
         update_mask,
@@ -371,7 +374,7 @@ async fn create_realm(client: &Client, options: &CallOptions) -> Result<(), Clie
 }
 
 /// Sets the rules for retention, with this daily limit.
-async fn retain(client: &Client, limit: u64, options: &CallOptions) -> Result<(), ClientError> {
+async fn set_retention(client: &Client, limit: u64, options: &CallOptions) -> Result<(), ClientError> {
     let request = v1::GetRealmRequest {
         name: REALM.into(),
         consistency: None,
@@ -384,7 +387,7 @@ async fn retain(client: &Client, limit: u64, options: &CallOptions) -> Result<()
         .etag;
     let retention = v1::Retention {
         inactive_accounts: Some(duration(86_400_000)),
-        attributes: [(EXPIRING.into(), duration(1_000))].into(),
+        attributes: [(EXPIRING_ATTRIBUTE.into(), duration(1_000))].into(),
         accounts_per_day_max: limit,
         attribute_removals_per_day_max: 0,
     };
@@ -392,7 +395,7 @@ async fn retain(client: &Client, limit: u64, options: &CallOptions) -> Result<()
         retention: Some(retention),
         ..Default::default()
     };
-    let (realm, update_mask) = with_rules(config, &["retention"]);
+    let (realm, update_mask) = realm_with_config(config, &["retention"]);
     let request = v1::UpdateRealmRequest {
         realm,
         update_mask,

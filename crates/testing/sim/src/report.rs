@@ -11,13 +11,13 @@ use crate::summary::Summary;
 const LINES_MAX: usize = 600;
 /// The maximum number of operations that are shown.
 const OPERATIONS_MAX: usize = 200;
-/// The longest period that is shown before and after a moment of the failure, in nanoseconds.
-const AROUND_MAX: u64 = 1_000_000_000;
-/// The shortest period that is shown before and after a moment of the failure, in nanoseconds.
-const AROUND_MIN: u64 = 1_000_000;
+/// The longest period that is shown before and after each time of the failure, in nanoseconds.
+const CONTEXT_NS_MAX: u64 = 1_000_000_000;
+/// The shortest period that is shown before and after each time of the failure, in nanoseconds.
+const CONTEXT_NS_MIN: u64 = 1_000_000;
 
 /// Events in the trace that show what was done to the cluster, and how it reacted.
-const TIMELINE: [&str; 27] = [
+const TIMELINE_EVENTS: [&str; 27] = [
     "chapter",
     "machine",
     "prepared",
@@ -47,7 +47,7 @@ const TIMELINE: [&str; 27] = [
     "violation",
 ];
 
-/// The report of a run: the violations, the command that repeats it, what was done to the cluster,
+/// The report of a run: the violations, the command that replays it, what was done to the cluster,
 /// what clients saw, and the trace and messages around the failure.
 pub fn render(
     configuration: &Configuration,
@@ -92,7 +92,10 @@ fn write_to(
         text,
         "\n## Faults and reactions of the cluster (simulated nanoseconds)\n"
     )?;
-    for line in trace.iter().filter(|line| TIMELINE.contains(&event(line))) {
+    for line in trace
+        .iter()
+        .filter(|line| TIMELINE_EVENTS.contains(&line_event(line)))
+    {
         writeln!(text, "{line}")?;
     }
 
@@ -115,14 +118,14 @@ fn write_to(
         writeln!(text, "… {} in total", named.len())?;
     }
 
-    let moments = moments(history, &named, trace);
+    let moments = failure_times(history, &named, trace);
     writeln!(text, "\n## Trace around the violation\n")?;
-    around(text, &moments, trace)?;
+    write_lines_around(text, &moments, trace)?;
     writeln!(
         text,
         "\n## Messages around the violation (machines have the simulator's numbers)\n"
     )?;
-    around(text, &moments, messages)?;
+    write_lines_around(text, &moments, messages)?;
     writeln!(text, "\n## Configuration\n")?;
     match toml::to_string_pretty(configuration) {
         Ok(toml) => writeln!(text, "{toml}"),
@@ -131,19 +134,19 @@ fn write_to(
 }
 
 /// The time at the start of a line.
-fn time(line: &str) -> u64 {
+fn line_time(line: &str) -> u64 {
     let first = line.split_whitespace().next();
     first.and_then(|word| word.parse().ok()).unwrap_or(0)
 }
 
 /// The event that a line reports.
-fn event(line: &str) -> &str {
+fn line_event(line: &str) -> &str {
     line.split_whitespace().nth(1).unwrap_or_default()
 }
 
-/// The moments of the failure: when the named operations began and ended, and when a judge reported
-/// a violation. If there are none, the end of the run.
-fn moments(history: &History, named: &BTreeSet<u64>, trace: &[String]) -> BTreeSet<u64> {
+/// The times of the failure: when the named operations began and ended, and when a judge reported a
+/// violation. If there are none, the end of the run.
+fn failure_times(history: &History, named: &BTreeSet<u64>, trace: &[String]) -> BTreeSet<u64> {
     let named = history
         .operations
         .iter()
@@ -152,25 +155,25 @@ fn moments(history: &History, named: &BTreeSet<u64>, trace: &[String]) -> BTreeS
         .flat_map(|operation| [Some(operation.invoked), operation.returned])
         .flatten()
         .collect();
-    let violations = trace.iter().filter(|line| event(line) == "violation");
-    moments.extend(violations.map(|line| time(line)));
+    let violations = trace.iter().filter(|line| line_event(line) == "violation");
+    moments.extend(violations.map(|line| line_time(line)));
     if moments.is_empty() {
-        moments.extend(trace.last().map(|line| time(line)));
+        moments.extend(trace.last().map(|line| line_time(line)));
     }
     moments
 }
 
-/// The lines around these moments: one second before and after each, or less if that would be too
-/// many lines.
-fn around(text: &mut String, moments: &BTreeSet<u64>, lines: &[String]) -> std::fmt::Result {
-    let mut within = AROUND_MAX;
+/// Writes the lines around these times: one second before and after each, or less if that would be
+/// too many lines.
+fn write_lines_around(text: &mut String, moments: &BTreeSet<u64>, lines: &[String]) -> std::fmt::Result {
+    let mut within = CONTEXT_NS_MAX;
     let near = |line: &&String, within: u64| {
-        let at = time(line);
+        let at = line_time(line);
         let range = at.saturating_sub(within)..=at.saturating_add(within);
         moments.range(range).next().is_some()
     };
     let count = |within: u64| lines.iter().filter(|line| near(line, within)).count();
-    while within > AROUND_MIN && count(within) > LINES_MAX {
+    while within > CONTEXT_NS_MIN && count(within) > LINES_MAX {
         within /= 2;
     }
     writeln!(text, "({} ms before and after each moment)", within / 1_000_000)?;
@@ -215,9 +218,9 @@ mod tests {
             .map(|n| format!("{:>14} call n={n}", n * 1_000_000))
             .collect();
         let named = BTreeSet::from([1, 2]);
-        let moments = moments(&history, &named, &trace);
+        let moments = failure_times(&history, &named, &trace);
         let mut text = String::new();
-        around(&mut text, &moments, &trace).unwrap();
+        write_lines_around(&mut text, &moments, &trace).unwrap();
         assert!(text.lines().count() <= LINES_MAX + 2);
         assert!(
             text.contains("n=4000\n") && text.contains("n=9005\n"),
@@ -229,7 +232,7 @@ mod tests {
     #[test]
     fn without_operations_the_violation_in_the_trace_gives_the_moment() {
         let trace = ["    1000 call x".to_owned(), "    2000 violation y".to_owned()];
-        let found = moments(&History::default(), &BTreeSet::new(), &trace);
+        let found = failure_times(&History::default(), &BTreeSet::new(), &trace);
         assert_eq!(found, BTreeSet::from([2000]));
     }
 }

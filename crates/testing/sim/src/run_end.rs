@@ -18,12 +18,12 @@ use crate::runner::Failure;
 use crate::stopwatch::Stopwatch;
 use crate::summary::Summary;
 use crate::workload::Recorder;
-use crate::{overheard, trace};
+use crate::{message_log, trace};
 
-/// What the end of a run needs to know about it.
-pub(crate) struct RunEnd {
+/// Prints the results of a run and writes its report, also if the run panics or hangs.
+pub(crate) struct RunReporter {
     pub(crate) configuration: Configuration,
-    /// The command that repeats the run.
+    /// The command that replays the run.
     pub(crate) replay: String,
     /// Records what clients see during the run.
     pub(crate) recorder: Recorder,
@@ -33,16 +33,16 @@ pub(crate) struct RunEnd {
     pub(crate) reports: Option<PathBuf>,
 }
 
-impl RunEnd {
+impl RunReporter {
     /// Prints the results and writes the report. Returns whether the run passed.
     ///
     /// # Errors
     /// If the report cannot be written.
-    pub(crate) fn leave(&self, summary: &Summary, history: &History) -> Result<bool, Failure> {
-        self.leave_with(summary, history, None)
+    pub(crate) fn report(&self, summary: &Summary, history: &History) -> Result<bool, Failure> {
+        self.report_with_backtrace(summary, history, None)
     }
 
-    fn leave_with(
+    fn report_with_backtrace(
         &self,
         summary: &Summary,
         history: &History,
@@ -63,8 +63,14 @@ impl RunEnd {
         println!("{}", summary.to_line().map_err(|why| why.to_string())?);
         let passed = summary.violations.is_empty();
         if let (false, Some(directory)) = (passed, &self.reports) {
-            let path = directory.join(format!("{}.txt", self.name()));
-            let mut text = report::render(&self.configuration, summary, history, &lines, &overheard::take());
+            let path = directory.join(format!("{}.txt", self.report_name()));
+            let mut text = report::render(
+                &self.configuration,
+                summary,
+                history,
+                &lines,
+                &message_log::take_lines(),
+            );
             if let Some(backtrace) = panicked {
                 text.push_str(&format!("\n## Where it panicked\n\n{backtrace}"));
             }
@@ -75,7 +81,7 @@ impl RunEnd {
     }
 
     /// The name of the report's file.
-    fn name(&self) -> String {
+    fn report_name(&self) -> String {
         let run = &self.configuration;
         let mut name = match run.scenario.as_str() {
             "swarm" => format!("seed-{}", run.seed),
@@ -88,20 +94,20 @@ impl RunEnd {
         name
     }
 
-    /// Ends the run if it takes longer than `patience` in real time, and reports what it was doing.
-    pub(crate) fn leave_when_it_hangs(self: &Arc<Self>, patience: Duration) {
+    /// Ends the run if it takes longer than `timeout` in real time, and reports what it was doing.
+    pub(crate) fn report_on_hang(self: &Arc<Self>, timeout: Duration) {
         let run = Arc::clone(self);
         // This needs a thread of its own, because a simulation that hangs never yields the thread
         // that it runs on.
         std::thread::spawn(move || {
             let mut stopwatch = Stopwatch::start(std::process::id());
-            while stopwatch.read() < patience {
+            while stopwatch.read() < timeout {
                 std::thread::sleep(Duration::from_millis(500));
             }
-            let message = format!("the run did not end within {} s of real time", patience.as_secs());
-            let summary = run.cut_short(message);
-            let history = run.recorder.history_if_free().unwrap_or_default();
-            if let Err(why) = run.leave_with(&summary, &history, None) {
+            let message = format!("the run did not end within {} s of real time", timeout.as_secs());
+            let summary = run.aborted_summary(message);
+            let history = run.recorder.try_history().unwrap_or_default();
+            if let Err(why) = run.report_with_backtrace(&summary, &history, None) {
                 eprintln!("{why}");
             }
             std::process::exit(1);
@@ -112,7 +118,7 @@ impl RunEnd {
     ///
     /// The panic hook writes the report, because it runs before the destructors. A destructor could
     /// panic again, and then there would be no report at all.
-    pub(crate) fn leave_on_panic(self: &Arc<Self>) {
+    pub(crate) fn report_on_panic(self: &Arc<Self>) {
         let run = Arc::clone(self);
         let began = AtomicBool::new(false);
         let as_usual = std::panic::take_hook();
@@ -124,9 +130,10 @@ impl RunEnd {
             }
             let message = panic.to_string().replace('\n', " ");
             tracing::error!("{message}");
-            let summary = run.cut_short(message);
-            let history = run.recorder.history_if_free().unwrap_or_default();
-            if let Err(why) = run.leave_with(&summary, &history, Some(&Backtrace::force_capture())) {
+            let summary = run.aborted_summary(message);
+            let history = run.recorder.try_history().unwrap_or_default();
+            if let Err(why) = run.report_with_backtrace(&summary, &history, Some(&Backtrace::force_capture()))
+            {
                 eprintln!("{why}");
             }
             std::process::exit(1);
@@ -134,16 +141,16 @@ impl RunEnd {
     }
 
     /// The summary of a run that did not finish.
-    fn cut_short(&self, message: String) -> Summary {
-        let history = self.recorder.history_if_free().unwrap_or_default();
+    fn aborted_summary(&self, message: String) -> Summary {
+        let history = self.recorder.try_history().unwrap_or_default();
         Summary {
             seed: self.configuration.seed,
             scenario: self.configuration.scenario.clone(),
             configuration: self.configuration.hash(),
             replay: self.replay.clone(),
             simulated_ms: trace::now_ms(),
-            operations: history.outcomes(),
-            reached: reached(),
+            operations: history.outcome_counts(),
+            reached: mark_counts(),
             violations: vec![Violation::new("process", message)],
             ..Summary::default()
         }
@@ -151,7 +158,7 @@ impl RunEnd {
 }
 
 /// How often each mark in production code was passed.
-pub(crate) fn reached() -> std::collections::BTreeMap<String, u64> {
+pub(crate) fn mark_counts() -> std::collections::BTreeMap<String, u64> {
     holdfast_markers::simulated::counts()
         .into_iter()
         .map(|(name, count)| (name.to_owned(), count))

@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 pub(crate) struct Stopwatch {
     process: u32,
     began: Instant,
-    /// It is kept, because the figure of a thread disappears with the thread.
+    /// The longest time that a thread has waited for a core. It is stored here, because a thread's
+    /// statistics disappear when the thread ends.
     waited: Duration,
 }
 
 impl Stopwatch {
-    /// Starts one for a process that has just begun.
+    /// Starts a stopwatch for a process that has just begun.
     pub(crate) fn start(process: u32) -> Self {
         Stopwatch {
             process,

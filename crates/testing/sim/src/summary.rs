@@ -9,18 +9,18 @@ use serde::{Deserialize, Serialize};
 use crate::judges::Violation;
 
 /// The start of the line with the result.
-pub const PREFIX: &str = "RESULT ";
+pub const RESULT_PREFIX: &str = "RESULT ";
 
 /// The figures of one run, and its violations.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
     /// The seed.
     pub seed: u64,
-    /// The origin of its configuration.
+    /// The origin of the run's configuration: `swarm`, or the name of a scenario.
     pub scenario: String,
     /// A hash of the configuration. It shows whether two runs had the same configuration.
     pub configuration: String,
-    /// The command that repeats the run.
+    /// The command that replays the run.
     #[serde(default)]
     pub replay: String,
     /// Simulated time, in milliseconds.
@@ -61,18 +61,21 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl Summary {
-    /// Formats the summary as a line that starts with [`PREFIX`], without the line break.
+    /// Formats the summary as a line that starts with [`RESULT_PREFIX`], without the line break.
     ///
     /// # Errors
     /// None are expected, because every field can be represented in JSON.
     pub fn to_line(&self) -> Result<String, serde_json::Error> {
-        Ok(format!("{PREFIX}{}", serde_json::to_string(self)?))
+        Ok(format!("{RESULT_PREFIX}{}", serde_json::to_string(self)?))
     }
 
     /// Finds and parses the line of [`to_line`](Self::to_line) in the output of a run. `None` if
     /// the run ended without one.
     pub fn find(output: &str) -> Option<Summary> {
-        let line = output.lines().rev().find_map(|line| line.strip_prefix(PREFIX))?;
+        let line = output
+            .lines()
+            .rev()
+            .find_map(|line| line.strip_prefix(RESULT_PREFIX))?;
         serde_json::from_str(line).ok()
     }
 

@@ -1,14 +1,15 @@
 //! The judge of nodes whose states differ.
 //!
-//! A suspect answers no call about accounts, and is not elected. A damaged node that has been a
-//! suspect remains one, whatever happens to its process. Only damaged nodes are outvoted.
+//! A *suspect* is a node that knows that its state differs from that of another node. It answers no
+//! call about accounts, and is not elected. A damaged node that has been a suspect remains one,
+//! whatever happens to its process. Only damaged nodes are outvoted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
-use tonic::network::{Overheard, Said};
+use tonic::network::{MessageKind, SentMessage};
 
 use crate::cluster::Cluster;
 use crate::config::Node;
@@ -17,9 +18,9 @@ use crate::trace;
 
 /// Within this time, a new suspect has stored its suspicion, and its last answers and requests for
 /// votes are on the network.
-const SETTLING: Duration = Duration::from_millis(200);
+const SUSPECT_GRACE_PERIOD: Duration = Duration::from_millis(200);
 /// The services that a suspect does not serve.
-const REFUSED: [&str; 7] = [
+const FORBIDDEN_SERVICES: [&str; 7] = [
     "/holdfast.v1.AccountService/",
     "/holdfast.v1.ChangeService/",
     "/holdfast.v1.CredentialService/",
@@ -29,7 +30,7 @@ const REFUSED: [&str; 7] = [
     "/holdfast.v1.PrivacyService/",
 ];
 /// A part of the message with which an outvoted node stops.
-const OUTVOTED: &str = "differs from that of a majority";
+const OUTVOTED_MESSAGE: &str = "differs from that of a majority";
 
 /// What is known about damaged nodes and suspects.
 #[derive(Default)]
@@ -45,15 +46,16 @@ struct Inner {
 
 struct Suspect {
     since: Instant,
-    /// Whether it still was a suspect after [`SETTLING`].
+    /// Whether the node still was a suspect after [`SUSPECT_GRACE_PERIOD`].
     is_settled: bool,
-    /// The term of its vote until then. It may still win an election of that term.
+    /// The term of the node's vote during the grace period. The node may still win an election of
+    /// that term.
     term: u64,
 }
 
 impl Suspects {
-    /// Notes that a fault has damaged the state of this node.
-    pub(crate) fn damaged(&self, node: Node) {
+    /// Records that a fault has damaged the state of this node.
+    pub(crate) fn record_damage(&self, node: Node) {
         self.lock().damaged.insert(node);
     }
 
@@ -62,7 +64,7 @@ impl Suspects {
     }
 
     /// Checks all running nodes.
-    pub(crate) fn look(&self, cluster: &Cluster) {
+    pub(crate) fn check_nodes(&self, cluster: &Cluster) {
         let mut inner = self.lock();
         for id in cluster.ids() {
             let Some(node) = cluster.node(id) else { continue };
@@ -73,7 +75,7 @@ impl Suspects {
                     .remove(&id)
                     .is_some_and(|suspect| suspect.is_settled);
                 if was_settled && inner.damaged.contains(&id) {
-                    inner.violation(id, "is damaged and was a suspect, but is none any more");
+                    inner.report(id, "is damaged and was a suspect, but is none any more");
                 }
                 continue;
             }
@@ -84,37 +86,37 @@ impl Suspects {
             });
             if !suspect.is_settled {
                 suspect.term = group.voted_term();
-                suspect.is_settled = suspect.since.elapsed() >= SETTLING;
+                suspect.is_settled = suspect.since.elapsed() >= SUSPECT_GRACE_PERIOD;
             }
             let leadership = *group.leadership().borrow();
             if leadership.is_me && leadership.term > suspect.term {
-                inner.violation(id, "was elected although it is a suspect");
+                inner.report(id, "was elected although it is a suspect");
             }
         }
     }
 
     /// Checks a message on the network.
-    pub(crate) fn heard(&self, cluster: &Cluster, overheard: &Overheard) {
-        if !matches!(overheard.said, Said::Answers) || self.lock().suspects.is_empty() {
+    pub(crate) fn check_message(&self, cluster: &Cluster, overheard: &SentMessage) {
+        if !matches!(overheard.said, MessageKind::Answers) || self.lock().suspects.is_empty() {
             return;
         }
         let path = overheard.path.path();
-        let Some(id) = cluster.at(overheard.from) else {
+        let Some(id) = cluster.node_on(overheard.from) else {
             return;
         };
-        // A sound node may have been acquitted since the last look.
+        // An undamaged node may have stopped being a suspect since the last check.
         let is_suspect = cluster.node(id).is_some_and(|node| node.group().is_suspect());
         let mut inner = self.lock();
         let is_settled = inner.suspects.get(&id).is_some_and(|suspect| suspect.is_settled);
-        if is_suspect && is_settled && REFUSED.iter().any(|service| path.starts_with(service)) {
-            inner.violation(id, &format!("answered a call of {path} although it is a suspect"));
+        if is_suspect && is_settled && FORBIDDEN_SERVICES.iter().any(|service| path.starts_with(service)) {
+            inner.report(id, &format!("answered a call of {path} although it is a suspect"));
         }
     }
 
     /// Reports a damaged node that a majority has not stopped in time.
-    pub(crate) fn not_judged(&self, node: Node) {
+    pub(crate) fn report_undetected(&self, node: Node) {
         let what = "is damaged, but was not stopped although all voters run";
-        self.lock().violation(node, what);
+        self.lock().report(node, what);
     }
 
     /// All violations of the run.
@@ -122,7 +124,7 @@ impl Suspects {
         let mut inner = self.lock();
         for id in cluster.ids() {
             if was_outvoted(cluster, id) && !inner.damaged.contains(&id) {
-                inner.violation(id, "is sound, but was stopped as damaged");
+                inner.report(id, "is undamaged, but was stopped as damaged");
             }
         }
         inner.violations.values().cloned().collect()
@@ -134,7 +136,7 @@ impl Suspects {
 }
 
 impl Inner {
-    fn violation(&mut self, node: Node, what: &str) {
+    fn report(&mut self, node: Node, what: &str) {
         self.violations.entry(node).or_insert_with(|| {
             let message = format!("node {node} {what}");
             trace::event("violation", &message);
@@ -145,5 +147,8 @@ impl Inner {
 
 /// Whether the node has stopped because its state differs from that of a majority.
 pub(crate) fn was_outvoted(cluster: &Cluster, node: Node) -> bool {
-    cluster.fatal(node).iter().any(|(_, why)| why.contains(OUTVOTED))
+    cluster
+        .fatal_errors(node)
+        .iter()
+        .any(|(_, why)| why.contains(OUTVOTED_MESSAGE))
 }

@@ -23,8 +23,8 @@ mod consumers;
 pub(crate) mod convert;
 pub(crate) mod dice;
 mod draw;
-mod finale;
-mod identifier_life;
+mod final_checks;
+mod identifier_transfers;
 mod identifiers;
 mod imports;
 mod items;
@@ -33,16 +33,16 @@ mod lists;
 mod logins;
 mod merges;
 mod mutations;
+mod pool;
 mod prepare;
 mod reads;
 mod record;
-mod repeats;
 pub(crate) mod request;
+mod retries;
 mod roles;
 pub(crate) mod sessions;
 mod trace_text;
 mod worker;
-mod world;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,39 +55,39 @@ use crate::cluster::{self, Cluster};
 use crate::config::{Action, Configuration, Node};
 use crate::trace;
 use consumers::Consumer;
-use roles::Roles;
+use pool::AccountPool;
+use roles::RoleWorkload;
 use worker::Worker;
-use world::World;
 
 pub use consumers::catch_up;
 pub use draw::draw;
-pub use finale::{final_reads, probe};
+pub use final_checks::{final_reads, probe};
 pub use items::read_items;
-pub(crate) use logins::FAILURES_MAX;
+pub(crate) use logins::LOGIN_FAILURES_MAX;
+pub use pool::Tally;
 pub use prepare::prepare;
 pub use record::Recorder;
 pub(crate) use request::REALM;
 pub use sessions::read_sessions;
-pub use world::Tally;
 
 /// The number of machines that the clients run on. Each has its own links to the nodes, so a cut
 /// link affects only some of the clients.
-const PLACES: u32 = 3;
+const CLIENT_MACHINES: u32 = 3;
 /// How many clients read accounts when the other clients make too few calls.
-const LOOKERS: u32 = 16;
+const EXTRA_READERS: u32 = 16;
 
-/// The address of a node for clients.
+/// A node and its address for clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Endpoint {
     node: Node,
-    /// Its client port, `host:port`.
+    /// The address of the node's client port, `host:port`.
     client: String,
 }
 
 /// The nodes whose machines have not been switched off permanently. Nodes that are down for a while
 /// are included. The list changes, because nodes join and leave during a run.
-fn nodes(cluster: &Cluster) -> Vec<Endpoint> {
-    let ids = cluster.ids().into_iter().filter(|id| !cluster.is_gone(*id));
+fn endpoints_of(cluster: &Cluster) -> Vec<Endpoint> {
+    let ids = cluster.ids().into_iter().filter(|id| !cluster.is_retired(*id));
     ids.map(endpoint).collect()
 }
 
@@ -109,38 +109,38 @@ pub async fn run(
     recorder: &Recorder,
 ) -> BTreeMap<Action, Tally> {
     let workload = &configuration.workload;
-    let world = World::new(
+    let pool = AccountPool::new(
         workload.hot_accounts,
         workload.tail_accounts,
         workload.identifiers,
     );
     let until = Instant::now() + Duration::from_millis(configuration.safety_ms);
-    let places: Vec<_> = (1..=PLACES)
-        .map(|place| cluster.outside(&format!("clients-{place}")))
+    let machines: Vec<_> = (1..=CLIENT_MACHINES)
+        .map(|machine| cluster.add_client_machine(&format!("clients-{machine}")))
         .collect();
     let far = configuration
         .regions
         .as_ref()
-        .map(|_| cluster.outside("far-clients"));
+        .map(|_| cluster.add_client_machine("far-clients"));
     if let Some(far) = &far {
-        cluster.move_away(far.id(), 0);
+        cluster.move_to_region(far.id(), 0);
     }
     let mut clients = Vec::new();
-    let lookers = workload.calls_per_second_min.map_or(0, |_| LOOKERS);
+    let lookers = workload.calls_per_second_min.map_or(0, |_| EXTRA_READERS);
     for number in 1..=workload.clients + lookers {
-        let (mut place, mut near) = (&places[number as usize % places.len()], Near::default());
+        let (mut machine, mut near) = (&machines[number as usize % machines.len()], Near::default());
         // With regions, a quarter of the clients read in a far region, and a quarter in one zone.
         match (&far, number % 4) {
-            (Some(far), 0) => (place, near.region) = (far, cluster::region_name(0)),
+            (Some(far), 0) => (machine, near.region) = (far, cluster::region_name(0)),
             (Some(_), 1) => near.zone = cluster::zone_of(number.into()).to_owned(),
             _ => {}
         }
-        match Worker::new(number, near, configuration, cluster, recorder, &world) {
+        match Worker::new(number, near, configuration, cluster, recorder, &pool) {
             Ok(worker) => {
                 clients.push(if number <= workload.clients {
-                    place.spawn(worker.run(until))
+                    machine.spawn(worker.run(until))
                 } else {
-                    place.spawn(worker.look_when_others_wait(until))
+                    machine.spawn(worker.top_up_call_rate(until))
                 });
             }
             Err(why) => recorder.violation(format!("client {number} could not be created: {why}")),
@@ -148,25 +148,25 @@ pub async fn run(
     }
     for number in 1..=workload.consumers {
         let consumer = Consumer::new(number, configuration, cluster, recorder);
-        let place = &places[number as usize % places.len()];
-        clients.push(place.spawn(consumer.run(until)));
+        let machine = &machines[number as usize % machines.len()];
+        clients.push(machine.spawn(consumer.run(until)));
     }
     if workload.roles {
-        clients.push(places[0].spawn(Roles::new(configuration, cluster, recorder).run(until)));
+        clients.push(machines[0].spawn(RoleWorkload::new(configuration, cluster, recorder).run(until)));
     }
     if workload.logins {
-        clients.push(places[1].spawn(logins::run(configuration, cluster, recorder, until)));
+        clients.push(machines[1].spawn(logins::run(configuration, cluster, recorder, until)));
     }
     if workload.items {
-        clients.push(places[2].spawn(items::run(configuration, cluster, recorder, until)));
+        clients.push(machines[2].spawn(items::run(configuration, cluster, recorder, until)));
     }
     for client in clients {
         match client.await {
-            Ok(late) => recorder.repeat_later(late),
+            Ok(late) => recorder.defer_retries(late),
             Err(error) => recorder.violation(format!("a client ended unexpectedly: {error}")),
         }
     }
-    let tallies = world.tallies();
+    let tallies = pool.tallies();
     for (action, Tally { tried, done }) in &tallies {
         let kind = serde_json::to_string(action).unwrap_or_default();
         trace::event("action", &format!("kind={kind} tried={tried} done={done}"));

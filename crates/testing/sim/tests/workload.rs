@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use holdfast_sim::config::{Action, Configuration, Ending};
 use holdfast_sim::draw::draw_phases;
-use holdfast_sim::runner::regressions::Stored;
+use holdfast_sim::runner::regressions::StoredRun;
 
 /// Together, these seeds include every action. The first ones are usually enough.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=24;
@@ -41,7 +41,7 @@ fn calm(seed: u64) -> Configuration {
 /// Executes a configuration in its own process, like all runs.
 fn run(configuration: &Configuration) -> Output {
     let file = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("calm-{}.toml", configuration.seed));
-    let stored = Stored {
+    let stored = StoredRun {
         story: "Nothing happens.".into(),
         configuration: configuration.clone(),
     };

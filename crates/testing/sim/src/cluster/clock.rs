@@ -6,16 +6,16 @@ use parking_lot::Mutex;
 /// A clock that can have an offset, and can run too fast or too slow.
 #[derive(Debug, Default)]
 pub struct SkewedClock {
-    state: Mutex<State>,
+    state: Mutex<Skew>,
 }
 
 #[derive(Debug, Default, Clone, Copy)]
-struct State {
+struct Skew {
     /// The difference from true time at `since_ms`.
     offset_ms: i64,
     /// How much too fast the clock runs, in parts per million.
     drift_ppm: i64,
-    /// The true time at which the two values were set.
+    /// The true time at which the offset and the drift were set.
     since_ms: u64,
 }
 
@@ -23,9 +23,9 @@ impl SkewedClock {
     /// Sets the clock's difference from true simulated time. Negative means behind.
     pub fn set_offset_ms(&self, offset_ms: i64) {
         let mut state = self.lock();
-        *state = State {
+        *state = Skew {
             offset_ms,
-            since_ms: true_ms(),
+            since_ms: true_time_ms(),
             ..*state
         };
     }
@@ -34,8 +34,8 @@ impl SkewedClock {
     /// slow.
     pub fn set_drift_ppm(&self, drift_ppm: i64) {
         let mut state = self.lock();
-        let now = true_ms();
-        *state = State {
+        let now = true_time_ms();
+        *state = Skew {
             offset_ms: state.offset_at(now),
             drift_ppm,
             since_ms: now,
@@ -44,15 +44,15 @@ impl SkewedClock {
 
     /// The clock's difference from true time now.
     pub fn offset_ms(&self) -> i64 {
-        self.lock().offset_at(true_ms())
+        self.lock().offset_at(true_time_ms())
     }
 
-    fn lock(&self) -> parking_lot::MutexGuard<'_, State> {
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Skew> {
         self.state.lock()
     }
 }
 
-impl State {
+impl Skew {
     fn offset_at(&self, now_ms: u64) -> i64 {
         let passed = now_ms.saturating_sub(self.since_ms) as i64;
         self.offset_ms + passed * self.drift_ppm / 1_000_000
@@ -61,13 +61,13 @@ impl State {
 
 impl Clock for SkewedClock {
     fn now(&self) -> Millis {
-        let now = true_ms();
+        let now = true_time_ms();
         Millis(now.saturating_add_signed(self.lock().offset_at(now)))
     }
 }
 
 /// Simulated time since 1970, in milliseconds.
-fn true_ms() -> u64 {
+fn true_time_ms() -> u64 {
     std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .map_or(0, |elapsed| elapsed.as_millis() as u64)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast_node::{Config, NodeHandle, StartError};
 use holdfast_storage::engine::EngineError;
-use holdfast_storage::faulty::FaultyDisk;
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::NodeId;
 use madsim::runtime::{Handle, NodeHandle as MachineHandle};
 use parking_lot::{Mutex, MutexGuard};
@@ -14,7 +14,7 @@ use tonic::network;
 
 use super::settings::OTHER_CLUSTER_ID;
 use super::{SkewedClock, lock};
-use crate::config::Misnamed;
+use crate::config::IdentityPart;
 use crate::fail_stop::FailStop;
 use crate::trace;
 
@@ -22,15 +22,15 @@ use crate::trace;
 /// violation.
 const FATAL_GRACE_PERIOD: Duration = Duration::from_millis(100);
 
-/// One machine.
+/// A simulated machine that runs one node.
 pub(super) struct Machine {
     pub(super) id: NodeId,
-    pub(super) place: MachineHandle,
-    pub(super) inside: Arc<Inside>,
+    pub(super) host: MachineHandle,
+    pub(super) inside: Arc<ProcessContext>,
 }
 
 /// What the process on a machine can access.
-pub(super) struct Inside {
+pub(super) struct ProcessContext {
     pub(super) id: NodeId,
     /// The machine's disks. The last one is in use; the earlier ones were lost with all their data.
     pub(super) disks: Mutex<Vec<FaultyDisk>>,
@@ -39,7 +39,7 @@ pub(super) struct Inside {
     pub(super) fail_stop: Arc<FailStop>,
     pub(super) stop: Notify,
     /// Notified when the process tries to write while the engine accepts no writes.
-    pub(super) held_up: Arc<Notify>,
+    pub(super) write_blocked: Arc<Notify>,
     pub(super) state: Mutex<MachineState>,
 }
 
@@ -55,14 +55,14 @@ pub(super) struct MachineState {
     /// How many faults are pausing the process now.
     pub(super) pauses: u32,
     /// The process reported an error that a restart cannot fix.
-    pub(super) hopeless: bool,
+    pub(super) unrestartable: bool,
     /// Which part of the node's identity is wrong in its configuration.
-    pub(super) misnamed: Option<Misnamed>,
+    pub(super) misnamed: Option<IdentityPart>,
 }
 
 impl Machine {
     /// Ends the process immediately.
-    pub(super) fn end(&self, handle: &Handle) {
+    pub(super) fn kill_process(&self, handle: &Handle) {
         {
             let mut state = self.inside.state();
             state.running = None;
@@ -70,29 +70,30 @@ impl Machine {
         }
         // A paused process must be resumed before it is killed. Otherwise, the simulator would drop
         // the paused tasks while it holds its own lock, and could deadlock.
-        network::thaw(self.place.id());
-        handle.resume(self.place.id());
-        handle.kill(self.place.id());
+        network::thaw(self.host.id());
+        handle.resume(self.host.id());
+        handle.kill(self.host.id());
     }
 }
 
-impl Inside {
+impl ProcessContext {
     pub(super) fn state(&self) -> MutexGuard<'_, MachineState> {
         lock(&self.state)
     }
 
-    /// Reports the errors of the disk to the judge of failed nodes, and notes when a write has to
-    /// wait.
+    /// Reports the errors of the disk to the fail-stop judge, and signals when a write is blocked.
     pub(super) fn watch_disk(self: &Arc<Self>) {
         let inside = Arc::downgrade(self);
         self.disk().witness(move |error| {
             if let Some(inside) = inside.upgrade() {
                 let incarnation = inside.state().incarnation;
-                inside.fail_stop.disk_failed(inside.id, incarnation, error);
+                inside
+                    .fail_stop
+                    .record_disk_failure(inside.id, incarnation, error);
             }
         });
-        let held_up = Arc::clone(&self.held_up);
-        self.disk().hold_writers_with(move || held_up.notify_one());
+        let write_blocked = Arc::clone(&self.write_blocked);
+        self.disk().hold_writers_with(move || write_blocked.notify_one());
     }
 
     pub(super) fn disk(&self) -> FaultyDisk {
@@ -112,11 +113,11 @@ impl Inside {
             let mut config = state.config.clone();
             let others = config.cluster.initial_members.iter().map(|member| member.id);
             match (state.misnamed, others.clone().find(|other| *other != self.id)) {
-                (Some(Misnamed::Cluster), _) => config.cluster.id = OTHER_CLUSTER_ID,
-                (Some(Misnamed::Node), Some(another)) => config.node.id = another,
-                // A node that joined later has no founders in its configuration whose id it could
-                // take.
-                (Some(Misnamed::Node), None) | (None, _) => {}
+                (Some(IdentityPart::Cluster), _) => config.cluster.id = OTHER_CLUSTER_ID,
+                (Some(IdentityPart::Node), Some(another)) => config.node.id = another,
+                // A node that joined later has no initial members in its configuration whose id it
+                // could take.
+                (Some(IdentityPart::Node), None) | (None, _) => {}
             }
             (config, state.incarnation)
         };
@@ -125,7 +126,7 @@ impl Inside {
         let started = match self.disk().open() {
             Ok(engine) => holdfast_node::start(config, Arc::new(engine), clock)
                 .await
-                .map_err(|error| (is_final(&error, rebuilds_empty), error.to_string())),
+                .map_err(|error| (is_permanent_error(&error, rebuilds_empty), error.to_string())),
             Err(error) => Err((true, error.to_string())),
         };
         match started {
@@ -134,42 +135,43 @@ impl Inside {
                 self.state().running = Some(Arc::clone(&node));
                 tokio::select! {
                     biased;
-                    message = node.wait_fatal() => self.dies(incarnation, message).await,
+                    message = node.wait_fatal() => self.exit_after_grace(incarnation, message).await,
                     () = self.stop.notified() => tokio::select! {
                         biased;
-                        message = node.wait_fatal() => self.dies(incarnation, message).await,
+                        message = node.wait_fatal() => self.exit_after_grace(incarnation, message).await,
                         () = node.shutdown() => trace::event("stopped", &format!("node={id}")),
                     },
                 }
                 self.state().running = None;
             }
-            Err((hopeless, message)) => {
-                self.state().hopeless |= hopeless;
-                self.died(incarnation, "start_failed", message);
+            Err((unrestartable, message)) => {
+                self.state().unrestartable |= unrestartable;
+                self.record_exit(incarnation, "start_failed", message);
             }
         }
         // Sending fails only when the run is over.
         let _ = self.ended.send(id);
     }
 
-    /// Ends a process with a fatal error, but only after a moment. An answer that it gives in that
-    /// time is a violation that would otherwise stay hidden.
-    async fn dies(&self, incarnation: u64, message: String) {
-        self.died(incarnation, "fatal", message);
+    /// Ends a process with a fatal error, but only after a grace period. An answer that it gives in
+    /// that time is a violation that would otherwise stay hidden.
+    async fn exit_after_grace(&self, incarnation: u64, message: String) {
+        self.record_exit(incarnation, "fatal", message);
         self.state().running = None;
         tokio::time::sleep(FATAL_GRACE_PERIOD).await;
     }
 
-    fn died(&self, incarnation: u64, what: &str, message: String) {
+    fn record_exit(&self, incarnation: u64, what: &str, message: String) {
         trace::event(what, &format!("node={} message={message}", self.id));
         self.state().fatal.push((incarnation, message));
-        self.fail_stop.ended(self.id, incarnation, self.disk().last());
+        self.fail_stop
+            .record_exit(self.id, incarnation, self.disk().last());
     }
 }
 
 /// Whether restarting the node cannot help. If only reads from the disk failed, they may succeed
 /// the next time.
-fn is_final(error: &StartError, rebuilds_empty: bool) -> bool {
+fn is_permanent_error(error: &StartError, rebuilds_empty: bool) -> bool {
     use holdfast_consensus::StartError as Consensus;
     match error {
         StartError::Transport(_) | StartError::Consensus(Consensus::Raft(_)) => false,

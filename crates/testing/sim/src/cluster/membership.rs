@@ -9,9 +9,9 @@ use parking_lot::MutexGuard;
 
 use super::{Cluster, lock, machine_of};
 
-/// Operators' changes that are in progress, and nodes that need their attention.
+/// The membership changes that operators have begun, and the nodes that are lost or retired.
 #[derive(Debug, Default)]
-pub(crate) struct Change {
+pub(crate) struct MembershipChanges {
     /// Members whose copy of the data is destroyed, or that a new node is about to replace.
     pub(crate) lost: BTreeSet<NodeId>,
     /// Members, and the new nodes that will replace them.
@@ -27,9 +27,9 @@ pub(crate) struct Change {
     pub(super) gone: BTreeSet<NodeId>,
 }
 
-impl Change {
+impl MembershipChanges {
     /// The voters that are not being removed, and how many of them are lost.
-    fn staying(&self, voters: &[NodeId]) -> (Vec<NodeId>, usize) {
+    fn staying_voters(&self, voters: &[NodeId]) -> (Vec<NodeId>, usize) {
         let stays = |voter: &&NodeId| !self.leaving.contains(voter);
         let staying: Vec<_> = voters.iter().filter(stays).copied().collect();
         let lost = self.lost_among(&staying);
@@ -42,25 +42,24 @@ impl Change {
 }
 
 impl Cluster {
-    /// The operators' changes in progress.
-    pub(crate) fn change(&self) -> MutexGuard<'_, Change> {
+    /// The membership changes in progress.
+    pub(crate) fn member_changes(&self) -> MutexGuard<'_, MembershipChanges> {
         lock(&self.change)
     }
 
-    /// Whether this member's copy may be destroyed. At any time, at most a minority of the voters
-    /// may have lost theirs. If the answer is yes, the member counts as lost until it has been
-    /// replaced.
+    /// Marks a member as lost until it is replaced, so that a fault may destroy its data. Returns
+    /// false if more than a minority of the voters would then have lost their data.
     ///
-    /// While a membership change is in progress, the answer is no, because a quorum of the previous
-    /// membership may be needed too.
-    pub(crate) fn may_lose(&self, id: NodeId) -> bool {
-        if !self.settled() {
+    /// Also returns false while a membership change is in progress, because a quorum of the
+    /// previous membership may be needed too.
+    pub(crate) fn try_mark_lost(&self, id: NodeId) -> bool {
+        if !self.is_membership_stable() {
             return false;
         }
         let voters = self.voters();
-        let mut change = self.change();
+        let mut change = self.member_changes();
         // A member that is being removed votes until the removal is complete.
-        let (staying, lost) = change.staying(&voters);
+        let (staying, lost) = change.staying_voters(&voters);
         let bears = |voters: usize, lost: usize| lost < (voters - 1) / 2;
         let may = staying.contains(&id)
             && bears(staying.len(), lost)
@@ -68,16 +67,15 @@ impl Cluster {
         may && change.lost.insert(id)
     }
 
-    /// Whether this member may leave permanently. At least `voters_min` voters must remain, and at
-    /// most a minority of them may be lost. If the answer is yes, the member counts as leaving from
-    /// now on.
-    pub(crate) fn may_leave(&self, id: NodeId, voters_min: usize) -> bool {
+    /// Marks a voter as leaving permanently. Returns false instead if fewer than `voters_min`
+    /// voters would remain, or if more than a minority of those are lost.
+    pub(crate) fn try_mark_leaving(&self, id: NodeId, voters_min: usize) -> bool {
         let voters = self.voters();
-        let mut change = self.change();
+        let mut change = self.member_changes();
         if !voters.contains(&id) || !change.leaving.insert(id) {
             return false;
         }
-        let (staying, lost) = change.staying(&voters);
+        let (staying, lost) = change.staying_voters(&voters);
         let may = staying.len() >= voters_min && lost <= (staying.len() - 1) / 2;
         if !may {
             change.leaving.remove(&id);
@@ -86,8 +84,8 @@ impl Cluster {
     }
 
     /// Whether a machine was switched off permanently.
-    pub fn is_gone(&self, id: NodeId) -> bool {
-        self.change().gone.contains(&id)
+    pub fn is_retired(&self, id: NodeId) -> bool {
+        self.member_changes().gone.contains(&id)
     }
 
     /// The current leader according to the nodes: the one that considers itself leader in the
@@ -103,7 +101,7 @@ impl Cluster {
     /// The status of the running node that knows the newest membership. This need not be the node
     /// that has applied the most entries: that node may have been removed, and the remaining
     /// members may have restarted and not yet applied their logs again.
-    pub(crate) fn foremost(&self) -> Option<GroupStatus> {
+    pub(crate) fn newest_status(&self) -> Option<GroupStatus> {
         let running = self.ids().into_iter().filter_map(|id| self.node(id));
         running
             .map(|node| node.group().status())
@@ -111,22 +109,22 @@ impl Cluster {
     }
 
     /// Whether no membership change is in progress: the newest membership is committed, and it is
-    /// not an intermediate one.
-    pub(crate) fn settled(&self) -> bool {
-        self.foremost()
+    /// not a joint configuration.
+    pub(crate) fn is_membership_stable(&self) -> bool {
+        self.newest_status()
             .is_some_and(|status| status.membership_committed && !status.membership_changing())
     }
 
     /// The voters in the newest membership that a running node knows.
     pub fn voters(&self) -> Vec<NodeId> {
-        self.foremost()
+        self.newest_status()
             .map(|status| voters_in(&status))
             .unwrap_or_default()
     }
 
     /// The id of the newest membership that a running node knows. Empty if no node is running.
     pub(crate) fn membership_id(&self) -> String {
-        self.foremost()
+        self.newest_status()
             .map(|status| status.membership_id)
             .unwrap_or_default()
     }

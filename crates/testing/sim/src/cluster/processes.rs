@@ -12,14 +12,14 @@ use super::Cluster;
 use crate::trace;
 
 /// How long a supervisor waits before it restarts a process that ended by itself.
-const SUPERVISOR_PAUSE: Duration = Duration::from_millis(1_500);
+const RESTART_DELAY: Duration = Duration::from_millis(1_500);
 
 impl Cluster {
     /// Kills the process. The machine stays on, so everything written is kept.
     pub fn kill(&self, id: NodeId) {
         let machine = self.machine(id);
         trace::event("kill", &format!("node={id}"));
-        machine.end(&self.handle);
+        machine.kill_process(&self.handle);
     }
 
     /// Cuts the power of a machine. The process ends at once, and a random prefix of the unsynced
@@ -29,8 +29,8 @@ impl Cluster {
         let disk = machine.inside.disk();
         let written = disk.last();
         let kept = disk.crash();
-        network::power_off(machine.place.id());
-        machine.end(&self.handle);
+        network::power_off(machine.host.id());
+        machine.kill_process(&self.handle);
         trace::event(
             "cut_power",
             &format!("node={id} written={} kept={}", written.0, kept.0),
@@ -45,16 +45,16 @@ impl Cluster {
         if machine.inside.state().running.is_some() {
             machine.inside.stop.notify_one();
         } else {
-            machine.end(&self.handle);
+            machine.kill_process(&self.handle);
         }
     }
 
     /// Switches a machine off permanently.
     pub(crate) fn retire(&self, id: NodeId) {
         trace::event("retire", &format!("node={id}"));
-        self.change().gone.insert(id);
+        self.member_changes().gone.insert(id);
         self.hold_down(id);
-        self.machine(id).end(&self.handle);
+        self.machine(id).kill_process(&self.handle);
     }
 
     /// Keeps the process from being started until [`release`](Self::release) has been called as
@@ -81,22 +81,22 @@ impl Cluster {
         let machine = self.machine(id);
         {
             let state = machine.inside.state();
-            if state.held_down > 0 || state.hopeless {
+            if state.held_down > 0 || state.unrestartable {
                 return;
             }
         }
         trace::event("restart", &format!("node={id}"));
-        machine.end(&self.handle);
-        network::power_on(machine.place.id());
-        self.handle.restart(machine.place.id());
+        machine.kill_process(&self.handle);
+        network::power_on(machine.host.id());
+        self.handle.restart(machine.host.id());
     }
 
     /// Pauses the process until [`resume`](Self::resume) has been called as often as `pause`.
     pub fn pause(&self, id: NodeId) {
         let machine = self.machine(id);
         machine.inside.state().pauses += 1;
-        self.handle.pause(machine.place.id());
-        network::freeze(machine.place.id());
+        self.handle.pause(machine.host.id());
+        network::freeze(machine.host.id());
         trace::event("pause", &format!("node={id}"));
     }
 
@@ -109,9 +109,9 @@ impl Cluster {
             state.pauses == 0
         };
         if go {
-            self.fail_stop.resumed(id);
-            network::thaw(machine.place.id());
-            self.handle.resume(machine.place.id());
+            self.fail_stop.record_resume(id);
+            network::thaw(machine.host.id());
+            self.handle.resume(machine.host.id());
             trace::event("resume", &format!("node={id}"));
         }
     }
@@ -121,24 +121,24 @@ impl Cluster {
         self.machine(id).inside.state().pauses > 0
     }
 
-    /// Removes everything that holds this node down or pauses it, and starts it unless it was
-    /// switched off permanently. It starts even if its last error ruled out a restart.
-    pub(crate) fn free(&self, id: NodeId) {
-        if self.is_gone(id) {
+    /// Ends all holds and pauses of a node, and starts the node unless it was switched off
+    /// permanently. It starts even if its last error ruled out a restart.
+    pub(crate) fn clear_process_faults(&self, id: NodeId) {
+        if self.is_retired(id) {
             return;
         }
         let (paused, runs) = {
             let machine = self.machine(id);
             let mut state = machine.inside.state();
             state.held_down = 0;
-            state.hopeless = false;
+            state.unrestartable = false;
             let paused = std::mem::take(&mut state.pauses) > 0;
             (paused, state.running.is_some())
         };
         if paused {
-            self.fail_stop.resumed(id);
-            network::thaw(self.place(id));
-            self.handle.resume(self.place(id));
+            self.fail_stop.record_resume(id);
+            network::thaw(self.machine_id(id));
+            self.handle.resume(self.machine_id(id));
         }
         if !runs {
             self.restart(id);
@@ -146,8 +146,8 @@ impl Cluster {
     }
 
     /// Restarts a process whose error ruled out a restart, because the cause is gone.
-    pub(crate) fn try_again(&self, id: NodeId) {
-        self.machine(id).inside.state().hopeless = false;
+    pub(crate) fn force_restart(&self, id: NodeId) {
+        self.machine(id).inside.state().unrestartable = false;
         self.restart(id);
     }
 }
@@ -158,7 +158,7 @@ pub(super) async fn supervise(cluster: Arc<Cluster>, mut ends: mpsc::UnboundedRe
         let cluster = Arc::clone(&cluster);
         let incarnation = cluster.incarnation(id);
         madsim::task::spawn(async move {
-            tokio::time::sleep(SUPERVISOR_PAUSE).await;
+            tokio::time::sleep(RESTART_DELAY).await;
             if cluster.incarnation(id) == incarnation {
                 cluster.restart(id);
             }

@@ -1,25 +1,25 @@
-//! Where the machines are. Voters take turns in three zones of one region, and read replicas are in
-//! far regions.
+//! The zones and regions of the machines. Voters are spread round-robin over three zones of one
+//! region, and read replicas are in far regions.
 
 use std::time::Duration;
 
 use holdfast_node::Config;
 use holdfast_types::{NodeId, REBUILD_STEP};
-use madsim::task::NodeId as Place;
+use madsim::task::NodeId as MachineId;
 use tonic::network;
 
-use super::settings::{member, node_config};
+use super::settings::{initial_member, node_config};
 use super::{Cluster, lock};
 
 /// The zones of the voters.
 pub(crate) const ZONES: [&str; 3] = ["a", "b", "c"];
 
-/// The machine of a member. It stays the same when the node returns under a new id.
+/// The machine id of a member, which stays the same when the node returns under a new id.
 pub(crate) fn machine_of(id: NodeId) -> NodeId {
     id % REBUILD_STEP
 }
 
-/// The zone of a node that is no read replica.
+/// The zone of a node that is not a read replica.
 pub(crate) fn zone_of(id: NodeId) -> &'static str {
     ZONES[(machine_of(id) as usize - 1) % ZONES.len()]
 }
@@ -31,7 +31,7 @@ pub(crate) fn region_name(region: usize) -> String {
 
 impl Cluster {
     /// Gives a node the settings of a run with regions.
-    pub(super) fn locate(&self, config: &mut Config) {
+    pub(super) fn configure_zone(&self, config: &mut Config) {
         let Some(regions) = &self.regions else { return };
         config.automation.leader_zones.clone_from(&regions.leader_zones);
         if !config.node.read_replica {
@@ -40,29 +40,29 @@ impl Cluster {
         }
     }
 
-    /// Adds a read replica in a far region. It asks the other nodes to add it. Returns its id.
+    /// Adds a read replica in a far region. The replica joins by itself. Returns its node id.
     pub(crate) fn add_replica(&self, region: usize) -> NodeId {
         let id = self.next_id();
         let mut config = node_config(id, Vec::new());
         config.node.read_replica = true;
         config.node.region = Some(region_name(region));
-        let seeds = self.present().into_iter();
-        config.cluster.join = seeds.map(|id| member(id).peer).collect();
+        let seeds = self.unretired_ids().into_iter();
+        config.cluster.join = seeds.map(|id| initial_member(id).peer).collect();
         self.add_machine(config);
-        self.move_away(self.place(id), region);
+        self.move_to_region(self.machine_id(id), region);
         id
     }
 
     /// Puts a machine in a far region.
-    pub(crate) fn move_away(&self, place: Place, region: usize) {
+    pub(crate) fn move_to_region(&self, host: MachineId, region: usize) {
         let regions = self.regions.as_ref().expect("only a run with regions uses them");
-        network::move_away(place, region, Duration::from_millis(regions.latencies_ms[region]));
-        lock(&self.far).insert(place, region);
+        network::set_region(host, region, Duration::from_millis(regions.latencies_ms[region]));
+        lock(&self.far).insert(host, region);
     }
 
     /// Whether a machine is in this far region.
-    pub(crate) fn is_in(&self, place: Place, region: usize) -> bool {
-        lock(&self.far).get(&place) == Some(&region)
+    pub(crate) fn is_in_region(&self, host: MachineId, region: usize) -> bool {
+        lock(&self.far).get(&host) == Some(&region)
     }
 
     /// Whether a node is configured as a read replica.
@@ -72,7 +72,7 @@ impl Cluster {
 
     /// The read replicas, whether they are members yet or not.
     pub(crate) fn replicas(&self) -> Vec<NodeId> {
-        self.present()
+        self.unretired_ids()
             .into_iter()
             .filter(|id| self.is_replica(*id))
             .collect()

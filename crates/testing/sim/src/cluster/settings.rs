@@ -20,7 +20,7 @@ pub(super) const CLUSTER_ID: uuid::Uuid = uuid::Uuid::from_u128(0x0190_0000_0000
 pub(super) const OTHER_CLUSTER_ID: uuid::Uuid =
     uuid::Uuid::from_u128(0x0190_0000_0000_7000_8000_0000_0000_0002);
 /// The caller name that operators send with their calls.
-pub(crate) const OPERATORS: &str = "operators";
+pub(crate) const OPERATOR_CALLER: &str = "operators";
 /// The interval in which a node reads all its stored data once, to find damage, in seconds.
 const SCRUB_INTERVAL_S: u64 = 60;
 
@@ -32,7 +32,7 @@ pub(super) fn client_config(ids: &[NodeId]) -> ClientConfig {
             .map(|id| address(*id, CLIENT_PORT).to_string())
             .collect(),
         admin_endpoints: ids.iter().map(|id| admin_address(*id)).collect(),
-        caller: OPERATORS.to_owned(),
+        caller: OPERATOR_CALLER.to_owned(),
         ..ClientConfig::default()
     }
 }
@@ -49,7 +49,7 @@ pub fn admin_address(id: NodeId) -> String {
 
 /// The addresses of a node's ports, as operators specify them.
 pub fn member_addresses(id: NodeId) -> v1::MemberAddresses {
-    let member = member(id);
+    let member = initial_member(id);
     v1::MemberAddresses {
         peer: member.peer,
         client: member.client,
@@ -57,7 +57,7 @@ pub fn member_addresses(id: NodeId) -> v1::MemberAddresses {
     }
 }
 
-pub(super) fn member(id: NodeId) -> InitialMember {
+pub(super) fn initial_member(id: NodeId) -> InitialMember {
     InitialMember {
         id,
         peer: address(id, PEER_PORT).to_string(),
@@ -82,7 +82,7 @@ pub(super) fn node_config(id: NodeId, initial_members: Vec<InitialMember>) -> Co
     config.history.change_entries = 4_000;
     config.disk.reserve_mib = 1;
     config.automation.scrub_interval_s = SCRUB_INTERVAL_S;
-    config.backup = Some(backups::section());
+    config.backup = Some(backups::backup_settings());
     config.insecure = true;
     config
 }

@@ -1,25 +1,25 @@
-//! The clusters of a long life. Each has new machines and an id of its own, and all share the place
-//! for backups.
+//! The clusters of a long life. Each has new machines and an id of its own, and all share one
+//! backup location.
 
 use holdfast_consensus::{NewCluster, PeerAddresses};
 use holdfast_node::Config;
 use holdfast_node::config::Found;
-use holdfast_storage::faulty::FaultyDisk;
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::{ClusterId, NodeId};
 use uuid::Uuid;
 
-use super::settings::{CLUSTER_ID, member, node_config};
+use super::settings::{CLUSTER_ID, initial_member, node_config};
 use super::{Cluster, lock};
 
-/// What the nodes of a long life need to know.
-pub(super) struct Succession {
+/// The settings that all nodes of a long life share.
+pub(super) struct LifeSettings {
     pub(super) founds_on_command: bool,
     pub(super) log_entries: u64,
     pub(super) voters: u64,
 }
 
-/// The id of the cluster that has begun with this node.
-fn id_of(first: NodeId) -> Uuid {
+/// The id of the cluster whose first node is `first`.
+fn cluster_id_of(first: NodeId) -> Uuid {
     Uuid::from_u128(CLUSTER_ID.as_u128() + (u128::from(first - 1) << 8))
 }
 
@@ -28,9 +28,9 @@ impl Cluster {
         lock(&self.restored_nodes).last().copied().unwrap_or(1)
     }
 
-    /// The id of the present cluster.
+    /// The id of the current cluster.
     pub(crate) fn id(&self) -> Uuid {
-        id_of(self.first_node())
+        cluster_id_of(self.first_node())
     }
 
     /// The ids of all clusters so far.
@@ -38,17 +38,20 @@ impl Cluster {
         [1].iter()
             .chain(&*lock(&self.restored_nodes))
             .copied()
-            .map(id_of)
+            .map(cluster_id_of)
             .collect()
     }
 
     /// The machines that are not switched off permanently.
-    pub(crate) fn present(&self) -> Vec<NodeId> {
-        self.ids().into_iter().filter(|id| !self.is_gone(*id)).collect()
+    pub(crate) fn unretired_ids(&self) -> Vec<NodeId> {
+        self.ids()
+            .into_iter()
+            .filter(|id| !self.is_retired(*id))
+            .collect()
     }
 
     /// Gives a node the settings of a long life.
-    pub(super) fn enrol(&self, config: &mut Config) {
+    pub(super) fn configure_for_life(&self, config: &mut Config) {
         let Some(succession) = &self.succession else {
             return;
         };
@@ -61,15 +64,15 @@ impl Cluster {
         let first = self.first_node();
         if first > 1 {
             let others = (first..first + succession.voters).filter(|id| *id != config.node.id);
-            config.cluster.join = others.map(|id| member(id).peer).collect();
+            config.cluster.join = others.map(|id| initial_member(id).peer).collect();
         }
     }
 
     /// The next cluster and its first node.
-    pub(crate) fn successor(&self) -> NewCluster {
-        let first = member(self.next_id());
+    pub(crate) fn next_cluster(&self) -> NewCluster {
+        let first = initial_member(self.next_id());
         NewCluster {
-            cluster_id: ClusterId(id_of(first.id)),
+            cluster_id: ClusterId(cluster_id_of(first.id)),
             node_id: first.id,
             addresses: PeerAddresses {
                 peer: first.peer,
@@ -80,12 +83,13 @@ impl Cluster {
         }
     }
 
-    /// Starts the first node of the [`successor`](Self::successor) on a disk that has its state.
-    pub(crate) fn start_successor(&self, disk: FaultyDisk) {
+    /// Starts the first node of the [`next_cluster`](Self::next_cluster) on a disk with the
+    /// restored state.
+    pub(crate) fn start_next_cluster(&self, disk: FaultyDisk) {
         let id = self.next_id();
         lock(&self.restored_nodes).push(id);
         let has_old_file = self.succession.as_ref().is_some_and(|one| !one.founds_on_command);
-        let founders = Vec::from_iter(has_old_file.then(|| member(id)));
+        let founders = Vec::from_iter(has_old_file.then(|| initial_member(id)));
         self.add_machine_with(node_config(id, founders), disk);
     }
 }

@@ -10,7 +10,7 @@ use super::Node;
 pub enum Target {
     /// The node with this number.
     Node(Node),
-    /// The leader at that moment.
+    /// The leader when the fault begins.
     Leader,
     /// The first running voter that is not the leader.
     Follower,
@@ -19,7 +19,7 @@ pub enum Target {
 }
 
 /// The faults. A fault that destroys a copy of the data is skipped if more than a minority of the
-/// voters would then have lost theirs.
+/// voters would then have lost their copy.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "kind")]
 pub enum Fault {
@@ -34,16 +34,16 @@ pub enum Fault {
     Isolate {
         /// The isolated node.
         target: Target,
-        /// Whether the other nodes still receive its messages.
+        /// Whether the other nodes still receive the isolated node's messages.
         heard: bool,
-        /// Whether it still receives messages from the other nodes.
+        /// Whether the isolated node still receives messages from the other nodes.
         hears: bool,
     },
     /// Network: two groups can reach each other only through one node.
     Bridge {
         /// The node that reaches all others.
         over: Node,
-        /// One side, without that node. The remaining nodes are on the other side.
+        /// One side, without the node `over`. The remaining nodes are on the other side.
         side: Vec<Node>,
     },
     /// Network: links fail and recover in one direction, one after another.
@@ -53,39 +53,39 @@ pub enum Fault {
     },
     /// Network: all links are slow.
     Slow {
-        /// Latencies are multiplied by this.
+        /// The factor by which latencies are multiplied.
         factor: u64,
     },
     /// Network: all links lose messages.
     Lossy {
-        /// The share of messages that are lost and retransmitted.
+        /// The fraction of messages that are lost and retransmitted.
         loss: f64,
     },
     /// Network: some requests arrive twice.
     Duplicates {
-        /// The share of requests that arrive twice.
+        /// The fraction of requests that arrive twice.
         share: f64,
     },
     /// Network: a node's answers do not reach clients, although it executes their requests.
     LoseAnswers {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
     /// Network: clients' requests do not reach a node, although it communicates with the other
     /// nodes.
     LoseRequests {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
     /// Network: one directed link is slow and lossy.
     PoorLink {
-        /// The sender.
+        /// The node at the sending end of the link.
         from: Node,
-        /// The receiver.
+        /// The node at the receiving end of the link.
         to: Node,
         /// Additional latency of each message, in milliseconds.
         latency_ms: u64,
-        /// The additional share of messages that are lost and retransmitted.
+        /// The additional fraction of messages that are lost and retransmitted.
         loss: f64,
     },
     /// Network: all connections of a node break when it passes a named crash point.
@@ -98,20 +98,20 @@ pub enum Fault {
     },
     /// Network: all streams of a node break at once, and again at regular intervals.
     ResetStreams {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
         /// Time between two resets, in milliseconds.
         every_ms: u64,
     },
     /// Process: killed. Everything written is kept, because the machine stays on.
     Kill {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
     /// Process and disk: power cut. The process ends at once, and a random part of the unsynced
     /// writes is lost.
     CutPower {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
     /// Process and disk: power cut when a node passes a named crash point.
@@ -122,21 +122,21 @@ pub enum Fault {
         /// fault's start.
         passes: u64,
     },
-    /// Process: graceful stop.
+    /// Process: clean shutdown.
     Stop {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
     /// Process: killed repeatedly.
     RestartStorm {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
         /// Time between two kills, in milliseconds.
         every_ms: u64,
     },
     /// Process: paused for a while, then resumed.
     Pause {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
     /// Process and disk: all nodes lose power at the same moment.
@@ -144,53 +144,53 @@ pub enum Fault {
     /// Process: down until the others have purged the log entries it needs, so that it needs a
     /// snapshot.
     LongAbsence {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
     /// Disk: syncs take longer.
     SlowSyncs {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
         /// How long each sync takes at least, in milliseconds.
         delay_ms: u64,
     },
     /// Disk: syncs do not return.
     StalledSyncs {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
     /// Disk: the engine accepts no writes, as RocksDB does while compaction is behind. A write
     /// blocks its thread, and therefore the whole node.
     StoppedWrites {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
     /// Disk: a sync fails, and unsynced data is undefined afterwards.
     FailedSync {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
     /// Disk: reads fail.
     ReadErrors {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
     /// Disk: power cut, and one bit of the synced data has changed.
     BitFlip {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
         /// Which data has changed.
-        part: Part,
+        part: DamagedPart,
     },
     /// Disk: a bit of an account changes while the node runs. A new node is added at once, because
     /// the damage may be found only when a snapshot is sent. Then the damaged node is replaced.
     BitRot {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
     /// Disk: full until the fault ends.
     Full {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
     /// Disk: fails when a node passes a named crash point.
@@ -200,86 +200,86 @@ pub enum Fault {
         /// How many times nodes pass the crash point before the disk fails, counted from the start
         /// of the fault.
         passes: u64,
-        /// What fails.
+        /// Which disk operations fail.
         how: DiskFailure,
     },
     /// Disk: all data is lost, and the node is restarted under its old id. Then it is replaced.
     Wipe {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
-        /// Whether the node can reach the other nodes at its start. They then tell it that its id
-        /// is already in use.
+        /// Whether the node can reach the other nodes at its start. The other nodes then tell it
+        /// that its id is already in use.
         told: bool,
     },
     /// Clock: jumps by an offset, and back when the fault ends.
     ClockOffset {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
-        /// Milliseconds, positive or negative.
+        /// The clock's offset in milliseconds. Negative: the clock is behind.
         offset_ms: i64,
     },
     /// Clock: runs too fast or too slow.
     ClockDrift {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
-        /// Parts per million, positive or negative.
+        /// The clock's drift in parts per million. Negative: the clock is too slow.
         ppm: i64,
     },
     /// Operator: a new node joins as a learner and becomes a voter.
     AddNode,
     /// Operator: a voter is removed permanently.
     RemoveNode {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
     /// Operator: a voter is replaced by a new node.
     ReplaceNode {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
     /// Operator: a node restarts at another peer address, and the cluster is told.
     Move {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
-    /// Operator: a spare is added, and a voter stays down until the spare has taken over its vote.
-    /// In runs with this fault, the nodes may change the voters by themselves.
+    /// Operator: a standby is added, and a voter stays down until the standby has taken over its
+    /// vote. In runs with this fault, the nodes may change the voters by themselves.
     SpareTakesOver {
-        /// The voter.
+        /// The voter that stays down.
         target: Target,
     },
     /// Operator: leadership is transferred.
     TransferLeadership,
     /// Operator: the node gives up leadership and accepts none until the fault ends.
     Drain {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
     /// Operator: the node takes a snapshot and purges its log up to it.
     TriggerSnapshot {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
     /// Operator: the search indexes are dropped, and declared again when the fault ends.
     Reindex,
     /// Operator: a node restarts with different timings and limits.
     Reconfigure {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
     },
     /// Operator: a node restarts with a wrong identity that does not match its data directory, and
     /// with the right one when the fault ends.
     Misname {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
         /// Which part of the identity is wrong.
-        what: Misnamed,
+        what: IdentityPart,
     },
     /// Operator: a node of another cluster is started with members of this cluster among its
-    /// founders.
+    /// initial members.
     Stranger,
-    /// Story: a node's state is damaged, with right checksums, while a minority of the voters is
-    /// down. They return when the fault ends.
+    /// Story: a node's state is damaged, with valid checksums, while a minority of the voters is
+    /// down. Those voters return when the fault ends.
     WrongState {
         /// The damaged node.
         target: Target,
@@ -314,16 +314,16 @@ pub enum Fault {
     Failover,
     /// Story: a node loses its disk, and must return by itself under a new id.
     EmptyDisk {
-        /// The node.
+        /// The node that the fault affects.
         target: Target,
         /// Whether the node can reach the other nodes at its start.
         told: bool,
-        /// How often this happens, one time after the other.
+        /// How many times in a row the node loses its disk.
         times: u64,
     },
     /// Story: a majority of the voters lose their disks, and get them back when the fault ends.
     EmptyMajority {
-        /// Whether they can reach the other nodes at their start.
+        /// Whether the emptied voters can reach the other nodes at their start.
         told: bool,
     },
 }
@@ -408,16 +408,16 @@ impl Fault {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DiskFailure {
-    /// The next sync.
+    /// The next sync fails.
     Sync,
-    /// All reads for a while.
+    /// All reads fail for a while.
     Reads,
 }
 
 /// The part of a node's identity that is wrong in its configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Misnamed {
+pub enum IdentityPart {
     /// The cluster id.
     Cluster,
     /// The node id.
@@ -427,7 +427,7 @@ pub enum Misnamed {
 /// The data in which a bit changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Part {
+pub enum DamagedPart {
     /// The synced part of the engine's own log. The engine finds the damage when it is opened.
     Mark,
     /// An entry of the Raft log.
@@ -446,16 +446,16 @@ pub enum Part {
     Meta,
 }
 
-impl Part {
+impl DamagedPart {
     /// All parts.
-    pub const ALL: [Part; 8] = [
-        Part::Mark,
-        Part::Log,
-        Part::Vote,
-        Part::State,
-        Part::Claim,
-        Part::Request,
-        Part::Change,
-        Part::Meta,
+    pub const ALL: [DamagedPart; 8] = [
+        DamagedPart::Mark,
+        DamagedPart::Log,
+        DamagedPart::Vote,
+        DamagedPart::State,
+        DamagedPart::Claim,
+        DamagedPart::Request,
+        DamagedPart::Change,
+        DamagedPart::Meta,
     ];
 }

@@ -6,52 +6,54 @@ use serde::{Deserialize, Serialize};
 
 use super::Fault;
 
-/// One in this many seeds draws a long life. It is odd, so that lives have odd and even seeds.
-const ONE_IN: u64 = 11;
+/// One in this many seeds draws a long life. The number is odd, so that lives have odd and even
+/// seeds.
+const SEEDS_PER_LIFE: u64 = 11;
 
-/// A run in which the same people use a cluster, and the clusters that take its place.
+/// A run in which the same people use a cluster, and then the clusters that are restored from it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Life {
-    /// Whether nodes found a cluster only on a command. Otherwise they have the files of release
-    /// 0.3.0, in which a restored node lists itself as the only founder.
+    /// Whether nodes bootstrap a cluster only on an operator's command. Otherwise they have the
+    /// configuration files of release 0.3.0, in which a restored node lists itself as the only
+    /// initial member.
     pub founds_on_command: bool,
     /// The nodes' `history.log_entries`. It decides whether a member that is behind gets entries or
     /// a snapshot.
     pub log_entries: u64,
-    /// What happens, one after the other.
+    /// The chapters, in the order in which they run.
     pub chapters: Vec<Chapter>,
 }
 
 impl Life {
     /// Whether this seed draws a long life.
     pub fn is_drawn_by(seed: u64) -> bool {
-        seed.is_multiple_of(ONE_IN)
+        seed.is_multiple_of(SEEDS_PER_LIFE)
     }
 }
 
-/// A part of a long life. The cluster is whole before and after each.
+/// A part of a long life. The cluster is healthy before and after each chapter.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "kind")]
 pub enum Chapter {
-    /// A fault of the other runs.
+    /// One of the faults that ordinary runs have.
     Fault {
-        /// The fault.
+        /// The fault to inject.
         fault: Fault,
-        /// How long it lasts, in milliseconds.
+        /// How long the fault lasts, in milliseconds.
         for_ms: u64,
     },
-    /// A job is stopped, and accounts are repaired under etags during a fault.
+    /// A job is stopped, and accounts are repaired by writes with etags during a fault.
     Repair {
-        /// The fault.
+        /// The fault to inject.
         fault: Fault,
-        /// How long it lasts, in milliseconds.
+        /// How long the fault lasts, in milliseconds.
         for_ms: u64,
     },
     /// The realm mirrors another database, whose changes are copied during a fault.
     Mirror {
-        /// The fault.
+        /// The fault to inject.
         fault: Fault,
-        /// How long it lasts, in milliseconds.
+        /// How long the fault lasts, in milliseconds.
         for_ms: u64,
     },
     /// The cluster's first node loses its disk, and reaches no other node at its start.
@@ -63,14 +65,14 @@ pub enum Chapter {
     },
     /// The clocks of all nodes are wrong together, and are then corrected.
     WrongClocks {
-        /// How far they are ahead, in milliseconds. Negative: behind.
+        /// How far the clocks are ahead, in milliseconds. Negative: behind.
         by_ms: i64,
-        /// How long that lasts, in milliseconds.
+        /// How long the clocks stay wrong, in milliseconds.
         for_ms: u64,
-        /// Whether all nodes are off when it begins, so that none sees the leap.
+        /// Whether all nodes are powered off when the clocks jump, so that no node sees the jump.
         restarts: bool,
     },
-    /// People only use their sessions, while retention looks for unused accounts.
+    /// People only use their sessions, while a dry run of retention lists the inactive accounts.
     Sliding,
     /// A read replica must get 3 MB over a slow link.
     SlowLink {
@@ -79,18 +81,20 @@ pub enum Chapter {
         /// Whether the replica is new. Otherwise it was cut off.
         is_new: bool,
     },
-    /// All nodes are lost. The start of a chapter is restored, and the new cluster grows.
+    /// All nodes are lost. The state at the start of an earlier chapter is restored, and the new
+    /// cluster grows.
     Restore {
-        /// How many chapters before this one. It may be one of an earlier cluster.
+        /// How many chapters the restore goes back. That chapter may belong to an earlier cluster.
         back: usize,
     },
     /// A restore replaces the cluster while it serves. Then the fence is lifted.
     Fence,
-    /// The nodes stop in order, and a restore replaces the cluster. Then the fence is lifted.
+    /// The nodes shut down cleanly, and a restore replaces the cluster. Then the fence is lifted.
     Stop,
-    /// An account is deleted by mistake, and purged. A restore spares it.
+    /// An account is deleted by mistake, and purged. A restore excludes that purge from being
+    /// re-applied.
     Spare,
-    /// A member is cut off, and later the others are lost. It is recovered, and the new cluster
-    /// grows.
+    /// A member is cut off, and later the others are lost. A new cluster is recovered from that
+    /// member's disk, and the new cluster grows.
     Recover,
 }

@@ -5,26 +5,35 @@ use std::time::Duration;
 use holdfast_types::NodeId;
 use tokio::time::sleep;
 
-use super::Run;
+use super::FaultContext;
 use crate::cluster::Cluster;
 use crate::config::Target;
 
 /// The clock jumps by `offset_ms`, and back when the fault ends.
-pub(super) async fn offset(run: &Run, target: Target, offset_ms: i64, lasting: Duration) -> bool {
-    let Some(id) = run.find(target) else { return false };
+pub(super) async fn offset_clock(
+    run: &FaultContext,
+    target: Target,
+    offset_ms: i64,
+    duration: Duration,
+) -> bool {
+    let Some(id) = run.resolve_target(target) else {
+        return false;
+    };
     let clock = run.cluster.clock(id);
     clock.set_offset_ms(clock.offset_ms() + offset_ms);
-    sleep(lasting).await;
+    sleep(duration).await;
     clock.set_offset_ms(clock.offset_ms() - offset_ms);
     true
 }
 
 /// The clock runs too fast or too slow, and is corrected when the fault ends.
-pub(super) async fn drift(run: &Run, target: Target, ppm: i64, lasting: Duration) -> bool {
-    let Some(id) = run.find(target) else { return false };
+pub(super) async fn drift_clock(run: &FaultContext, target: Target, ppm: i64, duration: Duration) -> bool {
+    let Some(id) = run.resolve_target(target) else {
+        return false;
+    };
     let clock = run.cluster.clock(id);
     clock.set_drift_ppm(ppm);
-    sleep(lasting).await;
+    sleep(duration).await;
     clock.set_drift_ppm(0);
     clock.set_offset_ms(0);
     true

@@ -6,41 +6,41 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_types::NodeId;
-use madsim::task::NodeId as Place;
+use madsim::task::NodeId as MachineId;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::network;
 
-use super::{Run, disk};
+use super::{FaultContext, disk};
 use crate::cluster::Cluster;
 use crate::config::DiskFailure;
 use crate::trace;
 
 /// The faults that wait for a node, by crash point.
-pub(crate) type Armed = Arc<Mutex<BTreeMap<String, Vec<Waiting>>>>;
+pub(crate) type ArmedFaults = Arc<Mutex<BTreeMap<String, Vec<ArmedFault>>>>;
 
 /// A fault that waits until a node passes a crash point.
-pub(crate) struct Waiting {
+pub(crate) struct ArmedFault {
     /// How many more times the point is passed before the fault happens.
     passes: u64,
-    what: What,
+    what: CrashEffect,
     /// Receives the node that the fault affected.
     tell: oneshot::Sender<NodeId>,
 }
 
 /// What happens to the node that passes the point.
 #[derive(Clone, Copy)]
-enum What {
+enum CrashEffect {
     PowerCut,
     Disk(DiskFailure),
     Reset,
-    /// Its link to this machine is cut.
-    CutTo(Place),
+    /// The node's link to this machine is cut.
+    CutTo(MachineId),
 }
 
 /// The crash points that the swarm chooses from.
-pub(super) const POINTS: &[&str] = &[
+pub(super) const POWER_CUT_POINTS: &[&str] = &[
     "apply.written-not-answered",
     "backup.file-stored",
     "backup.log-stored",
@@ -95,9 +95,9 @@ pub(super) const DISK_POINTS: &[(&str, DiskFailure)] = &[
     ("vote.queued-not-synced", DiskFailure::Sync),
 ];
 
-/// The crash points that a founder passes while the cluster is being created. The power of one
-/// founder may be cut there.
-pub(super) const FOUNDING_POINTS: &[&str] = &[
+/// The crash points that an initial member passes during the bootstrap. The power of one initial
+/// member may be cut there.
+pub(super) const BOOTSTRAP_POINTS: &[&str] = &[
     "start.founded",
     "start.identity-not-synced",
     "start.identity-written",
@@ -113,20 +113,20 @@ pub(super) const RESET_POINTS: &[&str] = &[
 ];
 
 /// How long a disk stays faulty after it has failed at a crash point.
-const UNREADABLE: Duration = Duration::from_millis(1_500);
+const DISK_FAILURE_DURATION: Duration = Duration::from_millis(1_500);
 /// How long a machine stays without power, at least.
-const POWER_OFF: Duration = Duration::from_millis(500);
+const POWER_OFF_DURATION: Duration = Duration::from_millis(500);
 
 /// Installs the hook that is called at all crash points.
-pub(crate) fn listen(cluster: &Arc<Cluster>) {
+pub(crate) fn install_crash_hook(cluster: &Arc<Cluster>) {
     let cluster = Arc::clone(cluster);
     holdfast_markers::simulated::set_crash_hook(Box::new(move |point| {
-        let Some(id) = cluster.at(madsim::plugin::node()) else {
+        let Some(id) = cluster.node_on(madsim::plugin::node()) else {
             return false;
         };
-        cluster.passed(id, point);
+        cluster.pass_crash_point(id, point);
         let armed = {
-            let mut all = cluster.armed().lock();
+            let mut all = cluster.armed_faults().lock();
             let Some(waiting) = all.get_mut(point) else {
                 return false;
             };
@@ -139,28 +139,28 @@ pub(crate) fn listen(cluster: &Arc<Cluster>) {
             }
             waiting.remove(0)
         };
-        if let What::CutTo(receiver) = armed.what {
+        if let CrashEffect::CutTo(receiver) = armed.what {
             if armed.tell.send(id).is_ok() {
                 trace::event("cut", &format!("node={id} point={point}"));
-                cluster.links().cut(cluster.place(id), receiver);
+                cluster.links().cut(cluster.machine_id(id), receiver);
             }
             return false;
         }
-        if let What::Reset = armed.what {
+        if let CrashEffect::Reset = armed.what {
             if armed.tell.send(id).is_ok() {
                 trace::event("reset", &format!("node={id} point={point}"));
-                network::reset(cluster.place(id));
+                network::reset(cluster.machine_id(id));
             }
             return false;
         }
-        if let What::Disk(how) = armed.what {
+        if let CrashEffect::Disk(how) = armed.what {
             // The disk fails only if the fault is still waiting, because otherwise nothing would
             // repair the disk.
             if armed.tell.send(id).is_ok() {
                 trace::event("disk_fails", &format!("node={id} point={point} how={how:?}"));
                 cluster.disk(id).configure(|faults| match how {
                     DiskFailure::Sync => faults.fail_next_sync = true,
-                    DiskFailure::Reads => disk::unreadable(faults),
+                    DiskFailure::Reads => disk::make_unreadable(faults),
                 });
             }
             return false;
@@ -179,16 +179,16 @@ pub(crate) fn listen(cluster: &Arc<Cluster>) {
 
 /// Removes all faults that wait for a crash point.
 pub(super) fn disarm(cluster: &Cluster) {
-    cluster.armed().lock().clear();
+    cluster.armed_faults().lock().clear();
 }
 
 /// Cuts the power of the node that passes the point, after `passes` earlier passes.
-pub(super) async fn cut_power_at(run: &Run, point: &str, passes: u64, lasting: Duration) -> bool {
-    let until = Instant::now() + lasting;
-    let Some(id) = passed(run, point, passes, What::PowerCut, lasting).await else {
+pub(super) async fn cut_power_at(run: &FaultContext, point: &str, passes: u64, duration: Duration) -> bool {
+    let until = Instant::now() + duration;
+    let Some(id) = arm_and_wait(run, point, passes, CrashEffect::PowerCut, duration).await else {
         return false;
     };
-    sleep(POWER_OFF).await;
+    sleep(POWER_OFF_DURATION).await;
     sleep_until(until).await;
     run.cluster.release(id);
     true
@@ -196,38 +196,51 @@ pub(super) async fn cut_power_at(run: &Run, point: &str, passes: u64, lasting: D
 
 /// Makes the disk fail on the node that passes the point, after `passes` earlier passes.
 pub(super) async fn disk_fails_at(
-    run: &Run,
+    run: &FaultContext,
     point: &str,
     passes: u64,
     how: DiskFailure,
-    lasting: Duration,
+    duration: Duration,
 ) -> bool {
-    let Some(id) = passed(run, point, passes, What::Disk(how), lasting).await else {
+    let Some(id) = arm_and_wait(run, point, passes, CrashEffect::Disk(how), duration).await else {
         return false;
     };
-    sleep(UNREADABLE).await;
+    sleep(DISK_FAILURE_DURATION).await;
     disk::heal(&run.cluster, id);
     true
 }
 
 /// Breaks all connections of the node that passes the point, after `passes` earlier passes.
-pub(super) async fn reset_at(run: &Run, point: &str, passes: u64, lasting: Duration) -> bool {
-    passed(run, point, passes, What::Reset, lasting).await.is_some()
+pub(super) async fn reset_at(run: &FaultContext, point: &str, passes: u64, duration: Duration) -> bool {
+    arm_and_wait(run, point, passes, CrashEffect::Reset, duration)
+        .await
+        .is_some()
 }
 
 /// Cuts the link to `receiver` from the node that passes the point, and returns that node. The
-/// caller mends the link.
-pub(super) async fn cut_at(run: &Run, point: &str, receiver: Place, at_most: Duration) -> Option<NodeId> {
-    passed(run, point, 0, What::CutTo(receiver), at_most).await
+/// caller must restore the link.
+pub(super) async fn cut_link_at(
+    run: &FaultContext,
+    point: &str,
+    receiver: MachineId,
+    at_most: Duration,
+) -> Option<NodeId> {
+    arm_and_wait(run, point, 0, CrashEffect::CutTo(receiver), at_most).await
 }
 
-/// Waits until a node has passed the point and the fault has happened to it.
-async fn passed(run: &Run, point: &str, passes: u64, what: What, at_most: Duration) -> Option<NodeId> {
+/// Arms a fault at a crash point, and waits until it has hit a node. Returns that node.
+async fn arm_and_wait(
+    run: &FaultContext,
+    point: &str,
+    passes: u64,
+    what: CrashEffect,
+    at_most: Duration,
+) -> Option<NodeId> {
     let (tell, told) = oneshot::channel();
     {
-        let mut armed = run.cluster.armed().lock();
+        let mut armed = run.cluster.armed_faults().lock();
         let waiting = armed.entry(point.to_owned()).or_default();
-        waiting.push(Waiting { passes, what, tell });
+        waiting.push(ArmedFault { passes, what, tell });
     }
     timeout(at_most, told).await.ok()?.ok()
 }

@@ -11,36 +11,36 @@ use std::collections::BTreeSet;
 use holdfast_types::SplitMix64;
 
 pub use self::regions::draw_regions;
-use crate::config::{Ending, Fault, FoundingCrash, Misnamed, Node, Part, Scheduled, Target};
+use crate::config::{DamagedPart, Ending, Fault, FoundingCrash, IdentityPart, Node, Scheduled, Target};
 
 /// No faults happen in this time at the start, so that there is data to lose.
-const QUIET_MS: u64 = 3_000;
+const WARM_UP_MS: u64 = 3_000;
 /// The time between the faults that make a node pass a crash point, in milliseconds.
-const PROVOCATION_MS: u64 = 600;
+const TRIGGER_INTERVAL_MS: u64 = 600;
 
-/// Creates a fault of one kind. The number is that of the cluster's founders.
-type Make = fn(&mut SplitMix64, u64) -> Fault;
+/// Creates a fault of one kind. The second argument is the number of initial members.
+type DrawFault = fn(&mut SplitMix64, u64) -> Fault;
 
 /// A kind of fault: how it is drawn, how long it lasts, and the maximum number of times per run.
-struct Kind {
-    make: Make,
+struct FaultKind {
+    make: DrawFault,
     lasts_ms: (u64, u64),
     times_max: u64,
 }
 
-const fn kind(make: Make, lasts_ms: (u64, u64), times_max: u64) -> Kind {
-    Kind {
+const fn kind(make: DrawFault, lasts_ms: (u64, u64), times_max: u64) -> FaultKind {
+    FaultKind {
         make,
         lasts_ms,
         times_max,
     }
 }
 
-const KINDS: &[Kind] = &[
-    kind(partition, (500, 8_000), 4),
-    kind(isolate, (500, 8_000), 4),
-    kind(bridge, (500, 8_000), 3),
-    kind(random_clogs, (4_000, 15_000), 2),
+const KINDS: &[FaultKind] = &[
+    kind(draw_partition, (500, 8_000), 4),
+    kind(draw_isolation, (500, 8_000), 4),
+    kind(draw_bridge, (500, 8_000), 3),
+    kind(draw_random_clogs, (4_000, 15_000), 2),
     kind(
         |c, _| Fault::Slow {
             factor: 2 + c.below(30),
@@ -72,8 +72,8 @@ const KINDS: &[Kind] = &[
         (1_000, 6_000),
         3,
     ),
-    kind(poor_link, (3_000, 20_000), 4),
-    kind(reset_point, (4_000, 15_000), 4),
+    kind(draw_poor_link, (3_000, 20_000), 4),
+    kind(draw_reset_at, (4_000, 15_000), 4),
     kind(
         |c, n| Fault::ResetStreams {
             target: target(c, n),
@@ -84,7 +84,7 @@ const KINDS: &[Kind] = &[
     ),
     kind(|c, n| Fault::Kill { target: target(c, n) }, (100, 6_000), 6),
     kind(|c, n| Fault::CutPower { target: target(c, n) }, (100, 6_000), 6),
-    kind(crash_point, (6_000, 15_000), 6),
+    kind(draw_power_cut_at, (6_000, 15_000), 6),
     kind(|c, n| Fault::Stop { target: target(c, n) }, (500, 8_000), 4),
     kind(
         |c, n| Fault::RestartStorm {
@@ -121,9 +121,9 @@ const KINDS: &[Kind] = &[
     ),
     kind(|c, n| Fault::FailedSync { target: target(c, n) }, (500, 3_000), 3),
     kind(|c, n| Fault::ReadErrors { target: target(c, n) }, (20, 2_000), 2),
-    kind(bit_flip, (8_000, 18_000), 2),
+    kind(draw_bit_flip, (8_000, 18_000), 2),
     kind(|c, n| Fault::BitRot { target: target(c, n) }, (8_000, 18_000), 1),
-    kind(disk_point, (6_000, 15_000), 4),
+    kind(draw_disk_failure_at, (6_000, 15_000), 4),
     kind(
         |c, n| Fault::Wipe {
             target: target(c, n),
@@ -133,8 +133,8 @@ const KINDS: &[Kind] = &[
         1,
     ),
     kind(|c, n| Fault::Full { target: target(c, n) }, (2_000, 10_000), 3),
-    kind(clock_offset, (1_000, 12_000), 5),
-    kind(clock_drift, (4_000, 20_000), 3),
+    kind(draw_clock_offset, (1_000, 12_000), 5),
+    kind(draw_clock_drift, (4_000, 20_000), 3),
     kind(|_, _| Fault::AddNode, (6_000, 15_000), 2),
     kind(
         |c, n| Fault::RemoveNode { target: target(c, n) },
@@ -168,7 +168,7 @@ const KINDS: &[Kind] = &[
     kind(
         |c, n| Fault::Misname {
             target: target(c, n),
-            what: [Misnamed::Cluster, Misnamed::Node][c.below(2) as usize],
+            what: [IdentityPart::Cluster, IdentityPart::Node][c.below(2) as usize],
         },
         (1_000, 5_000),
         2,
@@ -176,8 +176,8 @@ const KINDS: &[Kind] = &[
     kind(|_, _| Fault::Stranger, (4_000, 8_000), 2),
 ];
 
-/// The faults that take several steps, and leave room for few others.
-const STORIES: &[Kind] = &[
+/// The stories: faults that take several steps, and exclude most other faults.
+const STORIES: &[FaultKind] = &[
     kind(
         |c, n| Fault::WrongState {
             target: target(c, n),
@@ -191,10 +191,12 @@ const STORIES: &[Kind] = &[
 
 /// Every kind of fault that can be drawn, with every variety that has its own name.
 pub fn varieties() -> BTreeSet<String> {
-    let points = super::crash_points::POINTS.iter().map(|point| Fault::CutPowerAt {
-        point: (*point).to_owned(),
-        passes: 0,
-    });
+    let points = super::crash_points::POWER_CUT_POINTS
+        .iter()
+        .map(|point| Fault::CutPowerAt {
+            point: (*point).to_owned(),
+            passes: 0,
+        });
     let disk_points = super::crash_points::DISK_POINTS
         .iter()
         .map(|(point, how)| Fault::DiskFailsAt {
@@ -208,7 +210,7 @@ pub fn varieties() -> BTreeSet<String> {
             point: (*point).to_owned(),
             passes: 0,
         });
-    let flips = Part::ALL.iter().map(|part| Fault::BitFlip {
+    let flips = DamagedPart::ALL.iter().map(|part| Fault::BitFlip {
         target: Target::Leader,
         part: *part,
     });
@@ -219,7 +221,7 @@ pub fn varieties() -> BTreeSet<String> {
         .chain(regions::KINDS)
         .chain(regions::STORIES)
         .map(|kind| (kind.make)(&mut choices, 5));
-    let founding = super::crash_points::FOUNDING_POINTS.iter();
+    let founding = super::crash_points::BOOTSTRAP_POINTS.iter();
     let founding = founding.map(|point| format!("founding-crash {point}"));
     let named = points.chain(disk_points).chain(resets).chain(flips);
     let unnamed = kinds.filter(|fault| fault.variety() == fault.kind());
@@ -227,9 +229,10 @@ pub fn varieties() -> BTreeSet<String> {
     drawn.chain(founding).collect()
 }
 
-/// Draws whether the power of a founder is cut while the cluster is being created, and where.
-pub fn draw_founding(choices: &mut SplitMix64) -> Option<FoundingCrash> {
-    let points = super::crash_points::FOUNDING_POINTS;
+/// Draws whether the power of an initial member is cut during the bootstrap, and at which crash
+/// point.
+pub fn draw_bootstrap_crash(choices: &mut SplitMix64) -> Option<FoundingCrash> {
+    let points = super::crash_points::BOOTSTRAP_POINTS;
     let point = points[choices.below(points.len() as u64) as usize];
     let passes = choices.below(3);
     (choices.below(8) == 0).then(|| FoundingCrash {
@@ -238,14 +241,14 @@ pub fn draw_founding(choices: &mut SplitMix64) -> Option<FoundingCrash> {
     })
 }
 
-/// The faults of a run with `nodes` founders, ordered by time, and the run's ending.
+/// The faults of a run with `nodes` initial members, ordered by time, and the run's ending.
 pub fn draw(choices: &mut SplitMix64, nodes: u64, safety_ms: u64) -> (Vec<Scheduled>, Ending) {
-    let chosen: Vec<&Kind> = match choices.below(16) {
+    let chosen: Vec<&FaultKind> = match choices.below(16) {
         0 => Vec::new(),
         1 | 2 => vec![&KINDS[choices.below(KINDS.len() as u64) as usize]],
         _ => {
-            // Each run draws its own share of kinds, so that some runs have many kinds of faults,
-            // and others few.
+            // Each run draws its own fraction of the kinds, so that some runs have many kinds of
+            // faults, and others few.
             let share = 10 + choices.below(45);
             KINDS.iter().filter(|_| choices.below(100) < share).collect()
         }
@@ -258,10 +261,10 @@ pub fn draw(choices: &mut SplitMix64, nodes: u64, safety_ms: u64) -> (Vec<Schedu
             .below(kind.times_max * intensity / 2 + 1)
             .min(kind.times_max);
         for _ in 0..times {
-            faults.extend(place(choices, kind, nodes, safety_ms));
+            faults.extend(schedule_fault(choices, kind, nodes, safety_ms));
         }
     }
-    provoke(choices, &mut faults, nodes);
+    add_trigger_faults(choices, &mut faults, nodes);
     faults.sort_by_key(|scheduled| scheduled.at_ms);
     let ending = match choices.below(6) {
         0 => Ending::MinorityDown,
@@ -271,20 +274,21 @@ pub fn draw(choices: &mut SplitMix64, nodes: u64, safety_ms: u64) -> (Vec<Schedu
     (faults, ending)
 }
 
-/// In one of twelve runs, replaces the faults by a story. Those between clients and nodes stay.
+/// In one of twelve runs, replaces the faults by a story. Faults of the links between clients and
+/// nodes stay.
 pub fn draw_story(choices: &mut SplitMix64, faults: &mut Vec<Scheduled>, nodes: u64, safety_ms: u64) {
     if choices.below(12) > 0 {
         return;
     }
-    faults.retain(is_of_clients);
-    // The first story has more forms.
+    faults.retain(is_client_link_fault);
+    // The first story has more variants, so it is chosen more often.
     let story = &STORIES[usize::from(choices.below(4) == 0)];
-    faults.extend(place(choices, story, nodes, safety_ms));
+    faults.extend(schedule_fault(choices, story, nodes, safety_ms));
     faults.sort_by_key(|scheduled| scheduled.at_ms);
 }
 
 /// Whether a fault affects only the links between clients and nodes.
-fn is_of_clients(scheduled: &Scheduled) -> bool {
+fn is_client_link_fault(scheduled: &Scheduled) -> bool {
     matches!(
         scheduled.fault,
         Fault::LoseAnswers { .. } | Fault::LoseRequests { .. }
@@ -293,15 +297,15 @@ fn is_of_clients(scheduled: &Scheduled) -> bool {
 
 /// A fault at a crash point happens only if a node passes that point while the fault waits. This
 /// adds other faults that make nodes pass it, shortly after the waiting begins.
-fn provoke(choices: &mut SplitMix64, faults: &mut Vec<Scheduled>, nodes: u64) {
+fn add_trigger_faults(choices: &mut SplitMix64, faults: &mut Vec<Scheduled>, nodes: u64) {
     let mut provocations = Vec::new();
     for scheduled in &*faults {
         if let Fault::CutPowerAt { point, .. }
         | Fault::DiskFailsAt { point, .. }
         | Fault::ResetAt { point, .. } = &scheduled.fault
         {
-            for (number, fault) in provocation(point, choices, nodes).into_iter().enumerate() {
-                let after_ms = 200 + PROVOCATION_MS * number as u64;
+            for (number, fault) in trigger_faults(point, choices, nodes).into_iter().enumerate() {
+                let after_ms = 200 + TRIGGER_INTERVAL_MS * number as u64;
                 provocations.push(Scheduled {
                     at_ms: scheduled.at_ms + after_ms,
                     for_ms: scheduled.for_ms.saturating_sub(after_ms),
@@ -313,10 +317,15 @@ fn provoke(choices: &mut SplitMix64, faults: &mut Vec<Scheduled>, nodes: u64) {
     faults.extend(provocations);
 }
 
-/// Places a fault at a random time such that it ends within the safety phase. Returns `None` if it
-/// does not fit.
-fn place(choices: &mut SplitMix64, kind: &Kind, nodes: u64, safety_ms: u64) -> Option<Scheduled> {
-    let room = safety_ms.checked_sub(QUIET_MS)?;
+/// Schedules a fault at a random time such that it ends within the safety phase. Returns `None` if
+/// it does not fit.
+fn schedule_fault(
+    choices: &mut SplitMix64,
+    kind: &FaultKind,
+    nodes: u64,
+    safety_ms: u64,
+) -> Option<Scheduled> {
+    let room = safety_ms.checked_sub(WARM_UP_MS)?;
     let (least, most) = kind.lasts_ms;
     let most = most.min(room);
     if most < least {
@@ -324,7 +333,7 @@ fn place(choices: &mut SplitMix64, kind: &Kind, nodes: u64, safety_ms: u64) -> O
     }
     let for_ms = least + choices.below(most - least + 1);
     Some(Scheduled {
-        at_ms: QUIET_MS + choices.below(room - for_ms + 1),
+        at_ms: WARM_UP_MS + choices.below(room - for_ms + 1),
         for_ms,
         fault: (kind.make)(choices, nodes),
     })
@@ -338,14 +347,14 @@ fn target(choices: &mut SplitMix64, nodes: u64) -> Target {
     }
 }
 
-fn partition(choices: &mut SplitMix64, nodes: u64) -> Fault {
+fn draw_partition(choices: &mut SplitMix64, nodes: u64) -> Fault {
     Fault::Partition {
-        side: side(choices, nodes),
+        side: draw_side(choices, nodes),
         one_way: choices.below(3) == 0,
     }
 }
 
-fn isolate(choices: &mut SplitMix64, nodes: u64) -> Fault {
+fn draw_isolation(choices: &mut SplitMix64, nodes: u64) -> Fault {
     let (heard, hears) = [(false, false), (false, true), (true, false)][choices.below(3) as usize];
     Fault::Isolate {
         target: target(choices, nodes),
@@ -354,15 +363,15 @@ fn isolate(choices: &mut SplitMix64, nodes: u64) -> Fault {
     }
 }
 
-fn bridge(choices: &mut SplitMix64, nodes: u64) -> Fault {
+fn draw_bridge(choices: &mut SplitMix64, nodes: u64) -> Fault {
     Fault::Bridge {
         over: 1 + choices.below(nodes),
-        side: side(choices, nodes),
+        side: draw_side(choices, nodes),
     }
 }
 
-/// Some of the nodes, but not all.
-fn side(choices: &mut SplitMix64, nodes: u64) -> Vec<Node> {
+/// Draws one side of a partition: some of the nodes, but not all.
+fn draw_side(choices: &mut SplitMix64, nodes: u64) -> Vec<Node> {
     let size = 1 + choices.below(nodes - 1);
     let mut left: Vec<Node> = (1..=nodes).collect();
     let mut side: Vec<Node> = (0..size)
@@ -372,24 +381,24 @@ fn side(choices: &mut SplitMix64, nodes: u64) -> Vec<Node> {
     side
 }
 
-fn random_clogs(choices: &mut SplitMix64, _nodes: u64) -> Fault {
+fn draw_random_clogs(choices: &mut SplitMix64, _nodes: u64) -> Fault {
     Fault::RandomClogs {
         every_ms: 50 + choices.below(1_500),
     }
 }
 
-fn crash_point(choices: &mut SplitMix64, _nodes: u64) -> Fault {
-    let points = super::crash_points::POINTS;
+fn draw_power_cut_at(choices: &mut SplitMix64, _nodes: u64) -> Fault {
+    let points = super::crash_points::POWER_CUT_POINTS;
     let point = points[choices.below(points.len() as u64) as usize];
     let passes_max = match point.split('.').next() {
         // Only a former leader that was cut off passes this point.
         Some("log") if point.ends_with("truncation-queued") => 1,
-        // Every write passes these.
+        // Every write passes these crash points.
         Some("log" | "apply") => 300,
         Some("import" | "export") => 3,
-        // These are seldom passed more than once during the fault.
+        // These crash points are seldom passed more than once during the fault.
         Some("install" | "membership" | "start" | "stop") => 1,
-        // These are passed a few times in a run.
+        // The other crash points are passed a few times in a run.
         _ => 3,
     };
     Fault::CutPowerAt {
@@ -398,7 +407,7 @@ fn crash_point(choices: &mut SplitMix64, _nodes: u64) -> Fault {
     }
 }
 
-fn poor_link(choices: &mut SplitMix64, nodes: u64) -> Fault {
+fn draw_poor_link(choices: &mut SplitMix64, nodes: u64) -> Fault {
     let from = 1 + choices.below(nodes);
     Fault::PoorLink {
         from,
@@ -408,7 +417,7 @@ fn poor_link(choices: &mut SplitMix64, nodes: u64) -> Fault {
     }
 }
 
-fn reset_point(choices: &mut SplitMix64, _nodes: u64) -> Fault {
+fn draw_reset_at(choices: &mut SplitMix64, _nodes: u64) -> Fault {
     let points = super::crash_points::RESET_POINTS;
     Fault::ResetAt {
         point: points[choices.below(points.len() as u64) as usize].to_owned(),
@@ -416,7 +425,7 @@ fn reset_point(choices: &mut SplitMix64, _nodes: u64) -> Fault {
     }
 }
 
-fn disk_point(choices: &mut SplitMix64, _nodes: u64) -> Fault {
+fn draw_disk_failure_at(choices: &mut SplitMix64, _nodes: u64) -> Fault {
     let points = super::crash_points::DISK_POINTS;
     let (point, how) = points[choices.below(points.len() as u64) as usize];
     Fault::DiskFailsAt {
@@ -427,7 +436,7 @@ fn disk_point(choices: &mut SplitMix64, _nodes: u64) -> Fault {
 }
 
 /// Faults that make it likely that a crash point is passed, in order.
-fn provocation(point: &str, choices: &mut SplitMix64, nodes: u64) -> Vec<Fault> {
+fn trigger_faults(point: &str, choices: &mut SplitMix64, nodes: u64) -> Vec<Fault> {
     let target = target(choices, nodes);
     match point.split('.').next() {
         // A new node gets a snapshot only if the start of the log has been purged.
@@ -454,15 +463,15 @@ fn provocation(point: &str, choices: &mut SplitMix64, nodes: u64) -> Vec<Fault> 
     }
 }
 
-fn bit_flip(choices: &mut SplitMix64, nodes: u64) -> Fault {
+fn draw_bit_flip(choices: &mut SplitMix64, nodes: u64) -> Fault {
     Fault::BitFlip {
         target: target(choices, nodes),
-        part: Part::ALL[choices.below(Part::ALL.len() as u64) as usize],
+        part: DamagedPart::ALL[choices.below(DamagedPart::ALL.len() as u64) as usize],
     }
 }
 
-fn clock_offset(choices: &mut SplitMix64, nodes: u64) -> Fault {
-    // Within what nodes tolerate, slightly more than that, or absurdly large.
+fn draw_clock_offset(choices: &mut SplitMix64, nodes: u64) -> Fault {
+    // The offset is within the skew that nodes tolerate, slightly above it, or absurdly large.
     let size = match choices.below(3) {
         0 => choices.below(400),
         1 => 400 + choices.below(2_000),
@@ -474,7 +483,7 @@ fn clock_offset(choices: &mut SplitMix64, nodes: u64) -> Fault {
     }
 }
 
-fn clock_drift(choices: &mut SplitMix64, nodes: u64) -> Fault {
+fn draw_clock_drift(choices: &mut SplitMix64, nodes: u64) -> Fault {
     let size = (1 + choices.below(100_000)) as i64;
     Fault::ClockDrift {
         target: target(choices, nodes),

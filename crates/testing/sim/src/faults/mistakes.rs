@@ -3,41 +3,48 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_storage::faulty::FaultyDisk;
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_wire::v1;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{Run, network, operators};
+use super::{FaultContext, network, operators};
 use crate::cluster::{SkewedClock, member_addresses};
-use crate::config::{Misnamed, Target};
+use crate::config::{IdentityPart, Target};
 use crate::trace;
 
 /// How long the foreign node receives no messages at its start. If it learned at once that it does
 /// not belong to this cluster, it would not start. This way, it starts and campaigns for election
 /// among the members of this cluster before they reject it.
-const UNREACHABLE: Duration = Duration::from_millis(1_700);
+const ISOLATION_DURATION: Duration = Duration::from_millis(1_700);
 
 /// The node restarts with a wrong cluster id or node id in its configuration, and with the right
 /// one when the fault ends.
-pub(super) async fn wrong_identity(run: &Run, target: Target, what: Misnamed, lasting: Duration) -> bool {
-    let Some(id) = run.find(target) else { return false };
+pub(super) async fn wrong_identity(
+    run: &FaultContext,
+    target: Target,
+    what: IdentityPart,
+    duration: Duration,
+) -> bool {
+    let Some(id) = run.resolve_target(target) else {
+        return false;
+    };
     let cluster = &run.cluster;
     cluster.set_wrong_identity(id, Some(what));
     cluster.kill(id);
     cluster.restart(id);
-    sleep(lasting).await;
+    sleep(duration).await;
     cluster.set_wrong_identity(id, None);
     cluster.kill(id);
-    cluster.try_again(id);
+    cluster.force_restart(id);
     true
 }
 
-/// Starts a node of another cluster that lists members of this cluster as its founders, and
+/// Starts a node of another cluster that lists members of this cluster as its initial members, and
 /// switches it off when the fault ends. An operator of this cluster tries to add it, and also tries
 /// to add an existing member under another id.
-pub(super) async fn stranger(run: &Run, lasting: Duration) -> bool {
-    let until = Instant::now() + lasting;
-    let (machine, config) = run.cluster.stranger();
+pub(super) async fn start_foreign_node(run: &FaultContext, duration: Duration) -> bool {
+    let until = Instant::now() + duration;
+    let (machine, config) = run.cluster.add_foreign_machine();
     let id = config.node.id;
     let itself = &config.cluster.initial_members[0];
     let at = v1::MemberAddresses {
@@ -62,10 +69,10 @@ pub(super) async fn stranger(run: &Run, lasting: Duration) -> bool {
             Err(error) => trace::event("stranger", &format!("refused: {error}")),
         }
     });
-    network::alone(run, machine.id(), UNREACHABLE).await;
-    let taken_in = operators::take_in(run, id, at).await;
+    network::isolate_machine(run, machine.id(), ISOLATION_DURATION).await;
+    let taken_in = operators::try_add_learner(run, id, at).await;
     assert!(!taken_in, "a node of another cluster became a member");
-    let renamed = operators::take_in(run, id, member_addresses(1)).await;
+    let renamed = operators::try_add_learner(run, id, member_addresses(1)).await;
     assert!(!renamed, "node 1 became a member again under the id {id}");
     sleep_until(until).await;
     process.abort();

@@ -14,8 +14,8 @@ use holdfast_types::NodeId;
 use holdfast_wire::v1;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use self::membership::{add_spare, admit, members, replace, tell_addresses};
-use super::Run;
+use self::membership::{add_and_promote, add_spare, fetch_members, replace_member, update_addresses};
+use super::FaultContext;
 use crate::cluster::{Cluster, admin_address, machine_of, member_addresses};
 use crate::config::Target;
 use crate::trace;
@@ -26,37 +26,37 @@ const VOTERS_MAX: usize = 7;
 /// The minimum number of voters that operators leave.
 const VOTERS_MIN: usize = 3;
 /// The maximum duration of one attempt.
-const ATTEMPT: Duration = Duration::from_secs(10);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long [`heal`] keeps trying.
-const HEAL: Duration = Duration::from_secs(120);
+const HEAL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A new node joins as a learner and becomes a voter.
-pub(super) async fn add_node(run: &Run, lasting: Duration) -> bool {
+pub(super) async fn add_node(run: &FaultContext, duration: Duration) -> bool {
     if run.cluster.voters().len() >= VOTERS_MAX {
         return false;
     }
-    let until = Instant::now() + lasting;
+    let until = Instant::now() + duration;
     let id = run.cluster.add_joiner();
-    run.cluster.change().joining.insert(id);
+    run.cluster.member_changes().joining.insert(id);
     let cluster = run.cluster.clone();
-    on_operators_machine(run, async move { admit(&cluster, id, until).await }).await;
+    on_operators_machine(run, async move { add_and_promote(&cluster, id, until).await }).await;
     sleep_until(until).await;
-    !run.cluster.change().joining.contains(&id)
+    !run.cluster.member_changes().joining.contains(&id)
 }
 
 /// Like [`add_node`], but returns as soon as the node votes.
 pub(crate) async fn add_voter(cluster: &Cluster) -> bool {
     let id = cluster.add_joiner();
-    Box::pin(admit(cluster, id, Instant::now() + HEAL)).await;
+    Box::pin(add_and_promote(cluster, id, Instant::now() + HEAL_TIMEOUT)).await;
     cluster.voters().contains(&id)
 }
 
 /// A new node joins as a learner. [`heal`] makes it a voter.
-pub(super) async fn add_learner(run: &Run, id: NodeId, lasting: Duration) {
-    let until = Instant::now() + lasting;
-    run.cluster.change().joining.insert(id);
+pub(super) async fn add_learner(run: &FaultContext, id: NodeId, duration: Duration) {
+    let until = Instant::now() + duration;
+    run.cluster.member_changes().joining.insert(id);
     let cluster = run.cluster.clone();
     on_operators_machine(run, async move { add_spare(&cluster, id, until).await }).await;
     sleep_until(until).await;
@@ -65,12 +65,14 @@ pub(super) async fn add_learner(run: &Run, id: NodeId, lasting: Duration) {
 /// Removes a voter permanently and later switches its machine off. Two operators request the
 /// removal at the same time, based on the same status. Afterwards, an operator tries to add the
 /// node again.
-pub(super) async fn remove_node(run: &Run, target: Target, lasting: Duration) -> bool {
-    let Some(id) = run.find(target) else { return false };
-    if !run.cluster.may_leave(id, VOTERS_MIN) {
+pub(super) async fn remove_node(run: &FaultContext, target: Target, duration: Duration) -> bool {
+    let Some(id) = run.resolve_target(target) else {
+        return false;
+    };
+    if !run.cluster.try_mark_leaving(id, VOTERS_MIN) {
         return false;
     }
-    let until = Instant::now() + lasting;
+    let until = Instant::now() + duration;
     let expected = run.cluster.membership_id();
     let remove = |client: Client| {
         let request = v1::RemoveMemberRequest {
@@ -80,7 +82,7 @@ pub(super) async fn remove_node(run: &Run, target: Target, lasting: Duration) ->
         };
         on_operators_machine(run, async move {
             client
-                .remove_member(request, &CallOptions::deadline(ATTEMPT))
+                .remove_member(request, &CallOptions::deadline(ATTEMPT_TIMEOUT))
                 .await
         })
     };
@@ -90,10 +92,10 @@ pub(super) async fn remove_node(run: &Run, target: Target, lasting: Duration) ->
     );
     let removed = one.is_ok() || other.is_ok();
     for result in [one, other] {
-        say("remove", id, &result);
+        trace_result("remove", id, &result);
     }
     if removed {
-        let back = take_in(run, id, member_addresses(id)).await;
+        let back = try_add_learner(run, id, member_addresses(id)).await;
         assert!(
             !back,
             "the removed node {id} became a member again under its old id"
@@ -107,7 +109,7 @@ pub(super) async fn remove_node(run: &Run, target: Target, lasting: Duration) ->
 }
 
 /// Asks once to add a node that the cluster must reject. Returns whether it was added.
-pub(super) async fn take_in(run: &Run, id: NodeId, addresses: v1::MemberAddresses) -> bool {
+pub(super) async fn try_add_learner(run: &FaultContext, id: NodeId, addresses: v1::MemberAddresses) -> bool {
     let client = run.cluster.operators_client();
     let request = v1::AddLearnerRequest {
         node_id: id,
@@ -115,16 +117,18 @@ pub(super) async fn take_in(run: &Run, id: NodeId, addresses: v1::MemberAddresse
         ..v1::AddLearnerRequest::default()
     };
     let taken = on_operators_machine(run, async move {
-        client.add_learner(request, &CallOptions::deadline(ATTEMPT)).await
+        client
+            .add_learner(request, &CallOptions::deadline(ATTEMPT_TIMEOUT))
+            .await
     })
     .await;
-    say("take_in", id, &taken);
+    trace_result("take_in", id, &taken);
     taken.is_ok()
 }
 
-/// Asks once to give a read replica a vote. The monitor notices if it gets one.
-pub(super) async fn promote_replica(run: &Run) -> bool {
-    let Some(id) = run.find(Target::Replica) else {
+/// Asks once to give a read replica a vote. The monitor reports a violation if that succeeds.
+pub(super) async fn promote_replica(run: &FaultContext) -> bool {
+    let Some(id) = run.resolve_target(Target::Replica) else {
         return false;
     };
     let client = run.cluster.operators_client();
@@ -134,59 +138,70 @@ pub(super) async fn promote_replica(run: &Run) -> bool {
     };
     let promoted = on_operators_machine(run, async move {
         client
-            .promote_member(request, &CallOptions::deadline(ATTEMPT))
+            .promote_member(request, &CallOptions::deadline(ATTEMPT_TIMEOUT))
             .await
     })
     .await;
-    say("promote", id, &promoted);
+    trace_result("promote", id, &promoted);
     true
 }
 
 /// Replaces a healthy voter by a new node.
-pub(super) async fn replace_node(run: &Run, target: Target, lasting: Duration) -> bool {
-    let Some(id) = run.find(target) else { return false };
-    if !run.cluster.may_lose(id) {
+pub(super) async fn replace_node(run: &FaultContext, target: Target, duration: Duration) -> bool {
+    let Some(id) = run.resolve_target(target) else {
+        return false;
+    };
+    if !run.cluster.try_mark_lost(id) {
         return false;
     }
-    put_in_place_of(run, id, lasting).await;
-    !run.cluster.change().replacing.contains_key(&id)
+    replace_by_new_node(run, id, duration).await;
+    !run.cluster.member_changes().replacing.contains_key(&id)
 }
 
 /// Adds a new machine and replaces a member by it.
-pub(super) async fn put_in_place_of(run: &Run, old: NodeId, lasting: Duration) {
-    let until = Instant::now() + lasting;
+pub(super) async fn replace_by_new_node(run: &FaultContext, old: NodeId, duration: Duration) {
+    let until = Instant::now() + duration;
     let new = run.cluster.add_joiner();
-    run.cluster.change().replacing.insert(old, new);
+    run.cluster.member_changes().replacing.insert(old, new);
     let cluster = run.cluster.clone();
-    on_operators_machine(run, async move { replace(&cluster, old, new, until).await }).await;
+    on_operators_machine(
+        run,
+        async move { replace_member(&cluster, old, new, until).await },
+    )
+    .await;
     sleep_until(until).await;
 }
 
 /// The node restarts at another peer address, and an operator tells the cluster. Until then, the
 /// others cannot reach the node, so it counts as lost.
-pub(super) async fn move_node(run: &Run, target: Target, lasting: Duration) -> bool {
-    let Some(id) = run.find(target) else { return false };
-    if !run.cluster.may_lose(id) {
+pub(super) async fn move_node(run: &FaultContext, target: Target, duration: Duration) -> bool {
+    let Some(id) = run.resolve_target(target) else {
+        return false;
+    };
+    if !run.cluster.try_mark_lost(id) {
         return false;
     }
-    let until = Instant::now() + lasting;
+    let until = Instant::now() + duration;
     let addresses = run.cluster.move_peer(id);
-    run.cluster.change().moving.insert(id, addresses);
+    run.cluster.member_changes().moving.insert(id, addresses);
     run.cluster.kill(id);
     run.cluster.restart(id);
     let cluster = run.cluster.clone();
-    on_operators_machine(run, async move { tell_addresses(&cluster, id, until).await }).await;
+    on_operators_machine(run, async move { update_addresses(&cluster, id, until).await }).await;
     sleep_until(until).await;
-    !run.cluster.change().moving.contains_key(&id)
+    !run.cluster.member_changes().moving.contains_key(&id)
 }
 
-/// A voter stays down while there is a spare. Returns whether the spare has taken over its vote.
-pub(super) async fn spare_takes_over(run: &Run, target: Target, lasting: Duration) -> bool {
-    let Some(id) = run.find(target) else { return false };
-    if !run.cluster.may_lose(id) {
+/// A voter stays down while there is a standby. Returns whether the standby has taken over its
+/// vote.
+pub(super) async fn spare_takes_over(run: &FaultContext, target: Target, duration: Duration) -> bool {
+    let Some(id) = run.resolve_target(target) else {
+        return false;
+    };
+    if !run.cluster.try_mark_lost(id) {
         return false;
     }
-    let until = Instant::now() + lasting;
+    let until = Instant::now() + duration;
     let spare = run.cluster.add_joiner();
     let cluster = run.cluster.clone();
     on_operators_machine(run, async move { add_spare(&cluster, spare, until).await }).await;
@@ -194,39 +209,44 @@ pub(super) async fn spare_takes_over(run: &Run, target: Target, lasting: Duratio
     run.cluster.kill(id);
     sleep_until(until).await;
     let cluster = run.cluster.clone();
-    let members = on_operators_machine(run, async move { members(&cluster, until + ATTEMPT).await }).await;
+    let members = on_operators_machine(run, async move {
+        fetch_members(&cluster, until + ATTEMPT_TIMEOUT).await
+    })
+    .await;
     let is_replaced = members.is_some_and(|members| members.iter().all(|member| member.node_id != id));
-    run.cluster.change().lost.remove(&id);
+    run.cluster.member_changes().lost.remove(&id);
     if is_replaced {
         run.cluster.retire(id);
     } else {
-        // After all faults, `heal` makes the spare a voter.
-        run.cluster.change().joining.insert(spare);
+        // After all faults, `heal` makes the standby a voter.
+        run.cluster.member_changes().joining.insert(spare);
         run.cluster.release(id);
     }
     is_replaced
 }
 
 /// Transfers leadership to the most up-to-date voter.
-pub(super) async fn transfer_leadership(run: &Run, lasting: Duration) -> bool {
-    let until = Instant::now() + lasting;
+pub(super) async fn transfer_leadership(run: &FaultContext, duration: Duration) -> bool {
+    let until = Instant::now() + duration;
     let client = run.cluster.operators_client();
     let result = on_operators_machine(run, async move {
         let request = v1::TransferLeadershipRequest::default();
         client
-            .transfer_leadership(request, &CallOptions::deadline(ATTEMPT))
+            .transfer_leadership(request, &CallOptions::deadline(ATTEMPT_TIMEOUT))
             .await
     })
     .await;
-    say("transfer", 0, &result);
+    trace_result("transfer", 0, &result);
     sleep_until(until).await;
     result.is_ok()
 }
 
 /// The node gives up leadership and accepts none until the fault ends.
-pub(super) async fn drain(run: &Run, target: Target, lasting: Duration) -> bool {
-    let Some(id) = run.find(target) else { return false };
-    let until = Instant::now() + lasting;
+pub(super) async fn drain(run: &FaultContext, target: Target, duration: Duration) -> bool {
+    let Some(id) = run.resolve_target(target) else {
+        return false;
+    };
+    let until = Instant::now() + duration;
     let drained = set_drained(run, id, false).await;
     sleep_until(until).await;
     set_drained(run, id, true).await;
@@ -234,7 +254,7 @@ pub(super) async fn drain(run: &Run, target: Target, lasting: Duration) -> bool 
 }
 
 /// Drains a node, or ends the draining if `undo` is set. Returns whether it succeeded.
-async fn set_drained(run: &Run, id: NodeId, undo: bool) -> bool {
+async fn set_drained(run: &FaultContext, id: NodeId, undo: bool) -> bool {
     let client = run.cluster.operators_client();
     let result = on_operators_machine(run, async move {
         let node = client
@@ -244,18 +264,20 @@ async fn set_drained(run: &Run, id: NodeId, undo: bool) -> bool {
             undo,
             ..v1::DrainRequest::default()
         };
-        let drained = node.drain(request, &CallOptions::deadline(ATTEMPT)).await;
+        let drained = node.drain(request, &CallOptions::deadline(ATTEMPT_TIMEOUT)).await;
         drained.map(|_| ()).map_err(|error| error.to_string())
     })
     .await;
-    say(if undo { "undrain" } else { "drain" }, id, &result);
+    trace_result(if undo { "undrain" } else { "drain" }, id, &result);
     result.is_ok()
 }
 
 /// The node takes a snapshot and purges its log up to it.
-pub(super) async fn trigger_snapshot(run: &Run, target: Target, lasting: Duration) -> bool {
-    let Some(id) = run.find(target) else { return false };
-    let until = Instant::now() + lasting;
+pub(super) async fn trigger_snapshot(run: &FaultContext, target: Target, duration: Duration) -> bool {
+    let Some(id) = run.resolve_target(target) else {
+        return false;
+    };
+    let until = Instant::now() + duration;
     let client = run.cluster.operators_client();
     let result = on_operators_machine(run, async move {
         let node = client
@@ -263,37 +285,37 @@ pub(super) async fn trigger_snapshot(run: &Run, target: Target, lasting: Duratio
             .map_err(|error| error.to_string())?;
         let request = v1::TriggerSnapshotRequest::default();
         let taken = node
-            .trigger_snapshot(request, &CallOptions::deadline(ATTEMPT))
+            .trigger_snapshot(request, &CallOptions::deadline(ATTEMPT_TIMEOUT))
             .await;
         taken.map(|_| ()).map_err(|error| error.to_string())
     })
     .await;
-    say("snapshot", id, &result);
+    trace_result("snapshot", id, &result);
     sleep_until(until).await;
     result.is_ok()
 }
 
 /// Drops the search indexes, and declares them again when the fault ends. If that fails,
 /// `faults::heal` declares them.
-pub(super) async fn reindex(run: &Run, lasting: Duration) -> bool {
-    let until = Instant::now() + lasting;
+pub(super) async fn reindex(run: &FaultContext, duration: Duration) -> bool {
+    let until = Instant::now() + duration;
     let client = run.cluster.operators_client();
-    let before = on_operators_machine(run, async move { declare(&client, Vec::new()).await }).await;
-    say("drop indexes", 0, &before);
+    let before = on_operators_machine(run, async move { declare_indexes(&client, Vec::new()).await }).await;
+    trace_result("drop indexes", 0, &before);
     sleep_until(until).await;
     let Ok(fields) = before else { return false };
     if fields.is_empty() {
         return false;
     }
     let client = run.cluster.operators_client();
-    let again = on_operators_machine(run, async move { declare(&client, fields).await }).await;
-    say("declare indexes", 0, &again);
+    let again = on_operators_machine(run, async move { declare_indexes(&client, fields).await }).await;
+    trace_result("declare indexes", 0, &again);
     true
 }
 
-/// Declares the fields of the search indexes. Returns those that were declared before.
-async fn declare(client: &Client, fields: Vec<String>) -> Result<Vec<String>, String> {
-    let options = CallOptions::deadline(ATTEMPT);
+/// Declares the fields of the search indexes. Returns the fields that were declared before.
+async fn declare_indexes(client: &Client, fields: Vec<String>) -> Result<Vec<String>, String> {
+    let options = CallOptions::deadline(ATTEMPT_TIMEOUT);
     let request = v1::GetRealmRequest {
         name: REALM.into(),
         consistency: None,
@@ -327,8 +349,10 @@ async fn declare(client: &Client, fields: Vec<String>) -> Result<Vec<String>, St
 }
 
 /// The node restarts with different timings and limits, and with its old ones when the fault ends.
-pub(super) async fn reconfigure(run: &Run, target: Target, lasting: Duration) -> bool {
-    let Some(id) = run.find(target) else { return false };
+pub(super) async fn reconfigure(run: &FaultContext, target: Target, duration: Duration) -> bool {
+    let Some(id) = run.resolve_target(target) else {
+        return false;
+    };
     let cluster = &run.cluster;
     let mut before = None;
     cluster.reconfigure(id, |config| {
@@ -343,7 +367,7 @@ pub(super) async fn reconfigure(run: &Run, target: Target, lasting: Duration) ->
     });
     cluster.kill(id);
     cluster.restart(id);
-    sleep(lasting).await;
+    sleep(duration).await;
     if let Some(before) = before {
         cluster.reconfigure(id, |config| {
             // The node may have moved meanwhile.
@@ -359,12 +383,12 @@ pub(super) async fn reconfigure(run: &Run, target: Target, lasting: Duration) ->
 
 /// Completes the operators' unfinished changes, and switches off nodes that are not members.
 pub(super) async fn heal(cluster: &std::sync::Arc<Cluster>) {
-    let until = Instant::now() + HEAL;
+    let until = Instant::now() + HEAL_TIMEOUT;
     let cluster = cluster.clone();
     let operators_machine = cluster.operators_machine().clone();
     let work = operators_machine.spawn(async move {
         for id in cluster.ids() {
-            if cluster.is_gone(id) {
+            if cluster.is_retired(id) {
                 continue;
             }
             if let Ok(node) = cluster.operators_client().node(&admin_address(id)) {
@@ -373,31 +397,31 @@ pub(super) async fn heal(cluster: &std::sync::Arc<Cluster>) {
                     ..v1::DrainRequest::default()
                 };
                 // A node that is down or permanently failed is not draining either.
-                let _ = node.drain(undo, &CallOptions::deadline(PAUSE * 4)).await;
+                let _ = node.drain(undo, &CallOptions::deadline(RETRY_DELAY * 4)).await;
             }
         }
-        let moving = cluster.change().moving.clone();
+        let moving = cluster.member_changes().moving.clone();
         for id in moving.into_keys() {
-            tell_addresses(&cluster, id, until).await;
+            update_addresses(&cluster, id, until).await;
         }
-        let replacing = cluster.change().replacing.clone();
+        let replacing = cluster.member_changes().replacing.clone();
         for (old, new) in replacing {
-            replace(&cluster, old, new, until).await;
+            replace_member(&cluster, old, new, until).await;
         }
-        let joining = cluster.change().joining.clone();
+        let joining = cluster.member_changes().joining.clone();
         for id in joining {
-            admit(&cluster, id, until).await;
+            add_and_promote(&cluster, id, until).await;
         }
         // The leader completes an unfinished membership change by itself.
-        while !cluster.settled() && Instant::now() < until {
-            sleep(PAUSE).await;
+        while !cluster.is_membership_stable() && Instant::now() < until {
+            sleep(RETRY_DELAY).await;
         }
         // A node that is not a member by now was removed, or was meant for a replacement that is no
         // longer needed. It will never become a member. Only a read replica still joins by itself.
-        if let Some(members) = members(&cluster, until).await {
+        if let Some(members) = fetch_members(&cluster, until).await {
             for id in cluster.ids() {
                 let is_member = members.iter().any(|member| machine_of(member.node_id) == id);
-                if !is_member && !cluster.is_gone(id) && !cluster.is_replica(id) {
+                if !is_member && !cluster.is_retired(id) && !cluster.is_replica(id) {
                     cluster.retire(id);
                 }
             }
@@ -409,7 +433,7 @@ pub(super) async fn heal(cluster: &std::sync::Arc<Cluster>) {
 
 /// Runs `work` on the operators' machine.
 async fn on_operators_machine<T: Send + 'static>(
-    run: &Run,
+    run: &FaultContext,
     work: impl Future<Output = T> + Send + 'static,
 ) -> T {
     run.cluster
@@ -419,7 +443,7 @@ async fn on_operators_machine<T: Send + 'static>(
         .expect("the operators' machine is never switched off")
 }
 
-fn say<T, E: std::fmt::Display>(what: &str, id: NodeId, result: &Result<T, E>) {
+fn trace_result<T, E: std::fmt::Display>(what: &str, id: NodeId, result: &Result<T, E>) {
     let outcome = match result {
         Ok(_) => "done".to_owned(),
         Err(error) => error.to_string(),

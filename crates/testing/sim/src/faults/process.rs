@@ -4,55 +4,68 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::Run;
+use super::FaultContext;
 use crate::config::{Node, Target};
 
 /// How long a supervisor waits for a process to stop before killing it.
-const STOP: Duration = Duration::from_secs(20);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often a fault checks the condition that it waits for.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Kills the process. Everything written is kept.
-pub(super) async fn kill(run: &Run, target: Target, lasting: Duration) -> bool {
-    let Some(id) = run.find(target) else { return false };
+pub(super) async fn kill(run: &FaultContext, target: Target, duration: Duration) -> bool {
+    let Some(id) = run.resolve_target(target) else {
+        return false;
+    };
     run.cluster.hold_down(id);
     run.cluster.kill(id);
-    sleep(lasting).await;
+    sleep(duration).await;
     run.cluster.release(id);
     true
 }
 
 /// Cuts the power. The process ends at once, and a random part of the unsynced writes is lost.
-pub(super) async fn cut_power(run: &Run, target: Target, lasting: Duration) -> bool {
-    let Some(id) = run.find(target) else { return false };
+pub(super) async fn cut_power(run: &FaultContext, target: Target, duration: Duration) -> bool {
+    let Some(id) = run.resolve_target(target) else {
+        return false;
+    };
     run.cluster.hold_down(id);
     run.cluster.cut_power(id);
-    sleep(lasting).await;
+    sleep(duration).await;
     run.cluster.release(id);
     true
 }
 
 /// Asks the process to stop, kills it if it takes too long, and restarts it when the fault ends.
-pub(super) async fn stop(run: &Run, target: Target, lasting: Duration) -> bool {
-    let Some(id) = run.find(target) else { return false };
+pub(super) async fn stop(run: &FaultContext, target: Target, duration: Duration) -> bool {
+    let Some(id) = run.resolve_target(target) else {
+        return false;
+    };
     let began = Instant::now();
     run.cluster.hold_down(id);
     run.cluster.stop(id);
-    while run.cluster.node(id).is_some() && began.elapsed() < STOP {
-        sleep(LOOK).await;
+    while run.cluster.node(id).is_some() && began.elapsed() < SHUTDOWN_TIMEOUT {
+        sleep(POLL_INTERVAL).await;
     }
     if run.cluster.node(id).is_some() {
         run.cluster.kill(id);
     }
-    sleep_until(began + lasting).await;
+    sleep_until(began + duration).await;
     run.cluster.release(id);
     true
 }
 
 /// Kills the process repeatedly, each time shortly after its start.
-pub(super) async fn restart_storm(run: &Run, target: Target, every_ms: u64, lasting: Duration) -> bool {
-    let Some(id) = run.find(target) else { return false };
-    let until = Instant::now() + lasting;
+pub(super) async fn restart_storm(
+    run: &FaultContext,
+    target: Target,
+    every_ms: u64,
+    duration: Duration,
+) -> bool {
+    let Some(id) = run.resolve_target(target) else {
+        return false;
+    };
+    let until = Instant::now() + duration;
     while Instant::now() < until {
         run.cluster.kill(id);
         run.cluster.restart(id);
@@ -62,28 +75,30 @@ pub(super) async fn restart_storm(run: &Run, target: Target, every_ms: u64, last
 }
 
 /// Pauses the process for a while.
-pub(super) async fn pause(run: &Run, target: Target, lasting: Duration) -> bool {
-    let Some(id) = run.find(target) else { return false };
+pub(super) async fn pause(run: &FaultContext, target: Target, duration: Duration) -> bool {
+    let Some(id) = run.resolve_target(target) else {
+        return false;
+    };
     run.cluster.pause(id);
-    sleep(lasting).await;
+    sleep(duration).await;
     run.cluster.resume(id);
     true
 }
 
 /// All nodes lose power at the same moment.
-pub(super) async fn blackout(run: &Run, lasting: Duration) -> bool {
-    power_off(run, |_| true, lasting).await
+pub(super) async fn blackout(run: &FaultContext, duration: Duration) -> bool {
+    power_off(run, |_| true, duration).await
 }
 
 /// The chosen nodes lose power at the same moment.
-pub(super) async fn power_off(run: &Run, chosen: impl Fn(Node) -> bool, lasting: Duration) -> bool {
+pub(super) async fn power_off(run: &FaultContext, chosen: impl Fn(Node) -> bool, duration: Duration) -> bool {
     let mut ids = run.cluster.ids();
-    ids.retain(|id| !run.cluster.is_gone(*id) && chosen(*id));
+    ids.retain(|id| !run.cluster.is_retired(*id) && chosen(*id));
     for id in &ids {
         run.cluster.hold_down(*id);
         run.cluster.cut_power(*id);
     }
-    sleep(lasting).await;
+    sleep(duration).await;
     for id in &ids {
         run.cluster.release(*id);
     }
@@ -92,13 +107,15 @@ pub(super) async fn power_off(run: &Run, chosen: impl Fn(Node) -> bool, lasting:
 
 /// The node is down until the leader has purged the next entry that the node needs, or until the
 /// time is up.
-pub(super) async fn long_absence(run: &Run, target: Target, lasting: Duration) -> bool {
-    let Some(id) = run.find(target) else { return false };
+pub(super) async fn long_absence(run: &FaultContext, target: Target, duration: Duration) -> bool {
+    let Some(id) = run.resolve_target(target) else {
+        return false;
+    };
     let last = run
         .cluster
         .node(id)
         .and_then(|node| node.group().status().last_log);
-    let until = Instant::now() + lasting;
+    let until = Instant::now() + duration;
     run.cluster.hold_down(id);
     run.cluster.kill(id);
     let mut purged_it = false;
@@ -106,7 +123,7 @@ pub(super) async fn long_absence(run: &Run, target: Target, lasting: Duration) -
         let leader = run.cluster.leader().and_then(|id| run.cluster.node(id));
         let purged = leader.and_then(|node| node.group().status().purged);
         purged_it = purged.map(|log| log.index) > last.map(|log| log.index);
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     run.cluster.release(id);
     purged_it

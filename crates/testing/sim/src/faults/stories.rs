@@ -6,34 +6,39 @@ use std::time::Duration;
 
 use holdfast_machine::{State, layout};
 use holdfast_storage::engine::{Batch, Engine};
-use holdfast_storage::faulty::FaultyDisk;
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::{Family, NodeId, ShardId};
 use tokio::time::{Instant, sleep};
 
-use super::{Run, crash_points, operators};
+use super::{FaultContext, crash_points, operators};
 use crate::config::Target;
 use crate::suspects::was_outvoted;
 use crate::{run_end, trace};
 
-/// How long the cluster works without the absent voters before the damage. It is short, so that
-/// the log still has what they lack.
-const HEAD_START: Duration = Duration::from_millis(150);
+/// How long the cluster works without the absent voters before the damage. The time is short, so
+/// that the log still has the entries that those voters miss.
+const DAMAGE_DELAY: Duration = Duration::from_millis(150);
 /// How long the voters may take to stop a damaged node, once all of them run.
-const VERDICT: Duration = Duration::from_secs(30);
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a story checks the condition that it waits for.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long an operator may take to add or replace a node.
-const OPERATION: Duration = Duration::from_secs(8);
+const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// A node gets a wrong digest with right checksums, while a minority of the voters is down. Halfway
+/// A node gets a wrong digest with valid checksums, while a minority of the voters is down. Halfway
 /// through, the running nodes restart if `restart` is set. Then the absent voters return, and must
 /// stop the damaged node without an operator. It is replaced afterwards.
-pub(super) async fn wrong_state(run: &Run, target: Target, restart: bool, lasting: Duration) -> bool {
+pub(super) async fn corrupt_state(
+    run: &FaultContext,
+    target: Target,
+    restart: bool,
+    duration: Duration,
+) -> bool {
     let cluster = &run.cluster;
-    let Some(damaged) = run.find(target) else {
+    let Some(damaged) = run.resolve_target(target) else {
         return false;
     };
-    if !cluster.may_lose(damaged) {
+    if !cluster.try_mark_lost(damaged) {
         return false;
     }
     let (voters, leader) = (cluster.voters(), cluster.leader());
@@ -43,71 +48,74 @@ pub(super) async fn wrong_state(run: &Run, target: Target, restart: bool, lastin
         cluster.hold_down(*id);
         cluster.kill(*id);
     }
-    sleep(HEAD_START).await;
+    sleep(DAMAGE_DELAY).await;
     cluster.hold_down(damaged);
     cluster.kill(damaged);
     trace::event("wrong_state", &format!("node={damaged} absent={absent:?}"));
-    cluster.suspects().damaged(damaged);
-    change_digest(&cluster.disk(damaged)).await;
+    cluster.suspects().record_damage(damaged);
+    corrupt_digest(&cluster.disk(damaged)).await;
     cluster.release(damaged);
-    sleep(lasting / 2).await;
+    sleep(duration / 2).await;
     if restart {
         for id in voters.iter().filter(|id| !absent.contains(id)) {
             cluster.cut_power(*id);
             cluster.restart(*id);
         }
     }
-    sleep(lasting / 2).await;
+    sleep(duration / 2).await;
     for id in &absent {
         cluster.release(*id);
     }
-    let give_up = Instant::now() + VERDICT;
+    let give_up = Instant::now() + DETECTION_TIMEOUT;
     while !was_outvoted(cluster, damaged) {
         if Instant::now() >= give_up {
-            cluster.suspects().not_judged(damaged);
+            cluster.suspects().report_undetected(damaged);
             break;
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
-    operators::put_in_place_of(run, damaged, OPERATION).await;
+    operators::replace_by_new_node(run, damaged, MEMBERSHIP_TIMEOUT).await;
     true
 }
 
 /// Changes a bit of the stored digest. The process must not be running.
-async fn change_digest(disk: &FaultyDisk) {
-    const SOUND: &str = "no other fault affects this disk";
-    let engine = disk.open().expect(SOUND);
+async fn corrupt_digest(disk: &FaultyDisk) {
+    const DISK_IS_HEALTHY: &str = "no other fault affects this disk";
+    let engine = disk.open().expect(DISK_IS_HEALTHY);
     let key = layout::state_key(ShardId(0));
-    let stored = engine.view().get(Family::Meta, &key).expect(SOUND);
-    let mut state = State::decode(&stored.unwrap_or_default()).expect(SOUND);
+    let stored = engine.view().get(Family::Meta, &key).expect(DISK_IS_HEALTHY);
+    let mut state = State::decode(&stored.unwrap_or_default()).expect(DISK_IS_HEALTHY);
     state.digest[0] ^= 1;
     let mut batch = Batch::default();
     batch.put(Family::Meta, key, state.encode());
-    engine.write(batch).expect(SOUND);
-    engine.sync().await.expect(SOUND);
+    engine.write(batch).expect(DISK_IS_HEALTHY);
+    engine.sync().await.expect(DISK_IS_HEALTHY);
 }
 
-/// A new node needs a snapshot, and the link to it pauses for `lasting` in the middle of the
+/// A new node needs a snapshot, and the link to it pauses for `duration` in the middle of the
 /// transfer. The transfer must continue, not begin again.
-pub(super) async fn snapshot_pause(run: &Run, lasting: Duration) -> bool {
+pub(super) async fn snapshot_pause(run: &FaultContext, duration: Duration) -> bool {
     for id in run.cluster.voters() {
-        operators::trigger_snapshot(run, Target::Node(id), LOOK).await;
+        operators::trigger_snapshot(run, Target::Node(id), POLL_INTERVAL).await;
     }
-    let failures = || run_end::reached().get("snapshot.send-failed").copied();
+    let failures = || run_end::mark_counts().get("snapshot.send-failed").copied();
     let cluster = &run.cluster;
     let receiver = cluster.add_joiner();
     let pause = async {
-        let to = cluster.place(receiver);
-        let sender = crash_points::cut_at(run, "snapshot.sending", to, OPERATION).await?;
+        let to = cluster.machine_id(receiver);
+        let sender = crash_points::cut_link_at(run, "snapshot.sending", to, MEMBERSHIP_TIMEOUT).await?;
         let before = failures();
-        sleep(lasting).await;
-        cluster.links().mend(cluster.place(sender), to);
+        sleep(duration).await;
+        cluster.links().uncut(cluster.machine_id(sender), to);
         Some(before)
     };
-    let (before, ()) = futures::join!(pause, operators::add_learner(run, receiver, lasting + OPERATION));
+    let (before, ()) = futures::join!(
+        pause,
+        operators::add_learner(run, receiver, duration + MEMBERSHIP_TIMEOUT)
+    );
     if before.is_some_and(|before| failures() != before) {
-        let what = format!("a snapshot was given up because the network paused for {lasting:?}");
-        run.violation("snapshots", what);
+        let what = format!("a snapshot was given up because the network paused for {duration:?}");
+        run.report("snapshots", what);
     }
     before.is_some()
 }

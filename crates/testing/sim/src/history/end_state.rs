@@ -21,7 +21,7 @@ pub struct Rules {
 /// The state of one replica at the end of the run, read from its disk.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndState {
-    /// The node.
+    /// The node that stores this replica.
     pub node: u64,
     /// The last log index applied.
     pub applied: u64,
@@ -53,18 +53,18 @@ pub struct ClaimView {
 /// A stored change event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// Its log index.
+    /// The log index of the change.
     pub position: u64,
-    /// When it took effect, in milliseconds of log time since the Unix epoch.
+    /// When the change took effect, in milliseconds of log time since the Unix epoch.
     pub time_ms: u64,
-    /// The account.
+    /// The id of the account that changed.
     pub account: String,
     /// The account's revision after the change.
     pub revision: u64,
-    /// What happened.
+    /// The kind of the change.
     pub kind: ChangeKind,
-    /// The request that caused it. `None` for a purge. For an import's item, this is a derived id
-    /// that the history does not contain.
+    /// The request that caused the change. `None` for a purge. For an import's item, this is a
+    /// derived id that the history does not contain.
     pub request_id: Option<String>,
 }
 
@@ -72,29 +72,29 @@ pub struct Change {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeKind {
-    /// It was created.
+    /// The account was created.
     Created,
-    /// Its fields changed, or an import replaced it.
+    /// The account's fields changed, or an import replaced it.
     Updated,
-    /// Its identifiers changed.
+    /// The account's identifiers changed.
     IdentifiersChanged,
-    /// Its deletion was requested.
+    /// The account's deletion was requested.
     DeletionRequested,
-    /// Its deletion was undone.
+    /// The account's deletion was undone.
     Undeleted,
-    /// It was purged.
+    /// The account was purged.
     Purged,
-    /// Its credentials changed. Only the accounts for logins have any.
+    /// The account's credentials changed. Only the accounts of the login workload have credentials.
     CredentialsChanged,
-    /// It lost an unverified identifier to an account that has verified it. No workload does that
-    /// yet.
+    /// The account lost an unverified identifier to an account that has verified it. No workload
+    /// does that yet.
     IdentifierDisplaced,
-    /// An identifier that it had once was released from its quarantine.
+    /// A former identifier of the account was released from its quarantine.
     IdentifierReleased,
-    /// It got a code to verify an identifier.
+    /// The account got a code to verify an identifier.
     VerificationRequested,
-    /// It has taken over another account, or was merged into another one.
+    /// The account took part in a merge, as the survivor or as the merged account.
     Merged,
-    /// Its merge with another account was undone. That happens only to the accounts for logins.
+    /// The account's merge was undone. That happens only to the accounts of the login workload.
     MergeUndone,
 }

@@ -9,13 +9,13 @@ use super::{AccountView, ChangeKind};
 pub struct FeedMessage {
     /// The consumer's number, from 1.
     pub consumer: u32,
-    /// When it arrived, in simulated nanoseconds since the run began.
+    /// When the message arrived, in simulated nanoseconds since the run began.
     pub received: u64,
-    /// What the consumer had before this message.
+    /// Whether this message starts a stream, or which message it follows.
     pub start: FeedStart,
     /// The changes, in order.
     pub changes: Vec<FeedChange>,
-    /// The cursor in the message. A later stream can continue after the message with it.
+    /// The cursor in the message. A later stream can use it to continue after this message.
     pub cursor: Vec<u8>,
     /// The message says that all changes before this time have been delivered. In milliseconds of
     /// log time since the Unix epoch. `None` until all accounts of a snapshot have been delivered.
@@ -26,12 +26,12 @@ pub struct FeedMessage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FeedStart {
-    /// It is the first message of a stream of new changes.
+    /// The first message of a stream of new changes.
     Now,
-    /// It is the first message of a stream that begins with all accounts.
+    /// The first message of a stream that begins with all accounts.
     Snapshot,
-    /// It continues after the message with this position in [`super::History::feed`], in the same
-    /// stream or in a new one with its cursor.
+    /// Follows the message with this position in [`super::History::feed`], in the same stream or in
+    /// a new one with its cursor.
     After(usize),
 }
 
@@ -50,7 +50,7 @@ impl FeedStart {
 pub struct FeedChange {
     /// The account's revision after the change.
     pub revision: u64,
-    /// What happened. `None`: the account is part of a snapshot.
+    /// The kind of the change. `None`: the account is part of a snapshot.
     pub kind: Option<ChangeKind>,
     /// Whether the message contains the reason of the request.
     pub has_reason: bool,

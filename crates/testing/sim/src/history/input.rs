@@ -12,9 +12,9 @@ pub enum Input {
     Create {
         /// The account's id.
         account: String,
-        /// Its display name.
+        /// The account's display name.
         fingerprint: String,
-        /// Its identifiers, canonical.
+        /// The account's identifiers, in canonical form.
         identifiers: Vec<String>,
     },
     /// UpdateAccount of the display name.
@@ -78,7 +78,7 @@ pub enum Input {
     Lifecycle {
         /// The account's id.
         account: String,
-        /// What it does.
+        /// The change that the call makes.
         change: LifecycleChange,
         /// The revision that the etag names. Only the changes of restrictions have one.
         if_etag: Option<u64>,
@@ -93,9 +93,9 @@ pub enum Input {
         mode: ImportMode,
         /// The account's id.
         account: String,
-        /// Its display name. A patch does not write it.
+        /// The account's display name. A patch does not write it.
         fingerprint: String,
-        /// Its identifiers, canonical.
+        /// The account's identifiers, in canonical form.
         identifiers: Vec<String>,
         /// Whether the item's account is pending deletion, so that it will be purged.
         pending: bool,
@@ -141,7 +141,7 @@ pub enum Input {
 
 impl Input {
     /// The account that a mutation changes. `None` for reads.
-    pub fn changes(&self) -> Option<&str> {
+    pub fn changed_account(&self) -> Option<&str> {
         match self {
             Input::Create { account, .. }
             | Input::Update { account, .. }
@@ -161,7 +161,7 @@ impl Input {
         }
     }
 
-    /// The display name that it writes, which identifies the request.
+    /// The display name that the request writes, which identifies the request.
     pub fn fingerprint(&self) -> Option<&str> {
         match self {
             Input::ImportItem {
@@ -191,7 +191,7 @@ impl Input {
 
     /// Whether a second change may follow without a request, because the restriction that the call
     /// adds ends by itself.
-    pub fn restricts_for_a_while(&self) -> bool {
+    pub fn restricts_temporarily(&self) -> bool {
         matches!(
             self,
             Input::Lifecycle {
@@ -201,7 +201,7 @@ impl Input {
         )
     }
 
-    /// The revision that its etag names.
+    /// The revision that the request's etag names.
     pub fn if_etag(&self) -> Option<u64> {
         match self {
             Input::Update { if_etag, .. }
@@ -213,8 +213,8 @@ impl Input {
         }
     }
 
-    /// The identifiers that it adds to its account.
-    pub fn adds(&self) -> &[String] {
+    /// The identifiers that the request adds to its account.
+    pub fn added_identifiers(&self) -> &[String] {
         match self {
             Input::Create { identifiers, .. } | Input::ImportItem { identifiers, .. } => identifiers,
             Input::ChangeIdentifiers { add, .. } => add,
@@ -260,7 +260,7 @@ pub enum Consistency {
         /// The maximum staleness in milliseconds. `None` for any.
         max_ms: Option<u64>,
     },
-    /// May be stale by any time, but includes what an earlier answer's token covers.
+    /// May be arbitrarily stale, but includes what an earlier answer's token covers.
     AtLeast {
         /// The operation whose answer contained the token.
         operation: u64,

@@ -6,53 +6,53 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The ids of these accounts begin with this.
-pub const ITEM_ACCOUNTS: &str = "items-";
+/// The id prefix of the accounts that have items.
+pub const ITEM_ACCOUNT_PREFIX: &str = "items-";
 
-/// No transfer may leave its sender with less. Both accounts begin with 0.
+/// The lowest credit that a transfer may leave its sender with. Both accounts begin with 0.
 pub const CREDIT_MIN: i64 = -100;
 
 /// One of the accounts of a pair: 0 for the survivor of merges, 1 for the other.
 pub type Side = usize;
 
-/// The side of the items that the realm has for a pair.
+/// The [`Side`] of a pair's items that belong to the realm, not to an account.
 pub const NO_ACCOUNT: Side = 2;
 
 /// The collections, in the order of their names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Collection {
-    /// A merge sets its items aside.
+    /// A collection whose items a merge sets aside.
     Aside,
-    /// It has a default expiry, and a merge deletes its items.
+    /// A collection with a default expiry, whose items a merge deletes.
     Brief,
     /// One counter, which only transfers change. A merge sets it aside.
     Credit,
-    /// A merge moves its items.
+    /// A collection whose items a merge moves to the survivor.
     Moved,
-    /// It has unique keys, and a merge sets its items aside.
+    /// A collection with unique keys, whose items a merge sets aside.
     Reserved,
-    /// It has unique keys, and a merge moves its items.
+    /// A collection with unique keys, whose items a merge moves to the survivor.
     Unique,
-    /// The realm owns it.
+    /// A collection that belongs to the realm, not to an account.
     Unowned,
-    /// No collection, but the account's display name. A transaction can change that, too.
+    /// Not a collection, but the account's display name. A transaction can change that, too.
     DisplayName,
 }
 
 impl Collection {
-    /// Whether it has unique keys.
+    /// Whether the collection has unique keys.
     pub fn is_unique(self) -> bool {
         matches!(self, Collection::Reserved | Collection::Unique)
     }
 }
 
-/// An item of a pair: its account, its collection, and the number of its key.
+/// The address of an item of a pair: its account, its collection, and the number of its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Place(pub Side, pub Collection, pub usize);
 
 impl Place {
     /// The item with the same key in the other account.
-    pub fn twin(self) -> Place {
+    pub fn in_other_account(self) -> Place {
         Place(self.0 ^ 1, self.1, self.2)
     }
 }
@@ -60,11 +60,11 @@ impl Place {
 /// An item as an answer shows it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ItemView {
-    /// The value. Only counters can have one that another request has written.
+    /// The value. Each request writes a unique value, except in counters.
     pub value: String,
-    /// `None`: not known.
+    /// The item's etag. `None` if it is unknown.
     pub etag: Option<u64>,
-    /// When it expires, in milliseconds since the Unix epoch.
+    /// When the item expires, in milliseconds since the Unix epoch.
     pub expire_ms: Option<u64>,
 }
 
@@ -75,21 +75,21 @@ pub struct ItemEvent {
     pub realm: String,
     /// The number of the pair.
     pub pair: u64,
-    /// When it was first sent, in nanoseconds since the Unix epoch.
+    /// When the request was first sent, in nanoseconds since the Unix epoch.
     pub invoked: u64,
     /// When the answer came, or the client gave up.
     pub returned: u64,
     /// The request.
     pub call: ItemCall,
-    /// `None`: the outcome is not known.
+    /// The answer. `None` if the outcome is unknown.
     pub answer: Option<ItemAnswer>,
 }
 
-/// A request.
+/// A request about the items of a pair.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ItemCall {
-    /// A get or a page of a list of one account, a batch of any, or a lookup by key. It covers
-    /// these items.
+    /// A get or a page of a list for one account, a batch get for any account, or a lookup by key.
+    /// The vector has the items that the read covers.
     Read(Option<Side>, Vec<Place>),
     /// PutItem.
     Put(Writes),
@@ -106,13 +106,15 @@ pub enum ItemCall {
     /// UpdateItem, with the new value and the new lifetime in milliseconds. Without both, it
     /// removes the expiry.
     Update(Place, Option<String>, Option<u64>),
-    /// A take, an update or an increment by a unique key. The side of its place has no meaning.
+    /// A take, an update or an increment by a unique key. The side in the inner call's [`Place`] is
+    /// ignored.
     ByKey(Box<ItemCall>),
-    /// Transact with two parts. This side sends this much credit to the other. The writes are of
-    /// both accounts, and the answer has the sender's counter first.
+    /// Transact with two parts. The given side sends the given amount of credit to the other side.
+    /// The writes are of both accounts, and the answer has the sender's counter first.
     Transfer(Side, i64, Vec<(Place, Option<String>)>),
-    /// Transact with two parts. It takes the realm's item, if that has the value when one is given.
-    /// It also puts an item of an active account. The answer has only the value that was taken.
+    /// Transact with two parts. One part takes the realm's item, which must have the expected value
+    /// if one is given. The other part puts an item of an active account. The answer has only the
+    /// value that was taken.
     Redeem(Place, Option<String>, (Place, String)),
     /// Places a legal hold, or lifts it.
     Hold(Side, bool),
@@ -125,32 +127,32 @@ pub enum ItemCall {
 }
 
 impl ItemCall {
-    /// The items of which it takes one.
-    pub fn takes(&self) -> Vec<Place> {
+    /// The items that the call may take. A take by key has one candidate in each account.
+    pub fn takeable_items(&self) -> Vec<Place> {
         match self {
             ItemCall::Take(place) => vec![*place],
             ItemCall::ByKey(call) => call
-                .takes()
+                .takeable_items()
                 .into_iter()
-                .flat_map(|place| [place, place.twin()])
+                .flat_map(|place| [place, place.in_other_account()])
                 .collect(),
             _ => Vec::new(),
         }
     }
 
     /// Whether this is what the retry of a take gets after a purge has deleted the taken value.
-    pub fn has_lost_its_value(&self, answer: &ItemAnswer) -> bool {
+    pub fn is_purged_take_retry(&self, answer: &ItemAnswer) -> bool {
         matches!(answer, ItemAnswer::Refused(reason) if reason == "REQUEST_ID_EXPIRED")
-            && !self.takes().is_empty()
+            && !self.takeable_items().is_empty()
     }
 }
 
 /// Conditions and writes of one account.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Writes {
-    /// At most one of them has an etag.
-    pub conditions: Vec<(Place, Expected)>,
-    /// At least one. `None` deletes the item.
+    /// The preconditions. At most one of them has an etag.
+    pub conditions: Vec<(Place, Precondition)>,
+    /// The values to write, at least one. `None` deletes the item.
     pub values: Vec<(Place, Option<String>)>,
     /// The lifetime of the items in milliseconds, whether the request or the collection sets it.
     pub ttl_ms: Option<u64>,
@@ -158,17 +160,17 @@ pub struct Writes {
 
 /// What must be true of an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Expected {
-    /// Whether it exists.
+pub enum Precondition {
+    /// Whether the item exists.
     Exists(bool),
-    /// It has this etag.
+    /// The item has this etag.
     Etag(u64),
 }
 
-/// An answer.
+/// The answer to an [`ItemCall`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ItemAnswer {
-    /// The items that were read or taken, or a counter after its change. Others have none.
+    /// The items that were read or taken, or a counter after its change. Empty for other calls.
     Items(Vec<(Place, ItemView)>),
     /// The etag and the expiry of the items that were put.
     Written(u64, Option<u64>),

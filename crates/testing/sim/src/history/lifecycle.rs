@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 /// The code of the restriction that clients add and remove with LifecycleService.
-pub const SUPPORT: &str = "support";
+pub const SUPPORT_CODE: &str = "support";
 
-/// One change of whether an account may be used, or must be kept or deleted.
+/// A call of LifecycleService: a change of a restriction or a legal hold, or a purge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LifecycleChange {

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The ids of these accounts begin with this.
-pub const LOGIN_ACCOUNTS: &str = "login-";
+/// The id prefix of the accounts of the login workload.
+pub const LOGIN_ACCOUNT_PREFIX: &str = "login-";
 
 /// The ends of an account's restrictions by their codes, in milliseconds since the Unix epoch.
 /// `u64::MAX`: no end.
@@ -18,7 +18,7 @@ pub type RestrictionEnds = BTreeMap<String, u64>;
 /// A call that has succeeded. No two have the same request id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoginEvent {
-    /// When it was called, in simulated nanoseconds since the run began.
+    /// When the call began, in simulated nanoseconds since the run began.
     pub invoked: u64,
     /// When the answer came.
     pub returned: u64,
@@ -40,10 +40,10 @@ pub enum LoginFact {
         /// The passkey's counter, or the time step. Always 1 for a recovery code.
         mark: u64,
     },
-    /// A login with a session has ended for certain. Then a linearizable read has looked for that
+    /// A login with a session has ended for certain. Then a linearizable read has searched for that
     /// session, which nothing deletes.
     Completed {
-        /// False: it was reported as a failure, or the call was refused.
+        /// False: the login was reported as a failure, or the call was refused.
         succeeded: bool,
         /// Whether the read has found the session.
         has_session: bool,
@@ -57,7 +57,7 @@ pub enum LoginFact {
     CodeRedeemed {
         /// The code.
         code: String,
-        /// Its purpose. All codes of an account are for the same identifier.
+        /// The code's purpose. All codes of an account are for the same identifier.
         purpose: String,
         /// Whether the request also set a password that the account never had.
         sets_password: bool,
@@ -69,9 +69,9 @@ pub enum LoginFact {
     Restricted(RestrictionEnds),
     /// A linearizable read, or the answer to a change, shows these restrictions.
     Seen(RestrictionEnds),
-    /// The account has taken over another one.
+    /// Another account was merged into this one.
     Merged {
-        /// The other account.
+        /// The account that was merged into this one.
         other: String,
         /// The survivor's restrictions afterwards.
         restrictions: RestrictionEnds,

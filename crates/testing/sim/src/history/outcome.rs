@@ -6,18 +6,18 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It succeeded.
+    /// The call succeeded.
     Ok {
         /// The answer.
         output: Output,
         /// The log index in the answer's consistency token, if there was one. The view of a read
         /// includes at least that much. For a mutation, it is the index of its log entry, or a
-        /// higher one if the request was repeated.
+        /// higher one if the request was retried.
         position: Option<u64>,
     },
-    /// It had no effect and will have none.
+    /// The call had no effect and will have none.
     DefinitelyNot(Reason),
-    /// It may have had an effect, or may still have one.
+    /// The call may have had an effect, or may still have one.
     Unknown,
 }
 
@@ -29,7 +29,7 @@ pub enum Output {
     Changed {
         /// The new revision.
         revision: u64,
-        /// The account in the answer. If the request was repeated, the account may be newer than
+        /// The account in the answer. If the request was retried, the account may be newer than
         /// `revision`.
         account: AccountView,
     },
@@ -40,7 +40,7 @@ pub enum Output {
     },
     /// An import's item was processed.
     Imported {
-        /// What was done.
+        /// What the import did with the item.
         action: ImportAction,
         /// The new revision, or for a skipped item the revision found.
         revision: u64,
@@ -64,7 +64,7 @@ pub enum Output {
     Page {
         /// The accounts.
         accounts: Vec<AccountView>,
-        /// Whether it was the last page.
+        /// Whether this is the last page.
         last: bool,
     },
 }
@@ -84,36 +84,36 @@ pub enum ImportAction {
 /// An account as a client or judge saw it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountView {
-    /// Its id.
+    /// The account's id.
     pub account: String,
-    /// Its revision.
+    /// The account's revision.
     pub revision: u64,
-    /// Its display name. Empty in a tombstone.
+    /// The account's display name. Empty in a tombstone.
     pub fingerprint: String,
-    /// Its identifiers, canonical, sorted.
+    /// The account's identifiers, in canonical form and sorted.
     pub identifiers: Vec<String>,
-    /// Its state.
+    /// The account's state.
     pub state: State,
-    /// When it last changed, by the log's hybrid clock, in milliseconds since the Unix epoch. 0 if
-    /// unknown.
+    /// When the account last changed, by the log's hybrid clock, in milliseconds since the Unix
+    /// epoch. 0 if unknown.
     pub update_time_ms: u64,
     /// When the purge is due, in log time. Set while the account waits for its purge, and
     /// afterwards.
     pub purge_time_ms: Option<u64>,
-    /// Whether it has the restriction that clients add and remove with LifecycleService.
+    /// Whether the account has the restriction that clients add and remove with LifecycleService.
     pub restricted: bool,
-    /// Whether it has a legal hold.
+    /// Whether the account has a legal hold.
     pub held: bool,
 }
 
 /// Whether the request with this fingerprint restricts the account. An update with any other
 /// fingerprint lifts the restriction.
 pub fn restricts(fingerprint: &str) -> bool {
-    fingerprint.ends_with(RESTRICTING)
+    fingerprint.ends_with(RESTRICTING_SUFFIX)
 }
 
-/// The end of the fingerprints of requests that restrict the account.
-pub const RESTRICTING: &str = "-r";
+/// The suffix of the fingerprints of requests that restrict the account.
+pub const RESTRICTING_SUFFIX: &str = "-r";
 
 /// The state of an account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -141,18 +141,18 @@ pub enum Reason {
     AccountPurged,
     /// The account's state forbids the operation.
     StateForbids {
-        /// The state.
+        /// The account's state, if the answer names it.
         state: Option<State>,
     },
     /// An identifier belongs to another account or is in quarantine, or an identifier to add
     /// already belongs to this account.
     IdentifierUnavailable {
-        /// The identifier.
+        /// The identifier, if the answer shows which one it was.
         identifier: Option<String>,
     },
     /// The account does not have an identifier that the request removes.
     IdentifierNotFound {
-        /// The identifier.
+        /// The identifier, if the answer shows which one it was.
         identifier: Option<String>,
     },
     /// The change would exceed a limit of the record.
@@ -182,8 +182,8 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// Whether the service recorded this refusal under the request id. If so, it applies to every
-    /// repetition.
+    /// Whether the service recorded this refusal under the request id. If so, every retry gets the
+    /// same refusal.
     pub fn is_recorded(&self) -> bool {
         matches!(
             self,

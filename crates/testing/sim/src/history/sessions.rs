@@ -1,10 +1,11 @@
-//! What clients have learned about sessions that the store ends, and about session stamps.
+//! What clients have learned about sessions that the server ends, and about session stamps.
 //!
 //! One call can give several events. All reads are linearizable.
 
 use serde::{Deserialize, Serialize};
 
-/// Something that is valid until the sessions of its account end. It never becomes valid again.
+/// A *ticket*: a session or a session stamp. It is valid until the sessions of its account end. It
+/// never becomes valid again.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ticket {
@@ -15,12 +16,12 @@ pub enum Ticket {
     Session(String),
 }
 
-/// Something that held, or happened, at one moment of a call.
+/// A fact about sessions that was true at some instant during a call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionEvent {
-    /// When it was called, in simulated nanoseconds since the run began.
+    /// When the call began, in simulated nanoseconds since the run began.
     pub invoked: u64,
-    /// When the answer came. `u64::MAX`: the outcome is unknown, so it may still happen.
+    /// When the answer came. `u64::MAX`: the outcome is unknown, so the call may still take effect.
     pub returned: u64,
     /// The account. Empty if the event is about the whole realm.
     pub account: String,
@@ -43,16 +44,16 @@ pub enum SessionFact {
         /// The stamp of the write, or the session that it has rotated.
         from: Ticket,
     },
-    /// Something has happened that ends tickets.
+    /// An event has ended tickets, such as a ban or a logout.
     Ended {
-        /// What it was, for reports.
+        /// The kind of event, for reports.
         cause: String,
-        /// The tickets that it ends.
-        ends: Ends,
-        /// False: the client cannot know whether it has ended them.
+        /// The tickets that the event ends.
+        ends: EndScope,
+        /// False: the client cannot know whether the event has ended the tickets.
         is_certain: bool,
     },
-    /// Something about a session that expires, slides and is evicted.
+    /// A fact about a device's session, which expires, slides and is evicted.
     Device {
         /// Names the session through all its rotations.
         device: String,
@@ -67,36 +68,36 @@ pub enum SessionFact {
 pub enum DeviceFact {
     /// A login has begun the session at this time. `None`: its outcome is unknown.
     Began(Option<u64>),
-    /// A call may have let it last until this time.
+    /// A call may have extended the session until this time.
     Asked(u64),
-    /// An answer has said that it lasts until this time.
+    /// An answer has said that the session lasts until this time.
     Promised(u64),
-    /// A check has found it.
+    /// A check has found the session.
     Found {
-        /// Its public ID.
+        /// The session's public ID.
         id: String,
-        /// Its start.
+        /// The session's start time.
         start_ms: u64,
-        /// Its expiry.
+        /// The session's expiry time.
         expire_ms: u64,
         /// The time of the check.
         check_ms: u64,
     },
-    /// A check has not found it under this key.
+    /// A check has not found the session under this key.
     Missed(Ticket),
-    /// It was ended by its ID. The event's `returned` says whether that is certain.
+    /// The session was ended by its ID. The event's `returned` says whether that is certain.
     Ended,
-    /// Its account has listed this many sessions.
+    /// A list of the account's sessions had this many entries.
     Listed(usize),
 }
 
 /// The tickets that an event ends.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Ends {
-    /// All of its account or realm.
+pub enum EndScope {
+    /// All tickets of the event's account or realm.
     All,
-    /// All but this session.
+    /// All tickets except this session.
     AllBut(Ticket),
     /// Only this session.
     Only(Ticket),

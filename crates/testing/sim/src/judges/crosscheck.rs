@@ -10,8 +10,8 @@ use proptest::prelude::*;
 use todc_utils::Action::{Call, Response};
 use todc_utils::{History as Actions, Specification, WGLChecker};
 
-use super::search::{Answer, Model, Timed, search};
-use super::testing::{Random, cases};
+use super::search::{Model, SearchResult, TimedCall, search};
+use super::testing::{Random, proptest_cases};
 
 /// A call on a register with compare-and-set, and its answer.
 #[derive(Debug, Clone, Copy)]
@@ -69,10 +69,10 @@ impl Model for Register {
 
 /// A history of a register. Its calls take effect at random moments, and then some answers are
 /// replaced by others that may be wrong.
-fn random_history(seed: u64) -> Vec<Timed<Op>> {
+fn random_history(seed: u64) -> Vec<TimedCall<Op>> {
     let mut random = Random::new(seed);
     let mut clients = [0_u64; 3];
-    let mut moments: Vec<(u64, Timed<Op>)> = Vec::new();
+    let mut moments: Vec<(u64, TimedCall<Op>)> = Vec::new();
     for id in 1..=1 + random.below(9) {
         let client = random.below(3) as usize;
         let invoked = clients[client] + 1 + random.below(6);
@@ -90,7 +90,7 @@ fn random_history(seed: u64) -> Vec<Timed<Op>> {
         // The search treats calls of the same class as interchangeable. Here, only equal calls
         // share a class.
         let unknown = !read && random.chance(25);
-        let call = Timed {
+        let call = TimedCall {
             id,
             invoked,
             returned: (!unknown).then_some(returned),
@@ -115,7 +115,7 @@ fn random_history(seed: u64) -> Vec<Timed<Op>> {
         }
         value = apply(timed.call, value).unwrap_or(value);
     }
-    let mut calls: Vec<Timed<Op>> = moments.into_iter().map(|(_, call)| call).collect();
+    let mut calls: Vec<TimedCall<Op>> = moments.into_iter().map(|(_, call)| call).collect();
     for call in calls.iter_mut().filter(|call| call.returned.is_some()) {
         if random.chance(8) {
             match &mut call.call {
@@ -129,7 +129,7 @@ fn random_history(seed: u64) -> Vec<Timed<Op>> {
 }
 
 /// Whether `WGLChecker` accepts the history.
-fn other_says(calls: &[Timed<Op>]) -> bool {
+fn reference_accepts(calls: &[TimedCall<Op>]) -> bool {
     let unknown: Vec<usize> = (0..calls.len())
         .filter(|at| calls[*at].returned.is_none())
         .collect();
@@ -159,20 +159,20 @@ fn other_says(calls: &[Timed<Op>]) -> bool {
 }
 
 proptest! {
-    #![proptest_config(cases(2_000))]
+    #![proptest_config(proptest_cases(2_000))]
     #[test]
     fn both_searches_agree(seed: u64) {
         let calls = random_history(seed);
         let ours = search(&Register, &calls, 1_000_000);
-        prop_assert!(ours != Answer::Undecided);
-        prop_assert_eq!(ours == Answer::Linearizable, other_says(&calls), "{:#?}", calls);
+        prop_assert!(ours != SearchResult::Undecided);
+        prop_assert_eq!(ours == SearchResult::Linearizable, reference_accepts(&calls), "{:#?}", calls);
     }
 }
 
 #[test]
 fn both_kinds_of_history_occur() {
     let right = (0..1_000)
-        .filter(|seed| other_says(&random_history(*seed)))
+        .filter(|seed| reference_accepts(&random_history(*seed)))
         .count();
     assert!((200..=900).contains(&right), "{right} of 1000 are linearizable");
 }

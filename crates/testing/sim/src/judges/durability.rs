@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 
 use super::Verdict;
-use super::evidence::{Evidence, Fate, NEVER, Seen, Track};
+use super::evidence::{AccountHistory, Evidence, NEVER, Observed, RequestOutcome};
 use crate::history::{AccountView, EndState, History, State};
 
 const JUDGE: &str = "durability";
@@ -24,11 +24,11 @@ pub fn judge(history: &History, ends: &[EndState]) -> Verdict {
     let evidence = Evidence::of(history);
     let mut verdict = Verdict::default();
     for (account, track) in &evidence.tracks {
-        nothing_fell_back(account, track, &evidence, &mut verdict);
+        check_no_rollback(account, track, &evidence, &mut verdict);
     }
     for end in ends {
-        still_there(&evidence, end, &mut verdict);
-        change_log_is_whole(end, &mut verdict);
+        check_final_rows(&evidence, end, &mut verdict);
+        check_change_log(end, &mut verdict);
     }
     for pair in ends.windows(2) {
         let [one, other] = pair else { continue };
@@ -50,24 +50,29 @@ pub fn judge(history: &History, ends: &[EndState]) -> Verdict {
 }
 
 /// Each linearizable read must show at least what had been seen or acknowledged before it began.
-fn nothing_fell_back(account: &str, track: &Track<'_>, evidence: &Evidence<'_>, verdict: &mut Verdict) {
+fn check_no_rollback(
+    account: &str,
+    track: &AccountHistory<'_>,
+    evidence: &Evidence<'_>,
+    verdict: &mut Verdict,
+) {
     // What was known when: time, revision, and the call that shows it.
     let mut known: Vec<(u64, u64, u64)> = Vec::new();
-    for sight in &track.sights {
-        known.push((sight.returned(), sight.seen.revision_least(), sight.by.id));
+    for observed in &track.observations {
+        known.push((observed.returned(), observed.seen.min_revision(), observed.by.id));
     }
     for request in track.requests.iter().map(|at| &evidence.requests[*at]) {
-        if let Fate::Done { revision, .. } = request.fate {
+        if let RequestOutcome::Done { revision, .. } = request.fate {
             known.push((request.answered, revision, request.calls[0].id));
         }
     }
     known.sort_unstable();
     let mut reads: Vec<_> = track
-        .sights
+        .observations
         .iter()
-        .filter(|sight| sight.is_linearizable())
+        .filter(|observed| observed.is_linearizable())
         .collect();
-    reads.sort_by_key(|sight| sight.by.invoked);
+    reads.sort_by_key(|observed| observed.by.invoked);
     let purgeable = track.may_be_purged(&evidence.requests);
     let mut known = known.into_iter().peekable();
     let mut highest = (0, 0);
@@ -77,11 +82,11 @@ fn nothing_fell_back(account: &str, track: &Track<'_>, evidence: &Evidence<'_>, 
         }
         verdict.checked += 1;
         let wrong = match read.seen {
-            Seen::View(view) if view.revision < highest.0 => "is at an earlier revision again",
-            Seen::View(_) if track.purged_since < read.by.invoked => "exists again after its purge",
-            Seen::NotFound if highest.0 > 0 => "is missing",
-            Seen::Gone if highest.0 > 0 && !purgeable => "is missing",
-            Seen::Purged if !purgeable => "was purged although no request deleted it",
+            Observed::View(view) if view.revision < highest.0 => "is at an earlier revision again",
+            Observed::View(_) if track.purged_since < read.by.invoked => "exists again after its purge",
+            Observed::NotFound if highest.0 > 0 => "is missing",
+            Observed::Gone if highest.0 > 0 && !purgeable => "is missing",
+            Observed::Purged if !purgeable => "was purged although no request deleted it",
             _ => continue,
         };
         let message = format!(
@@ -98,7 +103,7 @@ fn nothing_fell_back(account: &str, track: &Track<'_>, evidence: &Evidence<'_>, 
 
 /// A replica's rows at the end must contain everything that was acknowledged or seen, and nothing
 /// that was never requested.
-fn still_there(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdict) {
+fn check_final_rows(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdict) {
     let rows: BTreeMap<&str, &AccountView> = end
         .accounts
         .iter()
@@ -113,7 +118,7 @@ fn still_there(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdict) {
                 by,
             );
         };
-        let known = track.since(1).map(|_| highest(track)).unwrap_or((0, 0));
+        let known = highest_revision(track);
         let Some(row) = rows.get(account) else {
             if known.0 > 0 {
                 violation(
@@ -145,9 +150,9 @@ fn still_there(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdict) {
             .requests
             .iter()
             .map(|at| &evidence.requests[*at])
-            .filter(|request| matches!(request.fate, Fate::Done { .. } | Fate::Unknown));
+            .filter(|request| request.may_have_effect());
         // A restriction that ends by itself makes a second change.
-        let changes = possible.map(|request| 1 + u64::from(request.input.restricts_for_a_while()));
+        let changes = possible.map(|request| 1 + u64::from(request.input.restricts_temporarily()));
         let most = changes.sum::<u64>() + u64::from(purged);
         if row.revision > most {
             violation(
@@ -172,10 +177,10 @@ fn still_there(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdict) {
 }
 
 /// The highest revision that the account has certainly reached, and a call that shows it.
-fn highest(track: &Track<'_>) -> (u64, u64) {
+fn highest_revision(track: &AccountHistory<'_>) -> (u64, u64) {
     let mut highest = (0, 0);
     let mut revision = 1;
-    while let Some((_, by)) = track.since(revision) {
+    while let Some((_, by)) = track.reached_since(revision) {
         highest = (revision, by);
         revision += 1;
     }
@@ -183,7 +188,7 @@ fn highest(track: &Track<'_>) -> (u64, u64) {
 }
 
 /// The change log must contain each revision of each account exactly once, in order.
-fn change_log_is_whole(end: &EndState, verdict: &mut Verdict) {
+fn check_change_log(end: &EndState, verdict: &mut Verdict) {
     let mut last: BTreeMap<&str, u64> = BTreeMap::new();
     let mut position = 0;
     for change in &end.changes {
@@ -222,7 +227,7 @@ mod tests {
 
     use super::*;
     use crate::history::{Consistency, Outcome, Output};
-    use crate::judges::miniature::random_run;
+    use crate::judges::mock_service::random_run;
     use crate::judges::testing::*;
 
     fn rejects(history: &History, accounts: &[AccountView]) -> bool {
@@ -255,8 +260,8 @@ mod tests {
     #[test]
     fn a_vanished_write_is_rejected() {
         let mut history = History::default();
-        history.ok((0, 10), create("a", "f1", &[]), made(view("a", 1, "f1", &[])));
-        history.ok((20, 30), update("a", "f2"), made(view("a", 2, "f2", &[])));
+        history.ok((0, 10), create("a", "f1", &[]), changed(view("a", 1, "f1", &[])));
+        history.ok((20, 30), update("a", "f2"), changed(view("a", 2, "f2", &[])));
         assert!(!rejects(&history, &[view("a", 2, "f2", &[])]));
         assert!(rejects(&history, &[view("a", 1, "f1", &[])]));
         assert!(rejects(&history, &[view("a", 2, "f1", &[])]));
@@ -298,13 +303,13 @@ mod tests {
             ..view("a", 3, "", &[])
         };
         let mut history = History::default();
-        history.ok((0, 10), create("a", "f1", &[]), made(view("a", 1, "f1", &[])));
+        history.ok((0, 10), create("a", "f1", &[]), changed(view("a", 1, "f1", &[])));
         assert!(rejects(&history, std::slice::from_ref(&tombstone)));
         let pending = AccountView {
             state: State::PendingDeletion,
             ..view("a", 2, "f1", &[])
         };
-        history.ok((20, 30), delete("a"), made(pending.clone()));
+        history.ok((20, 30), delete("a"), changed(pending.clone()));
         assert!(!rejects(&history, std::slice::from_ref(&tombstone)));
         history.ok((40, 50), get("a"), Output::Purged);
         assert!(!rejects(&history, &[tombstone]));
@@ -314,7 +319,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(cases(256))]
+        #![proptest_config(proptest_cases(256))]
 
         #[test]
         fn runs_of_a_correct_service_pass(seed: u64, calls in 1_usize..120) {

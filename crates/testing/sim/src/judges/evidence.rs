@@ -8,8 +8,8 @@ mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::requests::requests;
-pub(crate) use self::requests::{Fate, Request};
+use self::requests::group_requests;
+pub(crate) use self::requests::{Request, RequestOutcome};
 use super::model::{self, Account, Present};
 use crate::history::{AccountView, Consistency, History, Input, Operation, Outcome, Output, State};
 
@@ -18,7 +18,7 @@ pub(crate) const NEVER: u64 = u64::MAX;
 
 /// What an answer shows about one account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Seen<'h> {
+pub(crate) enum Observed<'h> {
     View(&'h AccountView),
     NotFound,
     Purged,
@@ -26,14 +26,14 @@ pub(crate) enum Seen<'h> {
     Gone,
 }
 
-impl Seen<'_> {
+impl Observed<'_> {
     /// The minimum revision that the account has reached.
-    pub(crate) fn revision_least(&self) -> u64 {
+    pub(crate) fn min_revision(&self) -> u64 {
         match self {
-            Seen::View(view) => view.revision,
+            Observed::View(view) => view.revision,
             // Creating an account makes revision 1, and purging it makes at least revision 2.
-            Seen::Purged => 2,
-            Seen::NotFound | Seen::Gone => 0,
+            Observed::Purged => 2,
+            Observed::NotFound | Observed::Gone => 0,
         }
     }
 }
@@ -44,20 +44,20 @@ pub(crate) enum Freshness {
     /// What the answer shows was true at some moment during the call.
     Linearizable,
     /// What the answer shows was true at some moment before the call returned. This applies to
-    /// stale reads and to answers to repetitions.
+    /// stale reads and to answers to retries.
     Old,
 }
 
 /// One account in one answer.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Sight<'h> {
+pub(crate) struct Observation<'h> {
     pub(crate) by: &'h Operation,
     pub(crate) account: &'h str,
-    pub(crate) seen: Seen<'h>,
+    pub(crate) seen: Observed<'h>,
     pub(crate) freshness: Freshness,
 }
 
-impl Sight<'_> {
+impl Observation<'_> {
     pub(crate) fn returned(&self) -> u64 {
         self.by.returned.unwrap_or(NEVER)
     }
@@ -69,10 +69,10 @@ impl Sight<'_> {
 
 /// What is known about one account.
 #[derive(Debug, Default)]
-pub(crate) struct Track<'h> {
-    /// Its requests, as indexes into [`Evidence::requests`].
+pub(crate) struct AccountHistory<'h> {
+    /// The account's requests, as indexes into [`Evidence::requests`].
     pub(crate) requests: Vec<usize>,
-    pub(crate) sights: Vec<Sight<'h>>,
+    pub(crate) observations: Vec<Observation<'h>>,
     /// The account at each revision that an answer showed, with the call that showed it first.
     pub(crate) views: BTreeMap<u64, (&'h AccountView, u64)>,
     /// The request that created each revision. This is known if its answer says so, or if nothing
@@ -91,15 +91,15 @@ pub(crate) struct Track<'h> {
     pub(crate) purged_since: u64,
 }
 
-impl Track<'_> {
+impl AccountHistory<'_> {
     /// Since when the account has certainly been at this revision or a later one, and the call that
     /// proves it.
-    pub(crate) fn since(&self, revision: u64) -> Option<(u64, u64)> {
+    pub(crate) fn reached_since(&self, revision: u64) -> Option<(u64, u64)> {
         self.since.range(revision..).map(|(_, proof)| *proof).min()
     }
 
     /// Until when the account was certainly at this revision or an earlier one.
-    pub(crate) fn until(&self, revision: u64) -> u64 {
+    pub(crate) fn not_exceeded_until(&self, revision: u64) -> u64 {
         self.until
             .range(..=revision)
             .map(|(_, until)| *until)
@@ -111,7 +111,7 @@ impl Track<'_> {
     pub(crate) fn may_be_purged(&self, requests: &[Request<'_>]) -> bool {
         self.requests.iter().any(|at| {
             let request = &requests[*at];
-            request.input.deletes() && matches!(request.fate, Fate::Done { .. } | Fate::Unknown)
+            request.input.deletes() && request.may_have_effect()
         })
     }
 }
@@ -121,19 +121,23 @@ impl Track<'_> {
 pub(crate) struct Evidence<'h> {
     pub(crate) history: &'h History,
     pub(crate) requests: Vec<Request<'h>>,
-    pub(crate) tracks: BTreeMap<&'h str, Track<'h>>,
+    pub(crate) tracks: BTreeMap<&'h str, AccountHistory<'h>>,
 }
 
 impl<'h> Evidence<'h> {
     pub(crate) fn of(history: &'h History) -> Self {
-        let requests = requests(history);
-        let mut tracks: BTreeMap<&'h str, Track<'h>> = BTreeMap::new();
+        let requests = group_requests(history);
+        let mut tracks: BTreeMap<&'h str, AccountHistory<'h>> = BTreeMap::new();
         for (at, request) in requests.iter().enumerate() {
             tracks.entry(request.account).or_default().requests.push(at);
         }
         for operation in &history.operations {
-            for sight in sights(operation) {
-                tracks.entry(sight.account).or_default().sights.push(sight);
+            for observed in observations(operation) {
+                tracks
+                    .entry(observed.account)
+                    .or_default()
+                    .observations
+                    .push(observed);
             }
         }
         // An export lists all accounts. So an account missing from it does not exist, or was
@@ -149,10 +153,10 @@ impl<'h> Evidence<'h> {
                 .iter_mut()
                 .filter(|(account, _)| !listed.contains(*account))
             {
-                track.sights.push(Sight {
+                track.observations.push(Observation {
                     by: operation,
                     account,
-                    seen: Seen::Gone,
+                    seen: Observed::Gone,
                     freshness: freshness(*consistency),
                 });
             }
@@ -160,8 +164,8 @@ impl<'h> Evidence<'h> {
         for track in tracks.values_mut() {
             track.purged_since = NEVER;
             collect_views(track);
-            makers(track, &requests);
-            certainties(track, &requests);
+            attribute_revisions(track, &requests);
+            derive_time_bounds(track, &requests);
         }
         Evidence {
             history,
@@ -174,7 +178,7 @@ impl<'h> Evidence<'h> {
     pub(crate) fn identifiers(&self) -> BTreeMap<&'h str, BTreeSet<&'h str>> {
         let mut found: BTreeMap<&'h str, BTreeSet<&'h str>> = BTreeMap::new();
         for request in &self.requests {
-            for identifier in request.input.adds() {
+            for identifier in request.input.added_identifiers() {
                 found.entry(identifier).or_default().insert(request.account);
             }
         }
@@ -209,22 +213,26 @@ fn freshness(consistency: Consistency) -> Freshness {
 }
 
 /// What an answer shows about accounts.
-pub(crate) fn sights(operation: &Operation) -> Vec<Sight<'_>> {
+pub(crate) fn observations(operation: &Operation) -> Vec<Observation<'_>> {
     let Some(output) = output(operation) else {
         return Vec::new();
     };
     let freshness = operation.input.consistency().map_or(Freshness::Old, freshness);
-    sights_in(operation, output, freshness)
+    observations_in(operation, output, freshness)
 }
 
-fn sights_in<'h>(operation: &'h Operation, output: &'h Output, freshness: Freshness) -> Vec<Sight<'h>> {
-    let sight = |account: &'h str, seen| Sight {
+fn observations_in<'h>(
+    operation: &'h Operation,
+    output: &'h Output,
+    freshness: Freshness,
+) -> Vec<Observation<'h>> {
+    let observed = |account: &'h str, seen| Observation {
         by: operation,
         account,
         seen,
         freshness,
     };
-    let view = |view: &'h AccountView| sight(&view.account, Seen::View(view));
+    let view = |view: &'h AccountView| observed(&view.account, Observed::View(view));
     match (output, &operation.input) {
         (Output::Account(found) | Output::Changed { account: found, .. }, _) => vec![view(found)],
         (
@@ -233,12 +241,12 @@ fn sights_in<'h>(operation: &'h Operation, output: &'h Output, freshness: Freshn
             },
             _,
         ) => {
-            let gone = not_found.iter().map(|account| sight(account, Seen::Gone));
+            let gone = not_found.iter().map(|account| observed(account, Observed::Gone));
             accounts.iter().map(view).chain(gone).collect()
         }
         (Output::Page { accounts, .. }, _) => accounts.iter().map(view).collect(),
-        (Output::NotFound, Input::Get { account, .. }) => vec![sight(account, Seen::NotFound)],
-        (Output::Purged, Input::Get { account, .. }) => vec![sight(account, Seen::Purged)],
+        (Output::NotFound, Input::Get { account, .. }) => vec![observed(account, Observed::NotFound)],
+        (Output::Purged, Input::Get { account, .. }) => vec![observed(account, Observed::Purged)],
         (Output::NotFound | Output::Purged | Output::Imported { .. } | Output::Touched { .. }, _) => {
             Vec::new()
         }
@@ -247,33 +255,35 @@ fn sights_in<'h>(operation: &'h Operation, output: &'h Output, freshness: Freshn
 
 /// Collects the records of the account that answers showed. Reports two records that differ
 /// although they have the same revision.
-fn collect_views(track: &mut Track<'_>) {
-    for sight in &track.sights {
-        match sight.seen {
-            Seen::View(view) => {
-                // The answer to a repetition may contain a tombstone.
+fn collect_views(track: &mut AccountHistory<'_>) {
+    for observed in &track.observations {
+        match observed.seen {
+            Observed::View(view) => {
+                // The answer to a retry may contain a tombstone.
                 if view.state == State::Deleted {
-                    track.purged_since = track.purged_since.min(sight.returned());
+                    track.purged_since = track.purged_since.min(observed.returned());
                 }
-                let known = track.views.entry(view.revision).or_insert((view, sight.by.id));
+                let known = track.views.entry(view.revision).or_insert((view, observed.by.id));
                 if known.0 != view {
                     let message = format!(
                         "account {} has two different records at revision {}: {:?} and {view:?}",
                         view.account, view.revision, known.0
                     );
-                    track.contradictions.push((message, vec![known.1, sight.by.id]));
+                    track
+                        .contradictions
+                        .push((message, vec![known.1, observed.by.id]));
                 }
             }
-            Seen::Purged => track.purged_since = track.purged_since.min(sight.returned()),
-            Seen::NotFound | Seen::Gone => {}
+            Observed::Purged => track.purged_since = track.purged_since.min(observed.returned()),
+            Observed::NotFound | Observed::Gone => {}
         }
     }
 }
 
 /// Determines which request created each revision, and the account's state at that revision.
-fn makers(track: &mut Track<'_>, requests: &[Request<'_>]) {
+fn attribute_revisions(track: &mut AccountHistory<'_>, requests: &[Request<'_>]) {
     for at in &track.requests {
-        let Some(revision) = requests[*at].made() else {
+        let Some(revision) = requests[*at].created_revision() else {
             continue;
         };
         if let Some(other) = track.makers.insert(revision, *at) {
@@ -289,7 +299,7 @@ fn makers(track: &mut Track<'_>, requests: &[Request<'_>]) {
         .requests
         .iter()
         .copied()
-        .filter(|at| requests[*at].fate == Fate::Unknown)
+        .filter(|at| requests[*at].fate == RequestOutcome::Unknown)
         .collect();
     let last = track
         .makers
@@ -305,8 +315,8 @@ fn makers(track: &mut Track<'_>, requests: &[Request<'_>]) {
         match (track.makers.get(&revision), &before) {
             (Some(at), Some(before)) if now.is_none() => {
                 now = match model::evaluate(before, requests[*at].input) {
-                    model::Verdict::Becomes(next) => Some(next),
-                    model::Verdict::Stays | model::Verdict::No(_) => None,
+                    model::Evaluation::Becomes(next) => Some(next),
+                    model::Evaluation::Stays | model::Evaluation::No(_) => None,
                 };
             }
             // The service may have made this revision by itself. So it proves nothing about the
@@ -314,7 +324,8 @@ fn makers(track: &mut Track<'_>, requests: &[Request<'_>]) {
             (None, Some(before)) if may_have_been_due(before, now.as_ref()) => {}
             (None, Some(before)) => {
                 // The request must lead from the previous state to the state that was seen.
-                let leads_to = |at: usize| model::after(before, requests[at].input, &Fate::Unknown);
+                let leads_to =
+                    |at: usize| model::state_after(before, requests[at].input, &RequestOutcome::Unknown);
                 let fits = |at: &usize| {
                     leads_to(*at).is_some_and(|next| now.as_ref().is_none_or(|now| next == *now))
                 };
@@ -338,15 +349,15 @@ fn makers(track: &mut Track<'_>, requests: &[Request<'_>]) {
 /// Whether the service may have created the next revision by itself, because a restriction ended or
 /// a purge was due. `now` is the account at that revision, if an answer shows it.
 fn may_have_been_due(before: &Account, now: Option<&Account>) -> bool {
-    let ended = model::restriction_ended(before);
+    let ended = model::after_restriction_end(before);
     let may_have_ended = ended.is_some_and(|ended| now.is_none_or(|now| ended == *now));
     // A purge creates the last revision. So a revision that no answer shows, but that others
     // follow, is not a purge.
-    let may_be_purge = now.is_some_and(|now| model::purged(before).as_ref() == Some(now));
+    let may_be_purge = now.is_some_and(|now| model::after_purge(before).as_ref() == Some(now));
     may_have_ended || may_be_purge
 }
 
-fn certainties(track: &mut Track<'_>, requests: &[Request<'_>]) {
+fn derive_time_bounds(track: &mut AccountHistory<'_>, requests: &[Request<'_>]) {
     let mut since = |revision: u64, time: u64, by: u64| {
         if revision > 0 && time < NEVER {
             let known = track.since.entry(revision).or_insert((time, by));
@@ -357,17 +368,17 @@ fn certainties(track: &mut Track<'_>, requests: &[Request<'_>]) {
         let known = track.until.entry(revision).or_insert(time);
         *known = time.max(*known);
     };
-    for sight in &track.sights {
-        since(sight.seen.revision_least(), sight.returned(), sight.by.id);
-        match sight.seen {
-            Seen::View(view) if sight.is_linearizable() => until(view.revision, sight.by.invoked),
-            Seen::NotFound if sight.is_linearizable() => until(0, sight.by.invoked),
+    for observed in &track.observations {
+        since(observed.seen.min_revision(), observed.returned(), observed.by.id);
+        match observed.seen {
+            Observed::View(view) if observed.is_linearizable() => until(view.revision, observed.by.invoked),
+            Observed::NotFound if observed.is_linearizable() => until(0, observed.by.invoked),
             _ => {}
         }
     }
     for at in &track.requests {
         let request = &requests[*at];
-        if let Fate::Done { revision, .. } = request.fate {
+        if let RequestOutcome::Done { revision, .. } = request.fate {
             since(revision, request.answered, request.calls[0].id);
         }
     }

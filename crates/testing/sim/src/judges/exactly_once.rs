@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 
 use super::Verdict;
-use super::evidence::{Evidence, Fate, Request, Track};
+use super::evidence::{AccountHistory, Evidence, Request, RequestOutcome};
 use crate::history::{
     Change, ChangeKind, EndState, History, ImportAction, ImportMode, Input, LifecycleChange, Operation,
     Outcome, Output, Reason, State,
@@ -28,76 +28,85 @@ pub fn judge(history: &History, ends: &[EndState]) -> Verdict {
     let mut verdict = Verdict::default();
     for request in &evidence.requests {
         verdict.checked += 1;
-        answers_agree(request, &mut verdict);
-        if matches!(request.fate, Fate::Refused(_) | Fate::Nothing) {
-            left_no_trace(request, &evidence, &mut verdict);
+        check_answers_agree(request, &mut verdict);
+        if matches!(request.fate, RequestOutcome::Refused(_) | RequestOutcome::Nothing) {
+            check_no_effect(request, &evidence, &mut verdict);
         }
     }
     for track in evidence.tracks.values() {
-        written_once(track, &mut verdict);
+        check_written_once(track, &mut verdict);
     }
     for end in ends {
-        logged_once(&evidence, end, &mut verdict);
+        check_logged_once(&evidence, end, &mut verdict);
     }
     verdict
 }
 
 /// What an answer says about the whole request.
 #[derive(Debug, PartialEq, Eq)]
-enum Said<'h> {
+enum RequestAnswer<'h> {
     Made(u64, Option<ImportAction>),
     Refused(&'h Reason),
     EtagMismatch,
 }
 
 /// What the answer to a call says about the whole request, or `None` if it is only about that call.
-fn said(call: &Operation) -> Option<Said<'_>> {
+fn request_answer(call: &Operation) -> Option<RequestAnswer<'_>> {
     match &call.outcome {
         Outcome::Ok {
             output: Output::Changed { revision, .. } | Output::Touched { revision },
             ..
-        } => Some(Said::Made(*revision, None)),
+        } => Some(RequestAnswer::Made(*revision, None)),
         Outcome::Ok {
             output: Output::Imported { revision, action },
             ..
-        } => Some(Said::Made(*revision, Some(*action))),
-        Outcome::DefinitelyNot(Reason::EtagMismatch { .. }) => Some(Said::EtagMismatch),
-        Outcome::DefinitelyNot(reason) if reason.is_recorded() => Some(Said::Refused(reason)),
+        } => Some(RequestAnswer::Made(*revision, Some(*action))),
+        Outcome::DefinitelyNot(Reason::EtagMismatch { .. }) => Some(RequestAnswer::EtagMismatch),
+        Outcome::DefinitelyNot(reason) if reason.is_recorded() => Some(RequestAnswer::Refused(reason)),
         _ => None,
     }
 }
 
-/// A repetition must get the same answer as the first call, if that answer was recorded.
-fn answers_agree(request: &Request<'_>, verdict: &mut Verdict) {
-    let mut first: Option<(Said<'_>, &Operation)> = None;
+/// A retry must get the same answer as the first call, if that answer was recorded.
+fn check_answers_agree(request: &Request<'_>, verdict: &mut Verdict) {
+    let mut first: Option<(RequestAnswer<'_>, &Operation)> = None;
     for call in &request.calls {
-        let Some(answer) = said(call).filter(|answer| *answer != Said::EtagMismatch) else {
+        let Some(answer) = request_answer(call).filter(|answer| *answer != RequestAnswer::EtagMismatch)
+        else {
             continue;
         };
         match &first {
             None => first = Some((answer, call)),
-            Some((before, other)) if !alike(before, &answer) => {
-                differ(request, [(before, other), (&answer, call)], verdict)
+            Some((before, other)) if !answers_match(before, &answer) => {
+                report_mismatch(request, [(before, other), (&answer, call)], verdict)
             }
             Some(_) => {}
         }
     }
-    // A stale etag is not recorded. But if an outcome was recorded before, the repetition must get
-    // that outcome.
+    // A stale etag is not recorded. But if an outcome was recorded before, the retry must get that
+    // outcome.
     for call in request
         .calls
         .iter()
-        .filter(|call| said(call) == Some(Said::EtagMismatch))
+        .filter(|call| request_answer(call) == Some(RequestAnswer::EtagMismatch))
     {
         if request.answered < call.invoked
             && let Some((before, other)) = &first
         {
-            differ(request, [(before, other), (&Said::EtagMismatch, call)], verdict);
+            report_mismatch(
+                request,
+                [(before, other), (&RequestAnswer::EtagMismatch, call)],
+                verdict,
+            );
         }
     }
 }
 
-fn differ(request: &Request<'_>, answers: [(&Said<'_>, &Operation); 2], verdict: &mut Verdict) {
+fn report_mismatch(
+    request: &Request<'_>,
+    answers: [(&RequestAnswer<'_>, &Operation); 2],
+    verdict: &mut Verdict,
+) {
     let [(one, one_call), (other, other_call)] = answers;
     let message = format!(
         "two answers to one request to change account {} differ: {one:?} and {other:?}",
@@ -107,9 +116,9 @@ fn differ(request: &Request<'_>, answers: [(&Said<'_>, &Operation); 2], verdict:
 }
 
 /// Answers count as equal if they differ only in facts that one of them omits.
-fn alike(one: &Said<'_>, other: &Said<'_>) -> bool {
+fn answers_match(one: &RequestAnswer<'_>, other: &RequestAnswer<'_>) -> bool {
     match (one, other) {
-        (Said::Refused(one), Said::Refused(other)) => {
+        (RequestAnswer::Refused(one), RequestAnswer::Refused(other)) => {
             std::mem::discriminant(*one) == std::mem::discriminant(*other)
         }
         _ => one == other,
@@ -117,18 +126,18 @@ fn alike(one: &Said<'_>, other: &Said<'_>) -> bool {
 }
 
 /// A refused request must leave no trace.
-fn left_no_trace(request: &Request<'_>, evidence: &Evidence<'_>, verdict: &mut Verdict) {
+fn check_no_effect(request: &Request<'_>, evidence: &Evidence<'_>, verdict: &mut Verdict) {
     let Some(track) = evidence.tracks.get(request.account) else {
         return;
     };
     let others = || {
         let others = track.requests.iter().map(|at| &evidence.requests[*at]);
-        others.filter(|other| matches!(other.fate, Fate::Done { .. } | Fate::Unknown))
+        others.filter(|other| other.may_have_effect())
     };
-    let adds = request.input.adds();
+    let adds = request.input.added_identifiers();
     let alone_adds: Vec<&String> = adds
         .iter()
-        .filter(|one| !others().any(|other| other.input.adds().contains(one)))
+        .filter(|one| !others().any(|other| other.input.added_identifiers().contains(one)))
         .collect();
     let creates = |input: &Input| match input {
         Input::Create { .. } => true,
@@ -159,7 +168,7 @@ fn left_no_trace(request: &Request<'_>, evidence: &Evidence<'_>, verdict: &mut V
 }
 
 /// Each display name must appear at consecutive revisions only.
-fn written_once(track: &Track<'_>, verdict: &mut Verdict) {
+fn check_written_once(track: &AccountHistory<'_>, verdict: &mut Verdict) {
     let mut ended: BTreeMap<&str, u64> = BTreeMap::new();
     let mut now: Option<(&str, u64)> = None;
     for (view, seen_by) in track.views.values() {
@@ -184,7 +193,7 @@ fn written_once(track: &Track<'_>, verdict: &mut Verdict) {
 
 /// The change log must contain each request at most once, and refused requests not at all. The
 /// revision of a successful request must be the one in its answer.
-fn logged_once(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdict) {
+fn check_logged_once(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdict) {
     let mut named: BTreeMap<(&str, &str), Vec<&Change>> = BTreeMap::new();
     for change in &end.changes {
         if let Some(id) = &change.request_id {
@@ -201,12 +210,12 @@ fn logged_once(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdict) {
             .map_or(&[][..], Vec::as_slice);
         let wrong = match (&request.fate, changes) {
             (_, [_, _, ..]) => "has two effects",
-            (Fate::Refused(_) | Fate::Nothing, [_]) => "was refused but has an effect",
-            (Fate::Done { .. }, []) if end.changes_from == 0 => "succeeded but has no effect",
-            (Fate::Done { revision, .. }, [change]) if change.revision != *revision => {
+            (RequestOutcome::Refused(_) | RequestOutcome::Nothing, [_]) => "was refused but has an effect",
+            (RequestOutcome::Done { .. }, []) if end.changes_from == 0 => "succeeded but has no effect",
+            (RequestOutcome::Done { revision, .. }, [change]) if change.revision != *revision => {
                 "created another revision than its answer says"
             }
-            (_, [change]) if !fits(request.input, change.kind) => "has an effect of another kind",
+            (_, [change]) if !kind_matches(request.input, change.kind) => "has an effect of another kind",
             _ => continue,
         };
         let message = format!(
@@ -217,7 +226,7 @@ fn logged_once(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdict) {
     }
 }
 
-fn fits(input: &Input, kind: ChangeKind) -> bool {
+fn kind_matches(input: &Input, kind: ChangeKind) -> bool {
     match input {
         Input::Create { .. } => kind == ChangeKind::Created,
         Input::Update { .. } => kind == ChangeKind::Updated,
@@ -249,25 +258,25 @@ mod tests {
 
     use super::*;
     use crate::history::AccountView;
-    use crate::judges::miniature::random_run;
+    use crate::judges::mock_service::random_run;
     use crate::judges::testing::*;
 
     fn rejects(history: &History) -> bool {
         !judge(history, &[]).violations.is_empty()
     }
 
-    fn begun() -> History {
+    fn base_history() -> History {
         let mut history = History::default();
-        history.ok((0, 10), create("a", "f1", &[]), made(view("a", 1, "f1", &[])));
+        history.ok((0, 10), create("a", "f1", &[]), changed(view("a", 1, "f1", &[])));
         history
     }
 
     #[test]
     fn a_double_effect_is_rejected() {
-        let mut history = begun();
+        let mut history = base_history();
         history.unknown((20, 30), update("a", "f2"));
         history.ok((40, 50), get("a"), Output::Account(view("a", 2, "f2", &[])));
-        history.ok((60, 70), update("a", "f3"), made(view("a", 3, "f3", &[])));
+        history.ok((60, 70), update("a", "f3"), changed(view("a", 3, "f3", &[])));
         assert!(!rejects(&history));
         history.ok((80, 90), get("a"), Output::Account(view("a", 4, "f2", &[])));
         assert!(rejects(&history));
@@ -276,8 +285,8 @@ mod tests {
     #[test]
     fn an_effect_after_a_refusal_is_rejected() {
         let no = Reason::Other("OVERLOADED".into());
-        let mut history = begun();
-        history.no((20, 30), update("a", "f2"), no.clone());
+        let mut history = base_history();
+        history.refused((20, 30), update("a", "f2"), no.clone());
         assert!(!rejects(&history));
         history.ok((40, 50), get("a"), Output::Account(view("a", 2, "f2", &[])));
         assert!(rejects(&history));
@@ -292,8 +301,8 @@ mod tests {
             ),
             (create("b", "f9", &[]), view("b", 7, "f1", &[])),
         ] {
-            let mut history = begun();
-            history.no((20, 30), input.clone(), no.clone());
+            let mut history = base_history();
+            history.refused((20, 30), input.clone(), no.clone());
             assert!(!rejects(&history));
             history.ok((40, 50), get("a"), Output::Account(seen));
             assert!(rejects(&history), "{input:?}");
@@ -308,7 +317,7 @@ mod tests {
     #[test]
     fn repetitions_get_the_same_answer() {
         let repeated = |first: Outcome, second: Outcome| {
-            let mut history = begun();
+            let mut history = base_history();
             history.call((20, 30), update("a", "f2"), first);
             let mut again = history.operations[1].clone();
             again.id = 3;
@@ -339,8 +348,8 @@ mod tests {
 
     #[test]
     fn the_change_log_is_compared() {
-        let mut history = begun();
-        history.no((20, 30), update("a", "f2"), Reason::Other("OVERLOADED".into()));
+        let mut history = base_history();
+        history.refused((20, 30), update("a", "f2"), Reason::Other("OVERLOADED".into()));
         let change = |request_id: &str, revision, kind| Change {
             position: revision,
             time_ms: revision,
@@ -366,7 +375,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(cases(256))]
+        #![proptest_config(proptest_cases(256))]
 
         #[test]
         fn runs_of_a_correct_service_pass(seed: u64, calls in 1_usize..120) {

@@ -25,18 +25,18 @@ use crate::history::{
 
 const JUDGE: &str = "feed";
 
-/// What is wrong, and the call that made the change concerned.
-type Wrong = (String, Option<u64>);
+/// The message of a violation, and the id of the call that made the change concerned.
+type FeedViolation = (String, Option<u64>);
 
 /// Checks everything that consumers received.
 pub fn judge(history: &History, ends: &[EndState]) -> Verdict {
     let mut verdict = Verdict::default();
-    images_never_go_back(&history.feed, &mut verdict);
+    check_image_order(&history.feed, &mut verdict);
     // One replica is enough here, because the judge of durability compares them with each other.
     let Some(end) = ends.first() else {
         return verdict;
     };
-    let log = Log::new(history, end);
+    let log = ChangeLog::new(history, end);
     let continued: BTreeSet<usize> = history
         .feed
         .iter()
@@ -44,8 +44,8 @@ pub fn judge(history: &History, ends: &[EndState]) -> Verdict {
         .collect();
     for last in (0..history.feed.len()).filter(|at| !continued.contains(at)) {
         verdict.checked += 1;
-        let path = path(&history.feed, last);
-        if let Err((wrong, call)) = follow(&path, &log) {
+        let path = message_chain(&history.feed, last);
+        if let Err((wrong, call)) = replay_messages(&path, &log) {
             let message = format!("consumer {}, up to message {last}: {wrong}", path[0].consumer);
             verdict.violation(JUDGE, message, call);
         }
@@ -55,7 +55,7 @@ pub fn judge(history: &History, ends: &[EndState]) -> Verdict {
 
 /// A consumer never receives an older image of an account than it already had, whether it has
 /// restarted or not.
-fn images_never_go_back(feed: &[FeedMessage], verdict: &mut Verdict) {
+fn check_image_order(feed: &[FeedMessage], verdict: &mut Verdict) {
     let mut newest: BTreeMap<(u32, &str), u64> = BTreeMap::new();
     for (at, message) in feed.iter().enumerate() {
         for change in &message.changes {
@@ -94,48 +94,48 @@ fn is_erased(change: &FeedChange) -> bool {
 }
 
 /// The change log at the end of the run.
-struct Log<'h> {
+struct ChangeLog<'h> {
     end: &'h EndState,
     /// The position in the log of each change, by account and revision.
-    places: BTreeMap<(&'h str, u64), usize>,
+    positions: BTreeMap<(&'h str, u64), usize>,
     /// The first call with each request id.
     calls: BTreeMap<&'h str, &'h Operation>,
 }
 
-impl<'h> Log<'h> {
+impl<'h> ChangeLog<'h> {
     fn new(history: &'h History, end: &'h EndState) -> Self {
-        let places = end.changes.iter().enumerate();
+        let positions = end.changes.iter().enumerate();
         let mut calls = BTreeMap::new();
         for operation in &history.operations {
             if let Some(request_id) = &operation.request_id {
                 calls.entry(request_id.as_str()).or_insert(operation);
             }
         }
-        Log {
+        ChangeLog {
             end,
-            places: places
-                .map(|(place, change)| ((change.account.as_str(), change.revision), place))
+            positions: positions
+                .map(|(position, change)| ((change.account.as_str(), change.revision), position))
                 .collect(),
             calls,
         }
     }
 
     /// The first call of the request that made a change. `None` for purges and imports.
-    fn call(&self, place: usize) -> Option<&'h Operation> {
-        let request_id = self.end.changes.get(place)?.request_id.as_deref()?;
+    fn first_call(&self, position: usize) -> Option<&'h Operation> {
+        let request_id = self.end.changes.get(position)?.request_id.as_deref()?;
         self.calls.get(request_id).copied()
     }
 
     /// The first change that was certainly made after this time, in simulated nanoseconds.
     fn first_requested_after(&self, time: u64) -> usize {
-        let is_later = |place: &usize| self.call(*place).is_some_and(|call| call.invoked > time);
+        let is_later = |position: &usize| self.first_call(*position).is_some_and(|call| call.invoked > time);
         let count = self.end.changes.len();
         (0..count).find(is_later).unwrap_or(count)
     }
 }
 
 /// The messages up to this one, oldest first.
-fn path(feed: &[FeedMessage], last: usize) -> Vec<&FeedMessage> {
+fn message_chain(feed: &[FeedMessage], last: usize) -> Vec<&FeedMessage> {
     let previous = |at: &usize| feed[*at].start.previous();
     let mut path: Vec<&FeedMessage> = std::iter::successors(Some(last), previous)
         .map(|at| &feed[at])
@@ -145,7 +145,7 @@ fn path(feed: &[FeedMessage], last: usize) -> Vec<&FeedMessage> {
 }
 
 /// Builds a copy from these messages as a consumer does, and checks each step.
-fn follow<'h>(path: &[&'h FeedMessage], log: &Log<'h>) -> Result<(), Wrong> {
+fn replay_messages<'h>(path: &[&'h FeedMessage], log: &ChangeLog<'h>) -> Result<(), FeedViolation> {
     let from_snapshot = path[0].start == FeedStart::Snapshot;
     let mut copy: BTreeMap<&'h str, &'h FeedChange> = BTreeMap::new();
     // The position in the log of the last change delivered.
@@ -159,10 +159,10 @@ fn follow<'h>(path: &[&'h FeedMessage], log: &Log<'h>) -> Result<(), Wrong> {
     for message in path.iter().copied() {
         for change in &message.changes {
             let known = copy.insert(change.image.account.as_str(), change);
-            is_next(change, known, from_snapshot)?;
-            if let Some(place) = place_after(newest, change, log)? {
-                newest = Some(place);
-                delivered = delivered.min(place);
+            check_next_revision(change, known, from_snapshot)?;
+            if let Some(position) = position_after(newest, change, log)? {
+                newest = Some(position);
+                delivered = delivered.min(position);
             }
         }
         let Some(complete_ms) = message.complete_ms else {
@@ -175,21 +175,25 @@ fn follow<'h>(path: &[&'h FeedMessage], log: &Log<'h>) -> Result<(), Wrong> {
             if known.is_none_or(|known| known.revision < next.revision) {
                 let wrong =
                     format!("{next:?} is missing, but everything before {complete_ms} ms was delivered");
-                return Err((wrong, log.call(delivered).map(|call| call.id)));
+                return Err((wrong, log.first_call(delivered).map(|call| call.id)));
             }
             delivered += 1;
         }
     }
     let has_everything = delivered == log.end.changes.len() && (from_snapshot || newest.is_some());
     if has_everything {
-        copy_is_equal(&copy, from_snapshot, log.end)?;
+        check_final_copy(&copy, from_snapshot, log.end)?;
     }
     Ok(())
 }
 
 /// The revisions of an account follow each other without a gap. The first one is in the snapshot,
 /// or the account was created later.
-fn is_next(change: &FeedChange, known: Option<&FeedChange>, from_snapshot: bool) -> Result<(), Wrong> {
+fn check_next_revision(
+    change: &FeedChange,
+    known: Option<&FeedChange>,
+    from_snapshot: bool,
+) -> Result<(), FeedViolation> {
     let follows = match (known, change.kind) {
         (None, None) => from_snapshot,
         (None, Some(_)) => !from_snapshot || change.revision == 1,
@@ -205,32 +209,41 @@ fn is_next(change: &FeedChange, known: Option<&FeedChange>, from_snapshot: bool)
 
 /// The position of a change in the log, which must be after `newest`. `None` for an account of a
 /// snapshot, and for a change that is no longer kept.
-fn place_after(newest: Option<usize>, change: &FeedChange, log: &Log<'_>) -> Result<Option<usize>, Wrong> {
+fn position_after(
+    newest: Option<usize>,
+    change: &FeedChange,
+    log: &ChangeLog<'_>,
+) -> Result<Option<usize>, FeedViolation> {
     let Some(kind) = change.kind else {
         return Ok(None);
     };
-    let place = log
-        .places
+    let position = log
+        .positions
         .get(&(change.image.account.as_str(), change.revision))
         .copied();
-    let is_right = match place {
-        Some(place) => newest < Some(place) && log.end.changes[place].kind == kind,
+    let is_right = match position {
+        Some(position) => newest < Some(position) && log.end.changes[position].kind == kind,
         None => newest.is_none() && log.end.changes_from > 0,
     };
     if is_right {
-        return Ok(place);
+        return Ok(position);
     }
     let before = newest.map(|newest| &log.end.changes[newest]);
     let wrong = format!("{change:?} came after {before:?}, which is not so in the change log");
-    Err((wrong, place.and_then(|place| log.call(place)).map(|call| call.id)))
+    Err((
+        wrong,
+        position
+            .and_then(|position| log.first_call(position))
+            .map(|call| call.id),
+    ))
 }
 
 /// A consumer that has received every change has the accounts as they are.
-fn copy_is_equal(
+fn check_final_copy(
     copy: &BTreeMap<&str, &FeedChange>,
     from_snapshot: bool,
     end: &EndState,
-) -> Result<(), Wrong> {
+) -> Result<(), FeedViolation> {
     for row in &end.accounts {
         let known = copy.get(row.account.as_str()).map(|change| &change.image);
         if known != Some(row) && (known.is_some() || from_snapshot) {
@@ -253,7 +266,7 @@ mod tests {
     const UPDATED: Option<ChangeKind> = Some(ChangeKind::Updated);
 
     /// Two accounts, each created and then updated. The changes are a millisecond apart.
-    fn end() -> EndState {
+    fn end_state() -> EndState {
         let changes = [("a", 1), ("b", 1), ("a", 2), ("b", 2)];
         let changes = (1..).zip(changes).map(|(position, (account, revision))| Change {
             position,
@@ -300,7 +313,7 @@ mod tests {
             feed,
             ..History::default()
         };
-        !judge(&history, &[end()]).violations.is_empty()
+        !judge(&history, &[end_state()]).violations.is_empty()
     }
 
     #[test]
@@ -366,7 +379,7 @@ mod tests {
                 message(FeedStart::Now, &[], Some(2)),
                 message(FeedStart::After(0), changes, Some(5)),
             ];
-            judge(&history, &[end()]).violations.len()
+            judge(&history, &[end_state()]).violations.len()
         };
         assert_eq!(judged(&[(UPDATED, "a", 2), (UPDATED, "b", 2)]), 0);
         assert_eq!(judged(&[(UPDATED, "b", 2)]), 1);

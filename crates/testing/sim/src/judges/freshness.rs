@@ -6,36 +6,39 @@
 //! however stale, shows a state that has existed.
 //!
 //! *Algorithm.* The answers show since when an account had certainly left a revision
-//! (`Track::since`). A read is too old if it shows a revision that the account had left longer ago
-//! than the bound allows.
+//! (`AccountHistory::reached_since`). A read is too old if it shows a revision that the account had
+//! left longer ago than the bound allows.
 //!
 //! *What it cannot detect.* Staleness that no other answer proves. Without a token, a session may
 //! go back in time by reading from another node. Stale reads allow that, so it is not a violation.
 
 use super::Verdict;
-use super::evidence::{Evidence, Fate, NEVER, Seen, Sight, Track};
+use super::evidence::{AccountHistory, Evidence, NEVER, Observation, Observed, RequestOutcome};
 use crate::history::{Consistency, History, Outcome};
 
 const JUDGE: &str = "freshness";
 
-const NANOS: u64 = 1_000_000;
+const NS_PER_MS: u64 = 1_000_000;
 
 /// Checks every answer to a read that may be stale.
 pub fn judge(history: &History) -> Verdict {
     let evidence = Evidence::of(history);
     let mut verdict = Verdict::default();
     for (account, track) in &evidence.tracks {
-        for sight in &track.sights {
-            not_from_the_future(sight, track, &evidence, &mut verdict);
-            match sight.by.input.consistency() {
+        for observed in &track.observations {
+            check_not_from_future(observed, track, &evidence, &mut verdict);
+            match observed.by.input.consistency() {
                 Some(Consistency::Stale { max_ms: Some(max_ms) }) => {
-                    let oldest = sight.by.invoked.saturating_sub(max_ms.saturating_mul(NANOS));
-                    not_older(sight, track, oldest, &mut verdict);
+                    let oldest = observed
+                        .by
+                        .invoked
+                        .saturating_sub(max_ms.saturating_mul(NS_PER_MS));
+                    check_staleness(observed, track, oldest, &mut verdict);
                 }
                 Some(Consistency::AtLeast { operation, position }) => {
-                    reaches(
+                    check_token_covered(
                         account,
-                        sight,
+                        observed,
                         track,
                         &evidence,
                         (operation, position),
@@ -46,86 +49,96 @@ pub fn judge(history: &History) -> Verdict {
             }
         }
     }
-    tokens_grow(history, &mut verdict);
+    check_token_positions(history, &mut verdict);
     verdict
 }
 
 /// The state must have begun before the read ended.
-fn not_from_the_future(sight: &Sight<'_>, track: &Track<'_>, evidence: &Evidence<'_>, verdict: &mut Verdict) {
-    let Seen::View(view) = sight.seen else {
+fn check_not_from_future(
+    observed: &Observation<'_>,
+    track: &AccountHistory<'_>,
+    evidence: &Evidence<'_>,
+    verdict: &mut Verdict,
+) {
+    let Observed::View(view) = observed.seen else {
         return;
     };
     verdict.checked += 1;
     if let Some(maker) = track.makers.get(&view.revision).map(|at| &evidence.requests[*at])
-        && maker.invoked > sight.returned()
+        && maker.invoked > observed.returned()
     {
         let message = format!(
             "account {} was seen at revision {} before the request that created this revision was sent",
             view.account, view.revision
         );
-        verdict.violation(JUDGE, message, [sight.by.id, maker.calls[0].id]);
+        verdict.violation(JUDGE, message, [observed.by.id, maker.calls[0].id]);
     }
 }
 
 /// Reports the state that a read showed if it had certainly been replaced before `oldest`.
-fn not_older(sight: &Sight<'_>, track: &Track<'_>, oldest: u64, verdict: &mut Verdict) {
+fn check_staleness(
+    observed: &Observation<'_>,
+    track: &AccountHistory<'_>,
+    oldest: u64,
+    verdict: &mut Verdict,
+) {
     verdict.checked += 1;
-    let replaced = match sight.seen {
-        Seen::View(view) => track.since(view.revision + 1),
-        Seen::NotFound => track.since(1),
+    let replaced = match observed.seen {
+        Observed::View(view) => track.reached_since(view.revision + 1),
+        Observed::NotFound => track.reached_since(1),
         // An account stays purged, so an answer that says so is never too old. `Gone` may mean
         // purged.
-        Seen::Purged => None,
-        Seen::Gone if track.purged_since < NEVER => None,
-        Seen::Gone => track.since(1),
+        Observed::Purged => None,
+        Observed::Gone if track.purged_since < NEVER => None,
+        Observed::Gone => track.reached_since(1),
     };
-    let purged = matches!(sight.seen, Seen::View(_)) && track.purged_since < oldest;
+    let purged = matches!(observed.seen, Observed::View(_)) && track.purged_since < oldest;
     let since = replaced.filter(|(since, _)| *since < oldest);
     if since.is_some() || purged {
         let message = format!(
             "a read returned {:?} with the consistency {:?}, but a newer state had been acknowledged {} ms before",
-            sight.seen,
-            sight.by.input.consistency(),
-            sight
+            observed.seen,
+            observed.by.input.consistency(),
+            observed
                 .by
                 .invoked
                 .saturating_sub(since.map_or(track.purged_since, |(since, _)| since))
-                / NANOS
+                / NS_PER_MS
         );
         verdict.violation(
             JUDGE,
             message,
-            since.map(|(_, by)| by).into_iter().chain([sight.by.id]),
+            since.map(|(_, by)| by).into_iter().chain([observed.by.id]),
         );
     }
 }
 
 /// A read with a token must show what the token covers.
-fn reaches(
+fn check_token_covered(
     account: &str,
-    sight: &Sight<'_>,
-    track: &Track<'_>,
+    observed: &Observation<'_>,
+    track: &AccountHistory<'_>,
     evidence: &Evidence<'_>,
     (token_of, position): (u64, u64),
     verdict: &mut Verdict,
 ) {
     verdict.checked += 1;
-    let shown = match sight.seen {
-        Seen::View(view) => view.revision,
-        Seen::NotFound => 0,
-        Seen::Purged => return,
-        Seen::Gone if track.may_be_purged(&evidence.requests) => return,
-        Seen::Gone => 0,
+    let shown = match observed.seen {
+        Observed::View(view) => view.revision,
+        Observed::NotFound => 0,
+        Observed::Purged => return,
+        Observed::Gone if track.may_be_purged(&evidence.requests) => return,
+        Observed::Gone => 0,
     };
     let in_answer = track
-        .sights
+        .observations
         .iter()
         .filter(|other| other.by.id == token_of)
-        .map(|other| (other.seen.revision_least(), token_of));
+        .map(|other| (other.seen.min_revision(), token_of));
     let acknowledged = track.requests.iter().filter_map(|at| {
         let request = &evidence.requests[*at];
         match request.fate {
-            Fate::Done {
+            RequestOutcome::Done {
                 revision,
                 position: Some(at),
                 ..
@@ -141,12 +154,12 @@ fn reaches(
             "a read with the token of operation {token_of} returned account {account} at revision {shown}, but the token \
              covers revision {least}"
         );
-        verdict.violation(JUDGE, message, [by, sight.by.id]);
+        verdict.violation(JUDGE, message, [by, observed.by.id]);
     }
 }
 
 /// The position in the answer must not be below the requested one.
-fn tokens_grow(history: &History, verdict: &mut Verdict) {
+fn check_token_positions(history: &History, verdict: &mut Verdict) {
     for operation in &history.operations {
         let (
             Some(Consistency::AtLeast { position: asked, .. }),
@@ -171,23 +184,28 @@ mod tests {
 
     use super::*;
     use crate::history::Output;
-    use crate::judges::miniature::random_run;
+    use crate::judges::mock_service::random_run;
     use crate::judges::testing::*;
 
-    const MS: u64 = NANOS;
+    const MS: u64 = NS_PER_MS;
 
     fn rejects(history: &History) -> bool {
         !judge(history).violations.is_empty()
     }
 
-    fn begun() -> History {
+    fn base_history() -> History {
         let mut history = History::default();
-        history.ok_at((0, MS), 5, create("a", "f1", &[]), made(view("a", 1, "f1", &[])));
+        history.ok_at(
+            (0, MS),
+            5,
+            create("a", "f1", &[]),
+            changed(view("a", 1, "f1", &[])),
+        );
         history.ok_at(
             (2 * MS, 3 * MS),
             7,
             update("a", "f2"),
-            made(view("a", 2, "f2", &[])),
+            changed(view("a", 2, "f2", &[])),
         );
         history
     }
@@ -195,7 +213,7 @@ mod tests {
     #[test]
     fn a_read_older_than_its_bound_is_rejected() {
         let read = |max_ms, output| {
-            let mut history = begun();
+            let mut history = base_history();
             history.ok(
                 (100 * MS, 101 * MS),
                 get_with("a", Consistency::Stale { max_ms }),
@@ -214,7 +232,7 @@ mod tests {
 
     #[test]
     fn a_read_from_the_future_is_rejected() {
-        let mut history = begun();
+        let mut history = base_history();
         let any = Consistency::Stale { max_ms: None };
         history.ok(
             (MS, 2 * MS - 1),
@@ -227,7 +245,7 @@ mod tests {
     #[test]
     fn a_read_includes_what_its_token_covers() {
         let read = |operation, position, got, revision, fingerprint| {
-            let mut history = begun();
+            let mut history = base_history();
             let consistency = Consistency::AtLeast { operation, position };
             let output = Output::Account(view("a", revision, fingerprint, &[]));
             history.ok_at((10 * MS, 11 * MS), got, get_with("a", consistency), output);
@@ -243,7 +261,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(cases(256))]
+        #![proptest_config(proptest_cases(256))]
 
         #[test]
         fn runs_of_a_correct_service_pass(seed: u64, calls in 1_usize..120) {

@@ -13,17 +13,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Verdict;
-use super::search::{Answer, Model, Timed, search};
+use super::search::{Model, SearchResult, TimedCall, search};
 use crate::history::{
-    CREDIT_MIN, Collection, Expected, ItemAnswer, ItemCall, ItemEvent, ItemView, Place, Side, Writes,
+    CREDIT_MIN, Collection, ItemAnswer, ItemCall, ItemEvent, ItemView, Place, Precondition, Side, Writes,
 };
 
 const JUDGE: &str = "items";
-/// The most steps of the search for one pair.
-const STEPS: u64 = 200_000;
+/// The maximum number of steps of the search for one pair.
+const SEARCH_STEPS_MAX: u64 = 200_000;
 const NS_PER_MS: u64 = 1_000_000;
-const PURGED: &str = "ACCOUNT_PURGED";
-const MERGED: &str = "STATE_FORBIDS";
+const PURGED_REASON: &str = "ACCOUNT_PURGED";
+const MERGED_REASON: &str = "STATE_FORBIDS";
 
 /// Judges each pair. No node's clock was ever wrong by more than `clock_error_ms`.
 pub fn judge(events: &[ItemEvent], clock_error_ms: u64) -> Verdict {
@@ -37,15 +37,19 @@ pub fn judge(events: &[ItemEvent], clock_error_ms: u64) -> Verdict {
         if let Some(wrong) = broken_invariant(event) {
             verdict.violation(JUDGE, format!("{wrong}: {event:?}"), []);
         }
-        if !lives_as_asked(event, clock_error_ms) {
+        if !has_requested_expiry(event, clock_error_ms) {
             verdict.violation(JUDGE, format!("an item has a wrong expiry: {event:?}"), []);
         }
     }
     for ((realm, pair), own) in pairs {
-        match search(&&Items, &calls(&own, events, clock_error_ms), STEPS) {
-            Answer::Linearizable => verdict.checked += 1,
-            Answer::Undecided => verdict.undecided += 1,
-            Answer::Not { state, stuck, .. } => {
+        match search(
+            &&ItemsModel,
+            &timed_steps(&own, events, clock_error_ms),
+            SEARCH_STEPS_MAX,
+        ) {
+            SearchResult::Linearizable => verdict.checked += 1,
+            SearchResult::Undecided => verdict.undecided += 1,
+            SearchResult::Not { state, stuck, .. } => {
                 let stuck: Vec<_> = own.iter().filter(|(id, _)| stuck.contains(id)).collect();
                 let message = format!("no order explains pair {pair} of {realm}: {stuck:?} after {state}");
                 verdict.violation(JUDGE, message, []);
@@ -60,7 +64,7 @@ fn broken_invariant(event: &ItemEvent) -> Option<&'static str> {
         return None;
     };
     found.iter().find_map(|(place, one)| {
-        let (_, other) = found.iter().find(|(at, _)| *at == place.twin())?;
+        let (_, other) = found.iter().find(|(at, _)| *at == place.in_other_account())?;
         let sum = || Some(one.value.parse::<i64>().ok()? + other.value.parse::<i64>().ok()?);
         match place.1 {
             Collection::Credit if sum() != Some(0) => Some("transfers have changed the sum"),
@@ -69,7 +73,7 @@ fn broken_invariant(event: &ItemEvent) -> Option<&'static str> {
     })
 }
 
-fn lives_as_asked(event: &ItemEvent, error_ms: u64) -> bool {
+fn has_requested_expiry(event: &ItemEvent, error_ms: u64) -> bool {
     let call = match &event.call {
         ItemCall::ByKey(call) => call,
         call => call,
@@ -89,12 +93,16 @@ fn lives_as_asked(event: &ItemEvent, error_ms: u64) -> bool {
 }
 
 /// The calls of a pair and its expiries.
-fn calls<'e>(own: &[(u64, &'e ItemEvent)], all: &[ItemEvent], error_ms: u64) -> Vec<Timed<Step<'e>>> {
-    // A client gives up only at the end of its work on a pair. What follows cannot be judged, but
-    // may have taken effect before.
+fn timed_steps<'e>(
+    own: &[(u64, &'e ItemEvent)],
+    all: &[ItemEvent],
+    error_ms: u64,
+) -> Vec<TimedCall<ModelStep<'e>>> {
+    // A client gives up only at the end of its work on a pair. Calls that return after such a call
+    // began cannot be judged, but may have taken effect before it.
     let unknown = own.iter().filter(|(_, event)| event.answer.is_none());
     let end = unknown.map(|(_, event)| event.invoked).min().unwrap_or(u64::MAX);
-    let timed = |id, invoked, returned: Option<u64>, call| Timed {
+    let timed = |id, invoked, returned: Option<u64>, call| TimedCall {
         id,
         invoked,
         returned: returned.filter(|returned| *returned < end),
@@ -108,14 +116,14 @@ fn calls<'e>(own: &[(u64, &'e ItemEvent)], all: &[ItemEvent], error_ms: u64) -> 
             *id,
             event.invoked,
             Some(event.returned),
-            Step::Call(&event.call, answer),
+            ModelStep::Call(&event.call, answer),
         ));
         match (&event.call, answer) {
             (_, ItemAnswer::Written(_, expire_ms)) => expiries.extend(*expire_ms),
             (_, ItemAnswer::Items(items)) => expiries.extend(items.iter().filter_map(|one| one.1.expire_ms)),
-            (call, answer) if call.has_lost_its_value(answer) => {
-                let lost = |place| timed(*id, event.invoked, None, Step::LostTake(place));
-                calls.extend(call.takes().into_iter().map(lost));
+            (call, answer) if call.is_purged_take_retry(answer) => {
+                let lost = |place| timed(*id, event.invoked, None, ModelStep::LostTake(place));
+                calls.extend(call.takeable_items().into_iter().map(lost));
             }
             _ => {}
         }
@@ -132,13 +140,13 @@ fn calls<'e>(own: &[(u64, &'e ItemEvent)], all: &[ItemEvent], error_ms: u64) -> 
             .map(|event| event.returned)
             .min();
         let earliest = to.saturating_sub(error_ms) * NS_PER_MS;
-        calls.push(timed(u64::MAX, earliest, passed, Step::Clock { from, to }));
+        calls.push(timed(u64::MAX, earliest, passed, ModelStep::Clock { from, to }));
         from = to;
     }
     calls
 }
 
-enum Step<'e> {
+enum ModelStep<'e> {
     Call(&'e ItemCall, &'e ItemAnswer),
     /// The log clock goes from one expiry to the next.
     Clock {
@@ -156,36 +164,37 @@ struct Pair {
     moved: BTreeSet<Place>,
     /// Why the items of each account cannot be used.
     closed: [Option<&'static str>; 3],
-    /// The last etag that each side has given. Etags only grow.
+    /// The last etag that each side has assigned. Etags only grow.
     etags: [u64; 3],
-    /// The survivor got a key that was set aside, which only the end of the merge allows.
+    /// Whether the survivor got a unique key of an item that the merge set aside. That is only
+    /// possible once the merge can no longer be undone.
     is_merge_final: bool,
     clock_ms: u64,
 }
 
-struct Items;
+struct ItemsModel;
 
-impl<'e> Model for &'e Items {
+impl<'e> Model for &'e ItemsModel {
     type State = Pair;
-    type Call = Step<'e>;
+    type Call = ModelStep<'e>;
 
     fn initial(&self) -> Pair {
         Pair::default()
     }
 
-    fn step(&self, state: &Pair, step: &Step<'e>) -> Option<Pair> {
+    fn step(&self, state: &Pair, step: &ModelStep<'e>) -> Option<Pair> {
         let mut pair = state.clone();
         match *step {
-            Step::Call(call, answer) if call.has_lost_its_value(answer) => {
-                require(pair.closed.contains(&Some(PURGED)))?;
+            ModelStep::Call(call, answer) if call.is_purged_take_retry(answer) => {
+                require(pair.closed.contains(&Some(PURGED_REASON)))?;
             }
-            Step::Call(call, ItemAnswer::Refused(reason)) => require(pair.may_refuse(call, reason))?,
-            Step::Call(call, answer) => {
+            ModelStep::Call(call, ItemAnswer::Refused(reason)) => require(pair.may_refuse(call, reason))?,
+            ModelStep::Call(call, answer) => {
                 require(pair.refusal(call, true).is_none())?;
                 pair.apply(call, answer)?;
             }
-            Step::Clock { from, to } => require(std::mem::replace(&mut pair.clock_ms, to) == from)?,
-            Step::LostTake(place) => drop(pair.items.remove(&place)?),
+            ModelStep::Clock { from, to } => require(std::mem::replace(&mut pair.clock_ms, to) == from)?,
+            ModelStep::LostTake(place) => drop(pair.items.remove(&place)?),
         }
         let Pair {
             items,
@@ -198,10 +207,10 @@ impl<'e> Model for &'e Items {
         Some(pair)
     }
 
-    fn is_read(&self, step: &Step<'e>) -> bool {
+    fn is_read(&self, step: &ModelStep<'e>) -> bool {
         matches!(
             step,
-            Step::Call(ItemCall::Read(..), _) | Step::Call(_, ItemAnswer::Refused(_))
+            ModelStep::Call(ItemCall::Read(..), _) | ModelStep::Call(_, ItemAnswer::Refused(_))
         )
     }
 }
@@ -224,17 +233,18 @@ impl Pair {
     /// Why a call must be refused. `guess`: whether a moved item has the expected etag, and
     /// whether a merge is final.
     fn refusal(&self, call: &ItemCall, guess: bool) -> Option<&'static str> {
-        let unmet = |(place, expected): &(Place, Expected)| match (*expected, self.items.get(place)) {
-            (Expected::Exists(false), Some(_)) => Some("ITEM_EXISTS"),
-            (Expected::Exists(true) | Expected::Etag(_), None) => Some("ITEM_NOT_FOUND"),
-            (Expected::Etag(etag), Some(item)) if !item.etag.map_or(guess, |own| own == etag) => {
+        let unmet = |(place, expected): &(Place, Precondition)| match (*expected, self.items.get(place)) {
+            (Precondition::Exists(false), Some(_)) => Some("ITEM_EXISTS"),
+            (Precondition::Exists(true) | Precondition::Etag(_), None) => Some("ITEM_NOT_FOUND"),
+            (Precondition::Etag(etag), Some(item)) if !item.etag.map_or(guess, |own| own == etag) => {
                 Some("ETAG_MISMATCH")
             }
             _ => None,
         };
         let taken = |place: Place| {
-            let keeps_it = || self.closed[place.twin().0].is_none_or(|why| why == MERGED && !guess);
-            (place.1.is_unique() && keeps_it() && self.items.contains_key(&place.twin()))
+            let keeps_it =
+                || self.closed[place.in_other_account().0].is_none_or(|why| why == MERGED_REASON && !guess);
+            (place.1.is_unique() && keeps_it() && self.items.contains_key(&place.in_other_account()))
                 .then_some("ITEM_KEY_UNAVAILABLE")
         };
         match call {
@@ -246,7 +256,7 @@ impl Pair {
                     .or_else(|| puts.find_map(|(place, _)| taken(*place)))
             }
             ItemCall::ByKey(call) => self
-                .with_owner(call)
+                .resolve_key_owner(call)
                 .map_or(Some("ITEM_NOT_FOUND"), |call| self.refusal(&call, guess)),
             ItemCall::Redeem(place, value, put) => self.closed[put.0.0].or(match self.items.get(place) {
                 None => Some("ITEM_NOT_FOUND"),
@@ -262,20 +272,20 @@ impl Pair {
                     .or(lacks.then_some("COUNTER_OUT_OF_BOUNDS"))
             }
             ItemCall::Take(place) | ItemCall::Update(place, ..) => {
-                self.closed[place.0].or_else(|| unmet(&(*place, Expected::Exists(true))))
+                self.closed[place.0].or_else(|| unmet(&(*place, Precondition::Exists(true))))
             }
             ItemCall::Increment(place, ..) => self.closed[place.0]
                 .or(taken(*place))
                 .or(self.counter(*place).is_none().then_some("ITEM_NOT_A_COUNTER")),
             ItemCall::Clear(side, _) | ItemCall::Hold(side, _) | ItemCall::Purge(side) => self.closed[*side],
             ItemCall::Merge => self.closed[0].or(self.closed[1]),
-            ItemCall::Undo => (self.closed != [None, Some(MERGED), None] || self.is_merge_final)
+            ItemCall::Undo => (self.closed != [None, Some(MERGED_REASON), None] || self.is_merge_final)
                 .then_some("MERGE_FORBIDDEN"),
         }
     }
 
-    /// A call by key as one for the account that has the key.
-    fn with_owner(&self, call: &ItemCall) -> Option<ItemCall> {
+    /// Converts a call by key to a call for the account that has the key.
+    fn resolve_key_owner(&self, call: &ItemCall) -> Option<ItemCall> {
         let mut call = call.clone();
         let (ItemCall::Take(place) | ItemCall::Update(place, ..) | ItemCall::Increment(place, ..)) =
             &mut call
@@ -283,13 +293,13 @@ impl Pair {
             return None;
         };
         let is_found = |place: &Place| self.closed[place.0].is_none() && self.items.contains_key(place);
-        *place = [*place, place.twin()].into_iter().find(is_found)?;
+        *place = [*place, place.in_other_account()].into_iter().find(is_found)?;
         Some(call)
     }
 
-    fn add(&mut self, place: Place, delta: i64, ttl_ms: Option<u64>, new: &ItemView) -> Option<()> {
+    fn increment(&mut self, place: Place, delta: i64, ttl_ms: Option<u64>, new: &ItemView) -> Option<()> {
         require(new.value.parse() == Ok(self.counter(place)? + delta))?;
-        self.give_etag(place.0, new.etag?)?;
+        self.advance_etag(place.0, new.etag?)?;
         require(match self.insert(place, new.clone()) {
             Some(old) => old.expire_ms == new.expire_ms,
             None => ttl_ms.is_some() == new.expire_ms.is_some(),
@@ -297,7 +307,10 @@ impl Pair {
     }
 
     fn insert(&mut self, place: Place, item: ItemView) -> Option<ItemView> {
-        if place.1.is_unique() && self.closed[1] == Some(MERGED) && self.items.contains_key(&place.twin()) {
+        if place.1.is_unique()
+            && self.closed[1] == Some(MERGED_REASON)
+            && self.items.contains_key(&place.in_other_account())
+        {
             self.is_merge_final = true;
             self.items.retain(|place, _| place.0 != 1);
         }
@@ -310,12 +323,12 @@ impl Pair {
             .map_or(Some(0), |item| item.value.parse().ok())
     }
 
-    /// Carries out a call. `None`: it would have had another answer.
+    /// Applies a call to the model. `None`: the model gives another answer.
     fn apply(&mut self, call: &ItemCall, answer: &ItemAnswer) -> Option<()> {
         match (call, answer) {
-            (ItemCall::Read(_, places), ItemAnswer::Items(found)) => self.shows(places, found)?,
+            (ItemCall::Read(_, places), ItemAnswer::Items(found)) => self.check_read(places, found)?,
             (ItemCall::Put(writes) | ItemCall::Transact(writes), ItemAnswer::Written(etag, expire_ms)) => {
-                self.give_etag(writes.values[0].0.0, *etag)?;
+                self.advance_etag(writes.values[0].0.0, *etag)?;
                 self.write(&writes.values, Some(*etag), *expire_ms);
             }
             (ItemCall::Delete(writes), _) => self.write(&writes.values, None, None),
@@ -324,26 +337,26 @@ impl Pair {
                     .retain(|place, _| (place.0, place.1) != (*side, *collection));
             }
             (ItemCall::Take(place), ItemAnswer::Items(found)) => {
-                self.shows(&[*place], found)?;
+                self.check_read(&[*place], found)?;
                 self.items.remove(place);
             }
             (ItemCall::Increment(place, delta, ttl_ms), ItemAnswer::Items(found)) => {
-                self.add(*place, *delta, *ttl_ms, &found.first()?.1)?;
+                self.increment(*place, *delta, *ttl_ms, &found.first()?.1)?;
             }
             (ItemCall::Update(place, value, ttl_ms), ItemAnswer::Written(etag, expire_ms)) => {
-                self.give_etag(place.0, *etag)?;
+                self.advance_etag(place.0, *etag)?;
                 let old = self.items.get(place)?;
                 require(ttl_ms.is_some() || old.expire_ms.filter(|_| value.is_some()) == *expire_ms)?;
                 let value = value.clone().unwrap_or_else(|| old.value.clone());
                 self.write(&[(*place, Some(value))], Some(*etag), *expire_ms);
             }
-            (ItemCall::ByKey(call), _) => self.apply(&self.with_owner(call)?, answer)?,
+            (ItemCall::ByKey(call), _) => self.apply(&self.resolve_key_owner(call)?, answer)?,
             (ItemCall::Transfer(_, amount, values), ItemAnswer::Items(found)) => {
                 let [(from, sent), (to, received)] = &found[..] else {
                     return None;
                 };
-                self.add(*from, -amount, None, sent)?;
-                self.add(*to, *amount, None, received)?;
+                self.increment(*from, -amount, None, sent)?;
+                self.increment(*to, *amount, None, received)?;
                 // Only the receiver gets values.
                 self.write(values, received.etag, None);
             }
@@ -352,7 +365,7 @@ impl Pair {
                 self.write(&[(put.0, Some(put.1.clone()))], None, None);
             }
             (ItemCall::Hold(..), _) => {}
-            (ItemCall::Purge(side), _) => self.closed[*side] = Some(PURGED),
+            (ItemCall::Purge(side), _) => self.closed[*side] = Some(PURGED_REASON),
             (ItemCall::Merge, _) => self.merge(),
             (ItemCall::Undo, _) => {
                 self.closed[1] = None;
@@ -365,8 +378,8 @@ impl Pair {
         Some(())
     }
 
-    /// Whether a read of these places finds exactly these items, in this order.
-    fn shows(&self, places: &[Place], found: &[(Place, ItemView)]) -> Option<()> {
+    /// Whether a read of `places` finds exactly these items, in this order.
+    fn check_read(&self, places: &[Place], found: &[(Place, ItemView)]) -> Option<()> {
         let open = places.iter().filter(|place| self.closed[place.0].is_none());
         let own: Vec<_> = open.filter_map(|place| self.items.get_key_value(place)).collect();
         let is_same = |((place, item), (at, seen)): (&(&Place, &ItemView), &(Place, ItemView))| {
@@ -376,7 +389,7 @@ impl Pair {
         require(own.len() == found.len() && own.iter().zip(found).all(is_same))
     }
 
-    fn give_etag(&mut self, side: Side, etag: u64) -> Option<()> {
+    fn advance_etag(&mut self, side: Side, etag: u64) -> Option<()> {
         require(std::mem::replace(&mut self.etags[side], etag) < etag)
     }
 
@@ -397,7 +410,7 @@ impl Pair {
     }
 
     fn merge(&mut self) {
-        self.closed[1] = Some(MERGED);
+        self.closed[1] = Some(MERGED_REASON);
         self.items
             .retain(|place, _| (place.0, place.1) != (1, Collection::Brief));
         let moves = |place: &Place| matches!(place, Place(1, Collection::Moved | Collection::Unique, _));
@@ -407,9 +420,10 @@ impl Pair {
         }
     }
 
-    /// Moves an item to the other account, unless that has one with its key. Returns its new place.
+    /// Moves an item to the other account, unless that has one with its key. Returns the item's new
+    /// address.
     fn move_item(&mut self, from: Place) -> Option<Place> {
-        let to = from.twin();
+        let to = from.in_other_account();
         require(!self.items.contains_key(&to))?;
         let item = self.items.remove(&from)?;
         self.items.insert(to, ItemView { etag: None, ..item });
@@ -421,13 +435,13 @@ impl Pair {
 mod tests {
     use super::*;
 
-    type Told = (ItemCall, ItemAnswer);
-    const OWN: Place = Place(0, Collection::Moved, 0);
-    const OTHER: Place = Place(1, Collection::Moved, 0);
+    type AnsweredCall = (ItemCall, ItemAnswer);
+    const SURVIVOR_ITEM: Place = Place(0, Collection::Moved, 0);
+    const MERGED_ITEM: Place = Place(1, Collection::Moved, 0);
 
     /// Whether the judge accepts these calls. They begin at 0, 100, 200 ms and so on.
-    fn accepts(calls: &[Told]) -> bool {
-        let event = |(at, (call, answer)): (u64, &Told)| ItemEvent {
+    fn accepts(calls: &[AnsweredCall]) -> bool {
+        let event = |(at, (call, answer)): (u64, &AnsweredCall)| ItemEvent {
             realm: "realm".into(),
             pair: 1,
             invoked: at * 100 * NS_PER_MS,
@@ -440,7 +454,7 @@ mod tests {
     }
 
     /// A put that expires only if it is the first call.
-    fn put(place: Place, etag: u64, ttl_ms: Option<u64>) -> Told {
+    fn put(place: Place, etag: u64, ttl_ms: Option<u64>) -> AnsweredCall {
         let writes = Writes {
             conditions: Vec::new(),
             values: vec![(place, Some("v".into()))],
@@ -449,7 +463,7 @@ mod tests {
         (ItemCall::Put(writes), ItemAnswer::Written(etag, ttl_ms))
     }
 
-    fn found(place: Place, expire_ms: Option<u64>) -> ItemAnswer {
+    fn item_answer(place: Place, expire_ms: Option<u64>) -> ItemAnswer {
         ItemAnswer::Items(vec![(
             place,
             ItemView {
@@ -460,34 +474,41 @@ mod tests {
         )])
     }
 
-    fn read(place: Place, answer: ItemAnswer) -> Told {
+    fn read(place: Place, answer: ItemAnswer) -> AnsweredCall {
         (ItemCall::Read(None, vec![place]), answer)
     }
 
-    fn nothing() -> ItemAnswer {
+    fn empty_answer() -> ItemAnswer {
         ItemAnswer::Items(Vec::new())
     }
 
     #[test]
     fn an_item_is_taken_once_and_ends_with_its_account() {
-        let take = || (ItemCall::Take(OWN), found(OWN, None));
-        assert!(accepts(&[put(OWN, 1, None), take(), read(OWN, nothing())]));
-        assert!(!accepts(&[put(OWN, 1, None), take(), take()]));
+        let take = || (ItemCall::Take(SURVIVOR_ITEM), item_answer(SURVIVOR_ITEM, None));
+        assert!(accepts(&[
+            put(SURVIVOR_ITEM, 1, None),
+            take(),
+            read(SURVIVOR_ITEM, empty_answer())
+        ]));
+        assert!(!accepts(&[put(SURVIVOR_ITEM, 1, None), take(), take()]));
         let purged = |answer| {
             [
-                put(OWN, 1, None),
-                (ItemCall::Purge(0), nothing()),
-                read(OWN, answer),
+                put(SURVIVOR_ITEM, 1, None),
+                (ItemCall::Purge(0), empty_answer()),
+                read(SURVIVOR_ITEM, answer),
             ]
         };
-        assert!(accepts(&purged(nothing())) && !accepts(&purged(found(OWN, None))));
+        assert!(accepts(&purged(empty_answer())) && !accepts(&purged(item_answer(SURVIVOR_ITEM, None))));
     }
 
     #[test]
     fn only_a_purge_lets_the_retry_of_a_take_lose_its_value() {
         let expired = |call| (call, ItemAnswer::Refused("REQUEST_ID_EXPIRED".into()));
-        let (first, purge) = (|| put(OWN, 1, None), || (ItemCall::Purge(0), nothing()));
-        let take = || (ItemCall::Take(OWN), found(OWN, None));
+        let (first, purge) = (
+            || put(SURVIVOR_ITEM, 1, None),
+            || (ItemCall::Purge(0), empty_answer()),
+        );
+        let take = || (ItemCall::Take(SURVIVOR_ITEM), item_answer(SURVIVOR_ITEM, None));
         assert!(accepts(&[first(), take(), purge(), expired(take().0)]));
         assert!(!accepts(&[first(), take(), expired(take().0), purge()]));
         assert!(!accepts(&[first(), purge(), expired(first().0)]));
@@ -495,25 +516,41 @@ mod tests {
 
     #[test]
     fn an_item_expires_between_its_time_and_the_next_write() {
-        let (first, seen) = (|| put(OWN, 1, Some(150)), || read(OWN, found(OWN, Some(150))));
-        assert!(!accepts(&[first(), read(OWN, nothing())]));
-        assert!(accepts(&[first(), seen(), seen(), read(OWN, nothing())]));
-        assert!(!accepts(&[first(), seen(), read(OWN, nothing()), seen()]));
-        assert!(!accepts(&[first(), seen(), put(OTHER, 1, None), seen()]));
+        let (first, seen) = (
+            || put(SURVIVOR_ITEM, 1, Some(150)),
+            || read(SURVIVOR_ITEM, item_answer(SURVIVOR_ITEM, Some(150))),
+        );
+        assert!(!accepts(&[first(), read(SURVIVOR_ITEM, empty_answer())]));
+        assert!(accepts(&[
+            first(),
+            seen(),
+            seen(),
+            read(SURVIVOR_ITEM, empty_answer())
+        ]));
+        assert!(!accepts(&[
+            first(),
+            seen(),
+            read(SURVIVOR_ITEM, empty_answer()),
+            seen()
+        ]));
+        assert!(!accepts(&[first(), seen(), put(MERGED_ITEM, 1, None), seen()]));
     }
 
     #[test]
     fn a_moved_item_goes_back_when_the_merge_is_undone() {
         let undone = |last| {
-            let (merge, undo) = ((ItemCall::Merge, nothing()), (ItemCall::Undo, nothing()));
+            let (merge, undo) = (
+                (ItemCall::Merge, empty_answer()),
+                (ItemCall::Undo, empty_answer()),
+            );
             [
-                put(OTHER, 1, None),
+                put(MERGED_ITEM, 1, None),
                 merge,
-                read(OWN, found(OWN, None)),
+                read(SURVIVOR_ITEM, item_answer(SURVIVOR_ITEM, None)),
                 undo,
-                read(last, found(last, None)),
+                read(last, item_answer(last, None)),
             ]
         };
-        assert!(accepts(&undone(OTHER)) && !accepts(&undone(OWN)));
+        assert!(accepts(&undone(MERGED_ITEM)) && !accepts(&undone(SURVIVOR_ITEM)));
     }
 }

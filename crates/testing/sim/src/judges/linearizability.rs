@@ -25,15 +25,15 @@ use std::collections::HashMap;
 use self::account::AccountModel;
 use self::identifier::IdentifierModel;
 use super::Verdict;
-use super::evidence::{Evidence, Fate, NEVER, Request, Sight, Track};
-use super::search::{Answer, Timed, search};
+use super::evidence::{AccountHistory, Evidence, NEVER, Observation, Request, RequestOutcome};
+use super::search::{SearchResult, TimedCall, search};
 use crate::history::History;
 
 const JUDGE: &str = "linearizability";
 
 /// The maximum number of steps of a search for one object. Correct histories need about one per
 /// call.
-pub const STEPS: u64 = 100_000;
+pub const SEARCH_STEPS_MAX: u64 = 100_000;
 
 /// Checks every account and every identifier, with at most `steps` steps each.
 pub fn judge(history: &History, steps: u64) -> Verdict {
@@ -43,9 +43,9 @@ pub fn judge(history: &History, steps: u64) -> Verdict {
         for (message, calls) in &track.contradictions {
             verdict.violation(JUDGE, message, calls.iter().copied());
         }
-        let calls = account::calls(&evidence, track);
+        let calls = account::account_calls(&evidence, track);
         let model = AccountModel::new(&evidence, track);
-        record(
+        record_result(
             &mut verdict,
             &format!("account {account}"),
             search(&model, &calls, steps),
@@ -53,19 +53,19 @@ pub fn judge(history: &History, steps: u64) -> Verdict {
     }
     let holders = evidence.identifiers();
     for (identifier, accounts) in &holders {
-        let calls = identifier::calls(&evidence, identifier, accounts);
+        let calls = identifier::identifier_calls(&evidence, identifier, accounts);
         let answer = search(&IdentifierModel, &calls, steps);
-        record(&mut verdict, &format!("identifier {identifier}"), answer);
+        record_result(&mut verdict, &format!("identifier {identifier}"), answer);
     }
     verdict
 }
 
-fn record(verdict: &mut Verdict, what: &str, answer: Answer) {
+fn record_result(verdict: &mut Verdict, what: &str, answer: SearchResult) {
     verdict.checked += 1;
     match answer {
-        Answer::Linearizable => {}
-        Answer::Undecided => verdict.undecided += 1,
-        Answer::Not { state, stuck, last } => {
+        SearchResult::Linearizable => {}
+        SearchResult::Undecided => verdict.undecided += 1,
+        SearchResult::Not { state, stuck, last } => {
             let message = format!(
                 "{what} is not linearizable: no order of the calls gives every answer. The longest attempt ends in state \
                  {state} after the calls {last:?}, and none of the calls {stuck:?} can come next"
@@ -78,30 +78,30 @@ fn record(verdict: &mut Verdict, what: &str, answer: Answer) {
 /// Gives calls with equal descriptions the same number, which tells the search that they are
 /// interchangeable.
 #[derive(Default)]
-struct Classes(HashMap<String, u32>);
+struct EquivalenceClasses(HashMap<String, u32>);
 
-impl Classes {
-    fn of(&mut self, description: String) -> u32 {
+impl EquivalenceClasses {
+    fn class_of(&mut self, description: String) -> u32 {
         let next = self.0.len() as u32;
         *self.0.entry(description).or_insert(next)
     }
 }
 
-fn timed<C>(request: &Request<'_>, class: Option<u32>, call: C) -> Timed<C> {
-    Timed {
+fn timed_request<C>(request: &Request<'_>, class: Option<u32>, call: C) -> TimedCall<C> {
+    TimedCall {
         id: request.calls[0].id,
         invoked: request.invoked,
-        returned: (request.fate != Fate::Unknown).then_some(request.answered),
+        returned: (request.fate != RequestOutcome::Unknown).then_some(request.answered),
         class,
         call,
     }
 }
 
-fn seen<C>(sight: &Sight<'_>, call: C) -> Timed<C> {
-    Timed {
-        id: sight.by.id,
-        invoked: sight.by.invoked,
-        returned: Some(sight.returned()),
+fn timed_read<C>(observed: &Observation<'_>, call: C) -> TimedCall<C> {
+    TimedCall {
+        id: observed.by.id,
+        invoked: observed.by.invoked,
+        returned: Some(observed.returned()),
         class: None,
         call,
     }
@@ -110,16 +110,18 @@ fn seen<C>(sight: &Sight<'_>, call: C) -> Timed<C> {
 /// The account's purge, as a call for the search. It took effect after a deletion was requested and
 /// after the account was last seen, but before the account was first seen as purged. `call` creates
 /// the call; its argument says whether the purge is certain.
-fn purge<C>(evidence: &Evidence<'_>, track: &Track<'_>, call: impl Fn(bool) -> C) -> Option<Timed<C>> {
+fn timed_purge<C>(
+    evidence: &Evidence<'_>,
+    track: &AccountHistory<'_>,
+    call: impl Fn(bool) -> C,
+) -> Option<TimedCall<C>> {
     let requests = track.requests.iter().map(|at| &evidence.requests[*at]);
-    let deletes = requests.filter(|request| {
-        request.input.deletes() && matches!(request.fate, Fate::Done { .. } | Fate::Unknown)
-    });
+    let deletes = requests.filter(|request| request.input.deletes() && request.may_have_effect());
     let first = deletes.min_by_key(|request| request.invoked)?;
     let certain = track.purged_since < NEVER;
-    Some(Timed {
+    Some(TimedCall {
         id: first.calls[0].id,
-        invoked: first.invoked.max(track.until(NEVER)),
+        invoked: first.invoked.max(track.not_exceeded_until(NEVER)),
         returned: certain.then_some(track.purged_since),
         class: None,
         call: call(certain),
@@ -134,11 +136,11 @@ mod tests {
     use crate::history::{
         AccountView, ImportAction, ImportMode, Input, LifecycleChange, Outcome, Output, Reason, State,
     };
-    use crate::judges::miniature::random_run;
+    use crate::judges::mock_service::random_run;
     use crate::judges::testing::*;
 
     fn rejects(history: &History) -> bool {
-        let verdict = judge(history, STEPS);
+        let verdict = judge(history, SEARCH_STEPS_MAX);
         assert_eq!(verdict.undecided, 0);
         !verdict.violations.is_empty()
     }
@@ -147,8 +149,8 @@ mod tests {
     fn a_stale_read_is_rejected_and_one_that_overlaps_the_write_is_not() {
         let history = |read: (u64, u64), revision, fingerprint| {
             let mut history = History::default();
-            history.ok((0, 10), create("a", "f1", &[]), made(view("a", 1, "f1", &[])));
-            history.ok((20, 30), update("a", "f2"), made(view("a", 2, "f2", &[])));
+            history.ok((0, 10), create("a", "f1", &[]), changed(view("a", 1, "f1", &[])));
+            history.ok((20, 30), update("a", "f2"), changed(view("a", 2, "f2", &[])));
             history.ok(
                 read,
                 get("a"),
@@ -167,13 +169,13 @@ mod tests {
     #[test]
     fn a_lost_update_is_rejected() {
         let mut history = History::default();
-        history.ok((0, 10), create("a", "f1", &[]), made(view("a", 1, "f1", &[])));
-        history.ok((20, 40), update("a", "f2"), made(view("a", 2, "f2", &[])));
+        history.ok((0, 10), create("a", "f1", &[]), changed(view("a", 1, "f1", &[])));
+        history.ok((20, 40), update("a", "f2"), changed(view("a", 2, "f2", &[])));
         let mut concurrent = history.clone();
-        concurrent.ok((20, 40), update("a", "f3"), made(view("a", 3, "f3", &[])));
+        concurrent.ok((20, 40), update("a", "f3"), changed(view("a", 3, "f3", &[])));
         assert!(!rejects(&concurrent));
         // Both answers say that their request created revision 2.
-        history.ok((20, 40), update("a", "f3"), made(view("a", 2, "f3", &[])));
+        history.ok((20, 40), update("a", "f3"), changed(view("a", 2, "f3", &[])));
         assert!(rejects(&history));
     }
 
@@ -181,7 +183,7 @@ mod tests {
     fn a_call_with_an_unknown_outcome_may_take_effect_late_or_never_but_not_twice() {
         let history = |revisions: &[(u64, &str)]| {
             let mut history = History::default();
-            history.ok((0, 10), create("a", "f1", &[]), made(view("a", 1, "f1", &[])));
+            history.ok((0, 10), create("a", "f1", &[]), changed(view("a", 1, "f1", &[])));
             history.unknown((20, 30), update("a", "f2"));
             for (at, (revision, fingerprint)) in revisions.iter().enumerate() {
                 let times = (40 + 10 * at as u64, 45 + 10 * at as u64);
@@ -202,14 +204,14 @@ mod tests {
     #[test]
     fn an_effect_after_a_refusal_is_rejected() {
         let mut history = History::default();
-        history.ok((0, 10), create("a", "f1", &[]), made(view("a", 1, "f1", &[])));
+        history.ok((0, 10), create("a", "f1", &[]), changed(view("a", 1, "f1", &[])));
         let etag = Reason::EtagMismatch { current: Some(1) };
         let stale = Input::Update {
             account: "a".into(),
             if_etag: Some(7),
             fingerprint: "f2".into(),
         };
-        history.no((20, 30), stale, etag);
+        history.refused((20, 30), stale, etag);
         assert!(!rejects(&history));
         history.ok((40, 50), get("a"), Output::Account(view("a", 2, "f2", &[])));
         assert!(rejects(&history));
@@ -221,19 +223,23 @@ mod tests {
         history.ok(
             (0, 10),
             create("a", "f1", &["x"]),
-            made(view("a", 1, "f1", &["x"])),
+            changed(view("a", 1, "f1", &["x"])),
         );
         let taken = Reason::IdentifierUnavailable {
             identifier: Some("x".into()),
         };
         let mut early = history.clone();
-        history.no((20, 30), create("b", "f2", &["x"]), taken.clone());
-        history.ok((40, 50), change("a", &[], &["x"]), made(view("a", 2, "f1", &[])));
+        history.refused((20, 30), create("b", "f2", &["x"]), taken.clone());
+        history.ok(
+            (40, 50),
+            change("a", &[], &["x"]),
+            changed(view("a", 2, "f1", &[])),
+        );
         history.ok((60, 70), lookup("x"), Output::NotFound);
         history.ok(
             (80, 90),
             create("c", "f3", &["x"]),
-            made(view("c", 1, "f3", &["x"])),
+            changed(view("c", 1, "f3", &["x"])),
         );
         assert!(!rejects(&history));
         let mut missed = history.clone();
@@ -243,12 +249,12 @@ mod tests {
         early.ok(
             (20, 30),
             create("b", "f2", &["x"]),
-            made(view("b", 1, "f2", &["x"])),
+            changed(view("b", 1, "f2", &["x"])),
         );
         assert!(rejects(&early));
         // Refused because of an identifier that no account ever had.
         let mut never = History::default();
-        never.no((0, 10), create("b", "f2", &["x"]), taken);
+        never.refused((0, 10), create("b", "f2", &["x"]), taken);
         assert!(rejects(&never));
     }
 
@@ -259,7 +265,7 @@ mod tests {
             history.ok(
                 (0, 10),
                 create("a", "f1", &["x"]),
-                made(view("a", 1, "f1", &["x"])),
+                changed(view("a", 1, "f1", &["x"])),
             );
             let patch = Input::ImportItem {
                 import: "i".into(),
@@ -294,8 +300,8 @@ mod tests {
         let restrict = lifecycle("a", LifecycleChange::Restrict);
         let seen_later = |revision| {
             let mut history = History::default();
-            history.ok((0, 10), create("a", "f1", &[]), made(view("a", 1, "f1", &[])));
-            history.ok((20, 30), restrict.clone(), made(restricted.clone()));
+            history.ok((0, 10), create("a", "f1", &[]), changed(view("a", 1, "f1", &[])));
+            history.ok((20, 30), restrict.clone(), changed(restricted.clone()));
             let now = view("a", revision, "f1", &[]);
             history.ok((40, 50), get("a"), Output::Account(now));
             history
@@ -317,14 +323,14 @@ mod tests {
             ..view("a", 2, "f1", &[])
         };
         let mut history = History::default();
-        history.ok((0, 10), create("a", "f1", &[]), made(view("a", 1, "f1", &[])));
-        history.ok((20, 30), lifecycle("a", LifecycleChange::Hold), made(held));
-        history.ok((40, 50), delete("a"), made(pending(3, true)));
+        history.ok((0, 10), create("a", "f1", &[]), changed(view("a", 1, "f1", &[])));
+        history.ok((20, 30), lifecycle("a", LifecycleChange::Hold), changed(held));
+        history.ok((40, 50), delete("a"), changed(pending(3, true)));
         let mut kept = history.clone();
         kept.ok((80, 90), get("a"), Output::Purged);
         assert!(rejects(&kept));
         let lift = lifecycle("a", LifecycleChange::Lift);
-        history.ok((60, 70), lift, made(pending(4, false)));
+        history.ok((60, 70), lift, changed(pending(4, false)));
         history.ok((80, 90), get("a"), Output::Purged);
         assert!(!rejects(&history));
     }
@@ -332,7 +338,7 @@ mod tests {
     #[test]
     fn a_hot_account_with_many_unknown_calls_is_decided() {
         let mut history = History::default();
-        history.ok((0, 10), create("a", "f", &[]), made(view("a", 1, "f", &[])));
+        history.ok((0, 10), create("a", "f", &[]), changed(view("a", 1, "f", &[])));
         let mut revision = 1;
         for round in 1..=200_u64 {
             let at = round * 100;
@@ -347,7 +353,7 @@ mod tests {
             history.ok(
                 (at + 20, at + 30),
                 update("a", &format!("f{round}")),
-                made(now.clone()),
+                changed(now.clone()),
             );
             history.ok((at + 40, at + 50), get("a"), Output::Account(now));
         }
@@ -372,19 +378,19 @@ mod tests {
     #[test]
     fn a_search_that_runs_out_of_steps_is_undecided() {
         let mut history = History::default();
-        history.ok((0, 10), create("a", "f1", &[]), made(view("a", 1, "f1", &[])));
+        history.ok((0, 10), create("a", "f1", &[]), changed(view("a", 1, "f1", &[])));
         history.ok((20, 30), get("a"), Output::Account(view("a", 1, "f1", &[])));
         let verdict = judge(&history, 2);
         assert_eq!((verdict.undecided, verdict.violations.len()), (1, 0));
     }
 
     proptest! {
-        #![proptest_config(cases(256))]
+        #![proptest_config(proptest_cases(256))]
 
         #[test]
         fn runs_of_a_correct_service_pass(seed: u64, calls in 1_usize..120) {
             let run = random_run(seed, calls);
-            let verdict = judge(&run.history, STEPS);
+            let verdict = judge(&run.history, SEARCH_STEPS_MAX);
             prop_assert_eq!(verdict.undecided, 0);
             prop_assert!(verdict.violations.is_empty(), "{:#?}\n{}", verdict.violations, run.history.to_lines()?);
         }

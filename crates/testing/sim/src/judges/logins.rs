@@ -1,4 +1,5 @@
-//! Logins: nothing that was used up or ended lets anyone in, and restrictions do not shrink.
+//! Logins: no secret or code works after it was used or invalidated, and no restriction is
+//! shortened.
 //!
 //! *Properties.* They hold through every replacement, revocation, merge and undo in between.
 //!
@@ -32,10 +33,10 @@ pub fn judge(events: &[LoginEvent]) -> Verdict {
     let of = |account: &str| by_account.get(account).map_or(&[][..], Vec::as_slice);
     for event in events {
         let wrong = match &event.fact {
-            LoginFact::Used { secret, mark } => used_before(event, *mark, uses.entry(secret).or_default()),
+            LoginFact::Used { secret, mark } => check_reuse(event, *mark, uses.entry(secret).or_default()),
             LoginFact::CodeRedeemed { code, purpose, .. } => {
-                used_before(event, 1, uses.entry(code).or_default())
-                    .or_else(|| ended_before(event, code, purpose, of(&event.account)))
+                check_reuse(event, 1, uses.entry(code).or_default())
+                    .or_else(|| check_code_ended(event, code, purpose, of(&event.account)))
             }
             &LoginFact::Completed {
                 succeeded,
@@ -44,13 +45,15 @@ pub fn judge(events: &[LoginEvent]) -> Verdict {
                 Some(("a session must exist exactly if its login has succeeded", event))
             }
             LoginFact::Completed { has_session, .. } => {
-                shortened(event, &RestrictionEnds::new(), of(&event.account))
+                check_restrictions_kept(event, &RestrictionEnds::new(), of(&event.account))
                     .filter(|_| *has_session)
                     .map(|(_, restricted)| ("a restricted account got a session", restricted))
             }
-            LoginFact::Seen(seen) => shortened(event, seen, of(&event.account)),
-            LoginFact::Merged { other, restrictions } => shortened(event, restrictions, of(&event.account))
-                .or_else(|| shortened(event, restrictions, of(other))),
+            LoginFact::Seen(seen) => check_restrictions_kept(event, seen, of(&event.account)),
+            LoginFact::Merged { other, restrictions } => {
+                check_restrictions_kept(event, restrictions, of(&event.account))
+                    .or_else(|| check_restrictions_kept(event, restrictions, of(other)))
+            }
             LoginFact::CodeCreated { .. } | LoginFact::PasswordChanged | LoginFact::Restricted(_) => continue,
         };
         verdict.checked += 1;
@@ -62,10 +65,14 @@ pub fn judge(events: &[LoginEvent]) -> Verdict {
 }
 
 /// What is wrong with an event, and the other event that shows it.
-type Wrong<'e> = Option<(&'static str, &'e LoginEvent)>;
+type Conflict<'e> = Option<(&'static str, &'e LoginEvent)>;
 
-/// Checks a use against the others of the same secret, and adds it to them.
-fn used_before<'e>(event: &'e LoginEvent, mark: u64, others: &mut Vec<(&'e LoginEvent, u64)>) -> Wrong<'e> {
+/// Checks the use of a secret against its other uses, and adds it to `others`.
+fn check_reuse<'e>(
+    event: &'e LoginEvent,
+    mark: u64,
+    others: &mut Vec<(&'e LoginEvent, u64)>,
+) -> Conflict<'e> {
     let excludes = |(other, other_mark): &&(&LoginEvent, u64)| match other_mark.cmp(&mark) {
         std::cmp::Ordering::Equal => true,
         std::cmp::Ordering::Greater => other.returned < event.invoked,
@@ -76,13 +83,13 @@ fn used_before<'e>(event: &'e LoginEvent, mark: u64, others: &mut Vec<(&'e Login
     Some(("something that was used up was accepted", found?))
 }
 
-/// Looks for what has ended a code between its creation and its redemption.
-fn ended_before<'e>(
+/// Finds an event that has invalidated a code between its creation and its redemption.
+fn check_code_ended<'e>(
     redeemed: &LoginEvent,
     code: &str,
     purpose: &str,
     others: &[&'e LoginEvent],
-) -> Wrong<'e> {
+) -> Conflict<'e> {
     let creates = |fact: &LoginFact| matches!(fact, LoginFact::CodeCreated { code: made } if made == code);
     let created = others.iter().find(|other| creates(&other.fact))?;
     let ends = |fact: &LoginFact| match fact {
@@ -100,8 +107,12 @@ fn ended_before<'e>(
     Some(("a code that had ended was redeemed", end))
 }
 
-/// Looks for an earlier restriction that is missing in `seen`, or ends earlier there.
-fn shortened<'e>(event: &LoginEvent, seen: &RestrictionEnds, others: &[&'e LoginEvent]) -> Wrong<'e> {
+/// Finds an earlier restriction that is missing in `seen`, or ends earlier there.
+fn check_restrictions_kept<'e>(
+    event: &LoginEvent,
+    seen: &RestrictionEnds,
+    others: &[&'e LoginEvent],
+) -> Conflict<'e> {
     let is_longer = |fact: &LoginFact| match fact {
         LoginFact::Restricted(set) => set.iter().any(|(code, end)| seen.get(code) < Some(end)),
         _ => false,

@@ -15,7 +15,7 @@ pub mod items;
 pub mod linearizability;
 pub mod logins;
 #[cfg(all(test, not(madsim)))]
-mod miniature;
+mod mock_service;
 mod model;
 #[cfg(all(test, not(madsim)))]
 mod moves;
@@ -41,7 +41,7 @@ use crate::history::{EndState, History, Rules};
 pub fn all(history: &History, ends: &[EndState], rules: &Rules) -> Verdict {
     let mut all = Verdict::default();
     for verdict in [
-        linearizability::judge(history, linearizability::STEPS),
+        linearizability::judge(history, linearizability::SEARCH_STEPS_MAX),
         order::judge(history),
         serializability::judge(history),
         uniqueness::judge(history, ends, rules),
@@ -74,11 +74,11 @@ pub struct Verdict {
 /// A violation of a property.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Violation {
-    /// The judge that reports it.
+    /// The name of the judge that reports the violation.
     pub judge: String,
-    /// What is wrong.
+    /// A description of the violation.
     pub message: String,
-    /// The ids of the operations that show it.
+    /// The ids of the operations that show the violation.
     pub operations: Vec<u64>,
 }
 

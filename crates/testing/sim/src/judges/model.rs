@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use super::evidence::{Fate, Seen};
+use super::evidence::{Observed, RequestOutcome};
 use crate::history::{
     AccountView, ImportAction, ImportMode, Input, LifecycleChange, Reason, State, restricts,
 };
@@ -17,7 +17,7 @@ use crate::history::{
 pub(crate) enum Account {
     /// Never created.
     Absent,
-    /// It exists, and may be waiting to be purged.
+    /// The account exists, and may be waiting to be purged.
     Present(Present),
     /// A tombstone.
     Purged,
@@ -29,28 +29,28 @@ pub(crate) struct Present {
     pub(crate) revision: u64,
     pub(crate) fingerprint: String,
     pub(crate) identifiers: BTreeSet<String>,
-    /// Whether its deletion was requested.
+    /// Whether the account's deletion was requested.
     pub(crate) pending: bool,
-    /// Whether it has the restriction that ends by itself.
+    /// Whether the account has the restriction that ends by itself.
     pub(crate) restricted: bool,
-    /// Whether a legal hold keeps it from being purged.
+    /// Whether a legal hold keeps the account from being purged.
     pub(crate) held: bool,
 }
 
 /// The result of a request in a state, if neither an identifier nor the time prevents it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum Evaluation {
     /// The account changes to this state.
     Becomes(Account),
     /// The account already is as requested, and stays unchanged.
     Stays,
     /// The request is refused.
-    No(No),
+    No(Refusal),
 }
 
 /// The reason for a refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum No {
+pub(crate) enum Refusal {
     Exists,
     NotFound,
     Purged,
@@ -77,7 +77,7 @@ impl Account {
     }
 
     /// Whether the account has this identifier.
-    pub(crate) fn holds(&self, identifier: &str) -> bool {
+    pub(crate) fn has_identifier(&self, identifier: &str) -> bool {
         match self {
             Account::Present(present) => present.identifiers.contains(identifier),
             Account::Absent | Account::Purged => false,
@@ -85,12 +85,12 @@ impl Account {
     }
 
     /// Whether a read of this state may return this answer.
-    pub(crate) fn shows(&self, seen: &Seen<'_>) -> bool {
+    pub(crate) fn may_read_as(&self, seen: &Observed<'_>) -> bool {
         match (self, seen) {
-            (Account::Present(present), Seen::View(view)) => present.is(view),
-            (Account::Absent, Seen::NotFound | Seen::Gone) => true,
-            (Account::Purged, Seen::Purged | Seen::Gone) => true,
-            (Account::Purged, Seen::View(view)) => view.state == State::Deleted,
+            (Account::Present(present), Observed::View(view)) => present.matches_view(view),
+            (Account::Absent, Observed::NotFound | Observed::Gone) => true,
+            (Account::Purged, Observed::Purged | Observed::Gone) => true,
+            (Account::Purged, Observed::View(view)) => view.state == State::Deleted,
             _ => false,
         }
     }
@@ -115,7 +115,7 @@ impl Present {
     }
 
     /// Whether an answer shows exactly this state.
-    pub(crate) fn is(&self, view: &AccountView) -> bool {
+    pub(crate) fn matches_view(&self, view: &AccountView) -> bool {
         self.revision == view.revision
             && self.state() == view.state
             && self.fingerprint == view.fingerprint
@@ -133,7 +133,7 @@ impl Present {
         }
     }
 
-    fn next(&self) -> Self {
+    fn next_revision(&self) -> Self {
         Present {
             revision: self.revision + 1,
             ..self.clone()
@@ -142,7 +142,7 @@ impl Present {
 }
 
 /// The result of a mutation.
-pub(crate) fn evaluate(state: &Account, input: &Input) -> Verdict {
+pub(crate) fn evaluate(state: &Account, input: &Input) -> Evaluation {
     match (state, input) {
         (
             Account::Absent,
@@ -150,7 +150,7 @@ pub(crate) fn evaluate(state: &Account, input: &Input) -> Verdict {
                 mode: ImportMode::Patch,
                 ..
             },
-        ) => Verdict::No(No::NotFound),
+        ) => Evaluation::No(Refusal::NotFound),
         (
             Account::Absent,
             Input::Create {
@@ -163,7 +163,7 @@ pub(crate) fn evaluate(state: &Account, input: &Input) -> Verdict {
                 identifiers,
                 ..
             },
-        ) => Verdict::Becomes(Account::Present(Present {
+        ) => Evaluation::Becomes(Account::Present(Present {
             revision: 1,
             fingerprint: fingerprint.clone(),
             identifiers: identifiers.iter().cloned().collect(),
@@ -171,7 +171,7 @@ pub(crate) fn evaluate(state: &Account, input: &Input) -> Verdict {
             restricted: false,
             held: false,
         })),
-        (Account::Absent, _) => Verdict::No(No::NotFound),
+        (Account::Absent, _) => Evaluation::No(Refusal::NotFound),
         (
             _,
             Input::Create { .. }
@@ -179,33 +179,33 @@ pub(crate) fn evaluate(state: &Account, input: &Input) -> Verdict {
                 mode: ImportMode::Create,
                 ..
             },
-        ) => Verdict::No(No::Exists),
-        (Account::Purged, _) => Verdict::No(No::Purged),
+        ) => Evaluation::No(Refusal::Exists),
+        (Account::Purged, _) => Evaluation::No(Refusal::Purged),
         (
             _,
             Input::ImportItem {
                 mode: ImportMode::Skip,
                 ..
             },
-        ) => Verdict::Stays,
-        (Account::Present(present), _) => change(present, input),
+        ) => Evaluation::Stays,
+        (Account::Present(present), _) => evaluate_change(present, input),
     }
 }
 
 /// The result of a mutation of an existing account.
-fn change(present: &Present, input: &Input) -> Verdict {
+fn evaluate_change(present: &Present, input: &Input) -> Evaluation {
     if let Input::Lifecycle { change, .. } = input {
-        return lifecycle(present, *change, input.if_etag());
+        return evaluate_lifecycle(present, *change, input.if_etag());
     }
     let undelete = matches!(input, Input::Undelete { .. });
     let any_state = matches!(input, Input::Lose { .. });
     if present.pending != undelete && !any_state {
-        return Verdict::No(No::Forbidden);
+        return Evaluation::No(Refusal::Forbidden);
     }
     if input.if_etag().is_some_and(|etag| etag != present.revision) {
-        return Verdict::No(No::Etag);
+        return Evaluation::No(Refusal::Etag);
     }
-    let mut next = present.next();
+    let mut next = present.next_revision();
     match input {
         // The request replaces all restrictions.
         Input::Update { fingerprint, .. } => {
@@ -230,15 +230,15 @@ fn change(present: &Present, input: &Input) -> Verdict {
             let removed = remove.iter().all(|one| next.identifiers.remove(one));
             let added = add.iter().all(|one| next.identifiers.insert(one.clone()));
             if !removed || !added {
-                return Verdict::No(No::Identifiers);
+                return Evaluation::No(Refusal::Identifiers);
             }
         }
         Input::Lose { identifier, .. } => {
             if !next.identifiers.remove(identifier) {
-                return Verdict::No(No::Identifiers);
+                return Evaluation::No(Refusal::Identifiers);
             }
         }
-        Input::Vanish { .. } => return Verdict::Becomes(Account::Purged),
+        Input::Vanish { .. } => return Evaluation::Becomes(Account::Purged),
         // Only the revision changes.
         Input::Touch { .. } => {}
         Input::Delete { .. } => next.pending = true,
@@ -249,118 +249,118 @@ fn change(present: &Present, input: &Input) -> Verdict {
         | Input::BatchGet { .. }
         | Input::Lookup { .. }
         | Input::List { .. }
-        | Input::Export { .. } => return Verdict::Stays,
+        | Input::Export { .. } => return Evaluation::Stays,
     }
-    Verdict::Becomes(Account::Present(next))
+    Evaluation::Becomes(Account::Present(next))
 }
 
 /// The result of a call of LifecycleService on an existing account.
-fn lifecycle(present: &Present, change: LifecycleChange, if_etag: Option<u64>) -> Verdict {
-    let mut next = present.next();
+fn evaluate_lifecycle(present: &Present, change: LifecycleChange, if_etag: Option<u64>) -> Evaluation {
+    let mut next = present.next_revision();
     match change {
         LifecycleChange::Restrict | LifecycleChange::Unrestrict if present.pending && if_etag.is_none() => {
-            return Verdict::No(No::Forbidden);
+            return Evaluation::No(Refusal::Forbidden);
         }
-        _ if if_etag.is_some_and(|etag| etag != present.revision) => return Verdict::No(No::Etag),
-        LifecycleChange::Unrestrict if !present.restricted => return Verdict::No(No::Unrestricted),
+        _ if if_etag.is_some_and(|etag| etag != present.revision) => return Evaluation::No(Refusal::Etag),
+        LifecycleChange::Unrestrict if !present.restricted => return Evaluation::No(Refusal::Unrestricted),
         LifecycleChange::Restrict => next.restricted = true,
         LifecycleChange::Unrestrict => next.restricted = false,
         LifecycleChange::Hold => next.held = true,
-        LifecycleChange::Lift if !present.held => return Verdict::No(No::NotHeld),
+        LifecycleChange::Lift if !present.held => return Evaluation::No(Refusal::NotHeld),
         LifecycleChange::Lift => next.held = false,
-        LifecycleChange::Purge if present.held => return Verdict::No(No::Held),
-        LifecycleChange::Purge => return Verdict::Becomes(Account::Purged),
+        LifecycleChange::Purge if present.held => return Evaluation::No(Refusal::Held),
+        LifecycleChange::Purge => return Evaluation::Becomes(Account::Purged),
     }
-    Verdict::Becomes(Account::Present(next))
+    Evaluation::Becomes(Account::Present(next))
 }
 
 /// The state after a request with this outcome, or `None` if the outcome is impossible in this
 /// state. For an unknown outcome, the state must change, because the search simply leaves out
 /// requests without an effect.
-pub(crate) fn after(state: &Account, input: &Input, fate: &Fate<'_>) -> Option<Account> {
+pub(crate) fn state_after(state: &Account, input: &Input, fate: &RequestOutcome<'_>) -> Option<Account> {
     let verdict = evaluate(state, input);
     match fate {
-        Fate::Unknown => match verdict {
-            Verdict::Becomes(next) => Some(next),
-            Verdict::Stays | Verdict::No(_) => None,
+        RequestOutcome::Unknown => match verdict {
+            Evaluation::Becomes(next) => Some(next),
+            Evaluation::Stays | Evaluation::No(_) => None,
         },
-        Fate::Done {
+        RequestOutcome::Done {
             revision,
             action,
             view,
             ..
         } => {
             let (next, done) = match verdict {
-                Verdict::Becomes(next) => {
+                Evaluation::Becomes(next) => {
                     let done = match next.revision() {
                         Some(1) => ImportAction::Created,
                         _ => ImportAction::Updated,
                     };
                     (next, done)
                 }
-                Verdict::Stays => (state.clone(), ImportAction::Skipped),
-                Verdict::No(_) => return None,
+                Evaluation::Stays => (state.clone(), ImportAction::Skipped),
+                Evaluation::No(_) => return None,
             };
             let told = action.is_none_or(|action| action == done);
-            let shown = view.is_none_or(|view| next.shows(&Seen::View(view)));
+            let shown = view.is_none_or(|view| next.may_read_as(&Observed::View(view)));
             // The revision of a tombstone is unknown.
             let reached = next.revision().is_none_or(|reached| reached == *revision);
             (told && shown && reached).then_some(next)
         }
-        Fate::Refused(reason) => refused(state, input, &verdict, reason).then(|| state.clone()),
-        Fate::Nothing => Some(state.clone()),
+        RequestOutcome::Refused(reason) => may_refuse(state, input, &verdict, reason).then(|| state.clone()),
+        RequestOutcome::Nothing => Some(state.clone()),
     }
 }
 
 /// Whether a request may be refused for this reason in this state.
-pub(crate) fn refused(state: &Account, input: &Input, verdict: &Verdict, reason: &Reason) -> bool {
+pub(crate) fn may_refuse(state: &Account, input: &Input, verdict: &Evaluation, reason: &Reason) -> bool {
     let no = match verdict {
-        Verdict::No(no) => Some(*no),
-        Verdict::Becomes(_) | Verdict::Stays => None,
+        Evaluation::No(no) => Some(*no),
+        Evaluation::Becomes(_) | Evaluation::Stays => None,
     };
     match reason {
-        Reason::AccountExists => no == Some(No::Exists),
-        Reason::AccountNotFound => no == Some(No::NotFound),
-        Reason::AccountPurged => no == Some(No::Purged),
+        Reason::AccountExists => no == Some(Refusal::Exists),
+        Reason::AccountNotFound => no == Some(Refusal::NotFound),
+        Reason::AccountPurged => no == Some(Refusal::Purged),
         Reason::StateForbids { state: told } => {
             let Account::Present(present) = state else {
                 return false;
             };
             // An undelete is also refused when the purge is due.
             let late = present.pending && matches!(input, Input::Undelete { .. });
-            (no == Some(No::Forbidden) || late) && told.is_none_or(|told| told == present.state())
+            (no == Some(Refusal::Forbidden) || late) && told.is_none_or(|told| told == present.state())
         }
         Reason::EtagMismatch { current } => {
-            no == Some(No::Etag) && current.is_none_or(|current| state.revision() == Some(current))
+            no == Some(Refusal::Etag) && current.is_none_or(|current| state.revision() == Some(current))
         }
         Reason::IdentifierUnavailable { identifier } => {
             let Input::ChangeIdentifiers { add, .. } = input else {
                 // The identifier belongs to another account.
-                return matches!(verdict, Verdict::Becomes(_)) && !input.adds().is_empty();
+                return matches!(verdict, Evaluation::Becomes(_)) && !input.added_identifiers().is_empty();
             };
-            let own = |one: &String| state.holds(one);
+            let own = |one: &String| state.has_identifier(one);
             match (no, identifier) {
                 (None, _) => !add.is_empty(),
-                (Some(No::Identifiers), Some(identifier)) => own(identifier),
-                (Some(No::Identifiers), None) => add.iter().any(own),
+                (Some(Refusal::Identifiers), Some(identifier)) => own(identifier),
+                (Some(Refusal::Identifiers), None) => add.iter().any(own),
                 _ => false,
             }
         }
         Reason::IdentifierNotFound { identifier } => {
             let remove = match input {
                 Input::ChangeIdentifiers { remove, .. } => remove,
-                Input::Lose { identifier, .. } => return !state.holds(identifier),
+                Input::Lose { identifier, .. } => return !state.has_identifier(identifier),
                 // The identifier was not in quarantine.
                 Input::Touch { .. } => return true,
                 _ => return false,
             };
-            let missing = |one: &String| !state.holds(one);
+            let missing = |one: &String| !state.has_identifier(one);
             let some = identifier.as_ref().map_or(remove.iter().any(missing), missing);
-            no == Some(No::Identifiers) && some
+            no == Some(Refusal::Identifiers) && some
         }
-        Reason::RestrictionNotFound => no == Some(No::Unrestricted),
-        Reason::LegalHoldNotFound => no == Some(No::NotHeld),
-        Reason::LegalHold => no == Some(No::Held),
+        Reason::RestrictionNotFound => no == Some(Refusal::Unrestricted),
+        Reason::LegalHoldNotFound => no == Some(Refusal::NotHeld),
+        Reason::LegalHold => no == Some(Refusal::Held),
         Reason::LimitExceeded => no.is_none(),
         Reason::RequestIdReused
         | Reason::RequestIdExpired
@@ -371,7 +371,7 @@ pub(crate) fn refused(state: &Account, input: &Input, verdict: &Verdict, reason:
 
 /// The state after a purge, or `None` if there is nothing to purge. A request may already have
 /// purged the account.
-pub(crate) fn purged(state: &Account) -> Option<Account> {
+pub(crate) fn after_purge(state: &Account) -> Option<Account> {
     match state {
         Account::Present(present) if present.pending && !present.held => Some(Account::Purged),
         Account::Purged => Some(Account::Purged),
@@ -380,11 +380,11 @@ pub(crate) fn purged(state: &Account) -> Option<Account> {
 }
 
 /// The state after the restriction has ended by itself, or `None` if there is none.
-pub(crate) fn restriction_ended(state: &Account) -> Option<Account> {
+pub(crate) fn after_restriction_end(state: &Account) -> Option<Account> {
     match state {
         Account::Present(present) if present.restricted => Some(Account::Present(Present {
             restricted: false,
-            ..present.next()
+            ..present.next_revision()
         })),
         _ => None,
     }

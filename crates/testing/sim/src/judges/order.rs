@@ -9,8 +9,8 @@
 //! order of their indexes.
 //!
 //! *Algorithm.* Changes and reads are sorted by position. The answer to a change contains the
-//! position of its log entry, but the answer to a repetition may contain a later one. So a change
-//! is replayed at the position in its answer, or earlier if another answer already shows it. Purges
+//! position of its log entry, but the answer to a retry may contain a later one. So a change is
+//! replayed at the position in its answer, or earlier if another answer already shows it. Purges
 //! and changes with an unknown outcome have no position. They are replayed when an answer first
 //! shows them. Every answer must include all changes that were replayed before it. `owners` checks
 //! who has an identifier at which positions, using the bounds for each change.
@@ -25,7 +25,7 @@ mod owners;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Verdict;
-use super::evidence::{Evidence, Fate, NEVER, Seen, Sight};
+use super::evidence::{Evidence, NEVER, Observation, Observed, RequestOutcome};
 use super::model::{self, Account, Present};
 use crate::history::{Consistency, History, Input, Operation, Outcome};
 
@@ -35,14 +35,14 @@ const JUDGE: &str = "order";
 pub fn judge(history: &History) -> Verdict {
     let evidence = Evidence::of(history);
     let mut verdict = Verdict::default();
-    real_time(&evidence, &mut verdict);
+    check_real_time(&evidence, &mut verdict);
     replay(&evidence, &mut verdict);
     owners::judge(&evidence, &mut verdict);
-    items_in_order(&evidence, &mut verdict);
+    check_import_order(&evidence, &mut verdict);
     verdict
 }
 
-fn position(operation: &Operation) -> Option<u64> {
+fn log_position(operation: &Operation) -> Option<u64> {
     match operation.outcome {
         Outcome::Ok { position, .. } => position,
         Outcome::DefinitelyNot(_) | Outcome::Unknown => None,
@@ -50,7 +50,7 @@ fn position(operation: &Operation) -> Option<u64> {
 }
 
 /// A later item of an import must make a later revision of its account.
-fn items_in_order(evidence: &Evidence<'_>, verdict: &mut Verdict) {
+fn check_import_order(evidence: &Evidence<'_>, verdict: &mut Verdict) {
     let items = evidence
         .requests
         .iter()
@@ -58,7 +58,7 @@ fn items_in_order(evidence: &Evidence<'_>, verdict: &mut Verdict) {
             Input::ImportItem { import, index, .. } => Some((
                 (import, request.account),
                 *index,
-                request.made()?,
+                request.created_revision()?,
                 request.calls[0].id,
             )),
             _ => None,
@@ -79,26 +79,26 @@ fn items_in_order(evidence: &Evidence<'_>, verdict: &mut Verdict) {
 }
 
 /// Positions must grow with time.
-fn real_time(evidence: &Evidence<'_>, verdict: &mut Verdict) {
+fn check_real_time(evidence: &Evidence<'_>, verdict: &mut Verdict) {
     let operations = &evidence.history.operations;
     let mut answers: Vec<(u64, u64, u64)> = operations
         .iter()
-        .filter_map(|operation| Some((operation.returned?, position(operation)?, operation.id)))
+        .filter_map(|operation| Some((operation.returned?, log_position(operation)?, operation.id)))
         .collect();
     answers.sort_unstable();
     // Time of invocation, position, operation, and whether it changed something.
     let reads = operations.iter().filter_map(|operation| {
         let linearizable = operation.input.consistency() == Some(Consistency::Linearizable);
-        linearizable.then_some((operation.invoked, position(operation)?, operation.id, false))
+        linearizable.then_some((operation.invoked, log_position(operation)?, operation.id, false))
     });
     let changes = evidence.requests.iter().filter_map(|request| match request.fate {
-        // A repetition may be answered with a position below those of earlier answers, so only the
-        // first call counts.
-        Fate::Done { position, .. } => Some((
+        // A retry may be answered with a position below those of earlier answers, so only the first
+        // call counts.
+        RequestOutcome::Done { position, .. } => Some((
             request.invoked,
             position?,
             request.calls[0].id,
-            request.made().is_some(),
+            request.created_revision().is_some(),
         )),
         _ => None,
     });
@@ -123,7 +123,7 @@ fn real_time(evidence: &Evidence<'_>, verdict: &mut Verdict) {
 
 /// One step of the replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Step<'h> {
+enum ReplayStep<'h> {
     /// The account reaches this revision at the position of this step, or earlier.
     Change(&'h str, u64),
     /// The answer of the operation with this index.
@@ -131,68 +131,68 @@ enum Step<'h> {
 }
 
 fn replay(evidence: &Evidence<'_>, verdict: &mut Verdict) {
-    let mut steps: Vec<(u64, u64, Step<'_>)> = Vec::new();
+    let mut steps: Vec<(u64, u64, ReplayStep<'_>)> = Vec::new();
     for (account, track) in &evidence.tracks {
         // A change comes at the position of the account's next change at the latest. One entry may
         // have both.
         let mut latest = NEVER;
         for (revision, at) in track.makers.iter().rev() {
             let told = match evidence.requests[*at].fate {
-                Fate::Done { position, .. } => position,
+                RequestOutcome::Done { position, .. } => position,
                 _ => None,
             };
             latest = told.unwrap_or(NEVER).min(latest);
             if latest < NEVER {
-                steps.push((latest, *revision, Step::Change(account, *revision)));
+                steps.push((latest, *revision, ReplayStep::Change(account, *revision)));
             }
         }
     }
     for (at, operation) in evidence.history.operations.iter().enumerate() {
-        if let Some(position) = position(operation)
+        if let Some(position) = log_position(operation)
             && operation.input.consistency().is_some()
         {
             // Answers come after all changes at the same position.
-            steps.push((position, NEVER, Step::Answer(at)));
+            steps.push((position, NEVER, ReplayStep::Answer(at)));
         }
     }
     steps.sort_unstable();
-    let mut sights: BTreeMap<u64, Vec<Sight<'_>>> = BTreeMap::new();
-    for sight in evidence.tracks.values().flat_map(|track| &track.sights) {
-        sights.entry(sight.by.id).or_default().push(*sight);
+    let mut observations: BTreeMap<u64, Vec<Observation<'_>>> = BTreeMap::new();
+    for observed in evidence.tracks.values().flat_map(|track| &track.observations) {
+        observations.entry(observed.by.id).or_default().push(*observed);
     }
-    let mut world = World {
+    let mut world = ReplayState {
         evidence,
         accounts: BTreeMap::new(),
         uncertain: BTreeSet::new(),
-        sights,
+        observations,
         broken: BTreeSet::new(),
         verdict,
     };
     for (position, _, step) in steps {
         world.verdict.checked += 1;
         match step {
-            Step::Change(account, revision) => world.advance(account, revision, position),
-            Step::Answer(at) => world.answer(&evidence.history.operations[at], position),
+            ReplayStep::Change(account, revision) => world.replay_to_revision(account, revision, position),
+            ReplayStep::Answer(at) => world.check_answer(&evidence.history.operations[at], position),
         }
     }
 }
 
 /// The state at one position.
-struct World<'e, 'h> {
+struct ReplayState<'e, 'h> {
     evidence: &'e Evidence<'h>,
     accounts: BTreeMap<&'h str, Account>,
     /// Accounts whose content is unknown: no answer shows their revision, and it is unknown which
     /// request created it.
     uncertain: BTreeSet<&'h str>,
     /// What each operation saw.
-    sights: BTreeMap<u64, Vec<Sight<'h>>>,
+    observations: BTreeMap<u64, Vec<Observation<'h>>>,
     /// Accounts for which a violation was reported. Further ones are not reported, because they may
     /// only be consequences of the first.
     broken: BTreeSet<&'h str>,
     verdict: &'e mut Verdict,
 }
 
-impl<'h> World<'_, 'h> {
+impl<'h> ReplayState<'_, 'h> {
     fn account(&self, account: &str) -> Account {
         self.accounts.get(account).cloned().unwrap_or(Account::Absent)
     }
@@ -204,18 +204,18 @@ impl<'h> World<'_, 'h> {
     }
 
     /// Replays an account's changes up to a revision, unless this has already happened.
-    fn advance(&mut self, account: &'h str, revision: u64, position: u64) {
+    fn replay_to_revision(&mut self, account: &'h str, revision: u64, position: u64) {
         // Only a purged account has no revision. The change came before the purge, so there is
         // nothing to replay: `position` is only the latest position that the change can have.
         let Some(now) = self.account(account).revision() else {
             return;
         };
         for next in now + 1..=revision {
-            self.change(account, next, position);
+            self.replay_change(account, next, position);
         }
     }
 
-    fn maker(&self, account: &str, revision: u64) -> Vec<u64> {
+    fn calls_that_created(&self, account: &str, revision: u64) -> Vec<u64> {
         let at = self
             .evidence
             .tracks
@@ -226,7 +226,7 @@ impl<'h> World<'_, 'h> {
     }
 
     /// Replays the change that created the next revision.
-    fn change(&mut self, account: &'h str, revision: u64, position: u64) {
+    fn replay_change(&mut self, account: &'h str, revision: u64, position: u64) {
         let Some(track) = self.evidence.tracks.get(account) else {
             return;
         };
@@ -236,7 +236,7 @@ impl<'h> World<'_, 'h> {
         let after = match track.makers.get(&revision) {
             Some(at) if !uncertain => {
                 let request = &self.evidence.requests[*at];
-                let after = model::after(&before, request.input, &request.fate);
+                let after = model::state_after(&before, request.input, &request.fate);
                 if after.is_none() {
                     let message = format!(
                         "at position {position}, account {account} is {before:?}, where the request {:?} cannot have the outcome {:?}",
@@ -262,24 +262,24 @@ impl<'h> World<'_, 'h> {
     }
 
     /// Compares an answer with the state at its position.
-    fn answer(&mut self, operation: &'h Operation, position: u64) {
-        for sight in self.sights.get(&operation.id).cloned().unwrap_or_default() {
-            self.sight(&sight, position);
+    fn check_answer(&mut self, operation: &'h Operation, position: u64) {
+        for observed in self.observations.get(&operation.id).cloned().unwrap_or_default() {
+            self.check_observation(&observed, position);
         }
     }
 
-    fn sight(&mut self, sight: &Sight<'h>, position: u64) {
-        let account = sight.account;
-        if let Seen::View(view) = sight.seen {
+    fn check_observation(&mut self, observed: &Observation<'h>, position: u64) {
+        let account = observed.account;
+        if let Observed::View(view) = observed.seen {
             let behind = self
                 .account(account)
                 .revision()
                 .is_some_and(|now| now < view.revision);
             if behind {
-                self.advance(account, view.revision, position);
+                self.replay_to_revision(account, view.revision, position);
             }
         }
-        if let Seen::View(view) = sight.seen
+        if let Observed::View(view) = observed.seen
             && self.account(account).revision() == Some(view.revision)
             && self.uncertain.remove(account)
             && let Some(present) = Present::of(view)
@@ -288,12 +288,10 @@ impl<'h> World<'_, 'h> {
         }
         let now = self.account(account);
         let pending = matches!(&now, Account::Present(present) if present.pending);
-        if matches!(sight.seen, Seen::Gone | Seen::Purged) && !now.shows(&sight.seen) {
+        if matches!(observed.seen, Observed::Gone | Observed::Purged) && !now.may_read_as(&observed.seen) {
             let deletes = |at: &usize| {
                 let request = &self.evidence.requests[*at];
-                request.input.deletes()
-                    && matches!(request.fate, Fate::Unknown | Fate::Done { .. })
-                    && request.invoked < sight.returned()
+                request.input.deletes() && request.may_have_effect() && request.invoked < observed.returned()
             };
             let requests = self.evidence.tracks.get(account).map(|track| &track.requests);
             if pending || requests.is_some_and(|requests| requests.iter().any(deletes)) {
@@ -301,16 +299,16 @@ impl<'h> World<'_, 'h> {
                 return;
             }
         }
-        if !now.shows(&sight.seen) {
+        if !now.may_read_as(&observed.seen) {
             let by = now
                 .revision()
-                .map(|revision| self.maker(account, revision))
+                .map(|revision| self.calls_that_created(account, revision))
                 .unwrap_or_default();
             let message = format!(
                 "at position {position}, account {account} is {now:?}, but an answer from that position shows {:?}",
-                sight.seen
+                observed.seen
             );
-            self.report(account, message, by.into_iter().chain([sight.by.id]));
+            self.report(account, message, by.into_iter().chain([observed.by.id]));
         }
     }
 }
@@ -321,22 +319,27 @@ mod tests {
 
     use super::*;
     use crate::history::{Consistency, Input, Output};
-    use crate::judges::miniature::random_run;
+    use crate::judges::mock_service::random_run;
     use crate::judges::testing::*;
 
     fn rejects(history: &History) -> bool {
         !judge(history).violations.is_empty()
     }
 
-    fn begun() -> History {
+    fn base_history() -> History {
         let mut history = History::default();
         history.ok_at(
             (0, 10),
             5,
             create("a", "f1", &["x"]),
-            made(view("a", 1, "f1", &["x"])),
+            changed(view("a", 1, "f1", &["x"])),
         );
-        history.ok_at((20, 30), 7, update("a", "f2"), made(view("a", 2, "f2", &["x"])));
+        history.ok_at(
+            (20, 30),
+            7,
+            update("a", "f2"),
+            changed(view("a", 2, "f2", &["x"])),
+        );
         history
     }
 
@@ -344,7 +347,7 @@ mod tests {
     fn an_answer_must_fit_its_position() {
         let any = Consistency::Stale { max_ms: None };
         let read = |position, revision, fingerprint| {
-            let mut history = begun();
+            let mut history = base_history();
             let output = Output::Account(view("a", revision, fingerprint, &["x"]));
             history.ok_at((40, 50), position, get_with("a", any), output);
             rejects(&history)
@@ -362,9 +365,9 @@ mod tests {
     fn an_entry_may_have_several_changes_of_an_account() {
         let any = Consistency::Stale { max_ms: None };
         let read = |position, revision, fingerprint| {
-            let mut history = begun();
+            let mut history = base_history();
             for (revision, fingerprint) in [(3, "f3"), (4, "f4")] {
-                let output = made(view("a", revision, fingerprint, &["x"]));
+                let output = changed(view("a", revision, fingerprint, &["x"]));
                 history.ok_at((40, 90), 9, update("a", fingerprint), output);
             }
             let output = Output::Account(view("a", revision, fingerprint, &["x"]));
@@ -378,11 +381,11 @@ mod tests {
 
     #[test]
     fn an_identifier_may_change_hands_within_an_entry() {
-        let mut history = begun();
+        let mut history = base_history();
         let answers = [
-            (update("a", "f3"), made(view("a", 3, "f3", &["x"]))),
-            (change("a", &[], &["x"]), made(view("a", 4, "f3", &[]))),
-            (create("b", "f4", &["x"]), made(view("b", 1, "f4", &["x"]))),
+            (update("a", "f3"), changed(view("a", 3, "f3", &["x"]))),
+            (change("a", &[], &["x"]), changed(view("a", 4, "f3", &[]))),
+            (create("b", "f4", &["x"]), changed(view("b", 1, "f4", &["x"]))),
         ];
         for (input, output) in answers {
             history.ok_at((40, 90), 9, input, output);
@@ -393,7 +396,7 @@ mod tests {
     #[test]
     fn positions_follow_real_time() {
         let read = |position| {
-            let mut history = begun();
+            let mut history = base_history();
             let output = Output::Account(view("a", 2, "f2", &["x"]));
             history.ok_at((40, 50), position, get("a"), output);
             rejects(&history)
@@ -401,12 +404,12 @@ mod tests {
         assert!(!read(7));
         assert!(read(6));
         let write = |position| {
-            let mut history = begun();
+            let mut history = base_history();
             history.ok_at(
                 (40, 50),
                 position,
                 create("b", "f3", &[]),
-                made(view("b", 1, "f3", &[])),
+                changed(view("b", 1, "f3", &[])),
             );
             rejects(&history)
         };
@@ -416,7 +419,7 @@ mod tests {
 
     #[test]
     fn the_answer_to_a_repetition_may_come_from_a_later_position() {
-        let mut history = begun();
+        let mut history = base_history();
         // The update's log entry is at position 8, and the answer to its first call was lost.
         history.unknown((40, 50), update("a", "f3"));
         history.ok_at((40, 50), 8, get("a"), Output::Account(view("a", 3, "f3", &["x"])));
@@ -424,7 +427,7 @@ mod tests {
         again.id = 9;
         (again.invoked, again.returned) = (60, Some(70));
         again.outcome = Outcome::Ok {
-            output: made(view("a", 3, "f3", &["x"])),
+            output: changed(view("a", 3, "f3", &["x"])),
             position: Some(12),
         };
         history.operations.push(again);
@@ -442,32 +445,32 @@ mod tests {
 
     #[test]
     fn two_owners_in_the_order_of_the_log_are_rejected() {
-        let mut history = begun();
+        let mut history = base_history();
         let mut moved = history.clone();
         history.ok_at(
             (40, 90),
             9,
             create("b", "f3", &["x"]),
-            made(view("b", 1, "f3", &["x"])),
+            changed(view("b", 1, "f3", &["x"])),
         );
         assert!(rejects(&history));
         moved.ok_at(
             (40, 90),
             8,
             change("a", &[], &["x"]),
-            made(view("a", 3, "f2", &[])),
+            changed(view("a", 3, "f2", &[])),
         );
         moved.ok_at(
             (40, 90),
             9,
             create("b", "f3", &["x"]),
-            made(view("b", 1, "f3", &["x"])),
+            changed(view("b", 1, "f3", &["x"])),
         );
         assert!(!rejects(&moved));
     }
 
     proptest! {
-        #![proptest_config(cases(256))]
+        #![proptest_config(proptest_cases(256))]
         #[test]
         fn runs_of_a_correct_service_pass(seed: u64, calls in 1_usize..120) {
             let run = random_run(seed, calls);
@@ -482,17 +485,17 @@ mod tests {
             let evidence = Evidence::of(&run.history);
             let changed = evidence.tracks.iter().find_map(|(account, track)| {
                 let first = track.views.get(&1).map(|(view, _)| (*view).clone())?;
-                let last = track.sights.iter().rev().find(|sight| sight.is_linearizable())?;
-                let (since, by) = track.since(2)?;
+                let last = track.observations.iter().rev().find(|observed| observed.is_linearizable())?;
+                let (since, by) = track.reached_since(2)?;
                 let proof = run.history.operations.iter().find(|operation| operation.id == by)?;
-                // The answer to a repetition may show later changes, which the judge does not use.
+                // The answer to a retry may show later changes, which the judge does not use.
                 let is_own = |output: &Output| match output {
                     Output::Changed { revision, account } => account.revision == *revision,
                     _ => true,
                 };
                 let own = matches!(&proof.outcome, Outcome::Ok { output, .. } if is_own(output));
-                let known = since < last.by.invoked && position(proof).is_some() && own;
-                let shown = known && matches!(last.seen, Seen::View(_));
+                let known = since < last.by.invoked && log_position(proof).is_some() && own;
+                let shown = known && matches!(last.seen, Observed::View(_));
                 let get = matches!(last.by.input, Input::Get { .. });
                 (shown && get).then_some((account.to_string(), last.by.id, first))
             });

@@ -1,8 +1,8 @@
 //! What must be true of a person, and what a restore may change about that.
 //!
 //! A person has two accounts, and the second can be merged into the first. One client makes all
-//! their requests, and repeats each until it has an answer. So only a purge at the end of the
-//! grace period happens without the model being told.
+//! their requests, and retries each until it has an answer. So only a purge at the end of the grace
+//! period happens without the model being told.
 //!
 //! Long lives use [`Person::judge`]. The stories about privacy use [`Person::judge_erasure`].
 
@@ -15,9 +15,9 @@ pub const FIRST: usize = 0;
 /// The account that is merged.
 pub const SECOND: usize = 1;
 
-/// Something that belongs to an account. No name is used twice.
+/// A credential, item or purpose key of an account. No name is used twice.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Thing {
+pub enum Possession {
     /// A credential, by its id.
     Credential(String),
     /// An item, by its key.
@@ -26,20 +26,20 @@ pub enum Thing {
     Key(Vec<u8>),
 }
 
-impl Thing {
+impl Possession {
     fn is_key(&self) -> bool {
-        matches!(self, Thing::Key(_))
+        matches!(self, Possession::Key(_))
     }
 }
 
 /// How far an account is on its way to erasure.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Stage {
-    /// It is in use.
+pub enum ErasureStage {
+    /// The account is in use.
     Active,
-    /// Its deletion was requested.
+    /// The account's deletion was requested.
     Pending,
-    /// It was purged, or it was created after the restored moment.
+    /// The account was purged, or was created after the restored point in time.
     #[default]
     Gone,
 }
@@ -47,23 +47,24 @@ pub enum Stage {
 /// An account. While it is merged, the survivor's stage and hold count.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Account {
-    /// Its stage.
-    pub stage: Stage,
-    /// Whether it has a legal hold.
+    /// How far the account is on its way to erasure.
+    pub stage: ErasureStage,
+    /// Whether the account has a legal hold.
     pub is_held: bool,
-    /// What it has. Only the things of an active account can be read.
-    pub things: BTreeSet<Thing>,
+    /// The account's credentials, items and keys. They can be read only while the account is
+    /// active.
+    pub things: BTreeSet<Possession>,
 }
 
-/// A request that has succeeded.
+/// The effect of a successful request on an account.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Deed {
+pub enum Effect {
     /// The account was created, or its deletion was undone.
     Activated,
-    /// It got something.
-    Added(Thing),
+    /// The account got a credential, an item or a key.
+    Added(Possession),
     /// An item was taken, or a credential was revoked.
-    Removed(Thing),
+    Removed(Possession),
     /// The consent was withdrawn.
     Withdrew,
     /// The deletion was requested.
@@ -71,7 +72,7 @@ pub enum Deed {
         /// The purge must not come before this simulated time.
         due_ms: u64,
     },
-    /// It was purged at once.
+    /// The account was purged without a grace period.
     Purged,
     /// A legal hold was placed or lifted.
     Held(bool),
@@ -79,31 +80,33 @@ pub enum Deed {
     Merged(bool),
 }
 
-/// What is known about a person.
+/// The model of a person's two accounts.
 #[derive(Debug, Clone, Default)]
 pub struct Person {
     /// The ids of the accounts.
     pub ids: [String; 2],
-    /// The accounts. Things stay with the account that got them, since an undo returns them.
+    /// The accounts. Possessions stay with the account that got them, because undoing a merge
+    /// returns them.
     pub accounts: [Account; 2],
     /// Whether the second account is merged into the first.
     pub is_merged: bool,
     due_ms: [u64; 2],
     has_withdrawn: bool,
-    destroyed_keys: BTreeSet<Thing>,
+    destroyed_keys: BTreeSet<Possession>,
     /// Keys that a merge may have destroyed, so that a restore need not bring them back.
-    doubted_keys: BTreeSet<Thing>,
-    /// A restore has left open whether a merge or a hold is in effect. The next read decides.
+    doubted_keys: BTreeSet<Possession>,
+    /// After a restore, it is unknown whether a merge or a hold is in effect. The next read
+    /// decides.
     is_merge_open: bool,
     is_hold_open: [bool; 2],
-    /// How many restores have crossed a merge or its undoing.
+    /// How many restores went back to before a merge or its undoing.
     forks: u32,
-    /// Two clusters disagree on whether the second account shares the fate of the first, and the
-    /// ledgers of both count.
+    /// Whether the second account's stage is unknown: two clusters disagree on whether it is erased
+    /// with the first account, and a restore applies the erasure ledgers of both.
     is_second_open: bool,
     /// How many merges were undone.
     separations: u32,
-    /// A restore has gone back to before an undoing, and must have repeated it.
+    /// A restore has gone back to before a merge was undone, and must have undone the merge again.
     must_be_separate: bool,
 }
 
@@ -116,21 +119,21 @@ impl Person {
         }
     }
 
-    /// The account that stands for this one.
-    pub fn holder(&self, side: usize) -> usize {
+    /// The side of the survivor if the accounts are merged, and otherwise `side`.
+    pub fn effective_side(&self, side: usize) -> usize {
         if self.is_merged { FIRST } else { side }
     }
 
     /// The stage of an account, or of its survivor.
-    pub fn stage(&self, side: usize) -> Stage {
-        self.accounts[self.holder(side)].stage
+    pub fn stage(&self, side: usize) -> ErasureStage {
+        self.accounts[self.effective_side(side)].stage
     }
 
-    /// What an account has, including that of a merged one.
-    pub fn things(&self, side: usize) -> BTreeSet<Thing> {
+    /// The possessions of an account, including those of an account that was merged into it.
+    pub fn possessions(&self, side: usize) -> BTreeSet<Possession> {
         let parts = [FIRST, SECOND]
             .into_iter()
-            .filter(|part| self.holder(*part) == side);
+            .filter(|part| self.effective_side(*part) == side);
         parts
             .flat_map(|part| self.accounts[part].things.clone())
             .collect()
@@ -138,55 +141,62 @@ impl Person {
 
     /// Whether the cluster still has to purge one of the accounts by itself.
     pub fn awaits_purge(&self) -> bool {
-        let holders = [FIRST, SECOND].map(|side| &self.accounts[self.holder(side)]);
+        let holders = [FIRST, SECOND].map(|side| &self.accounts[self.effective_side(side)]);
         holders
             .iter()
-            .any(|one| one.stage == Stage::Pending && !one.is_held)
+            .any(|one| one.stage == ErasureStage::Pending && !one.is_held)
     }
 
-    /// Notes a request about one of the accounts.
-    pub fn note(&mut self, side: usize, deed: Deed) {
+    /// Applies the effect of a successful request to one of the accounts.
+    pub fn apply(&mut self, side: usize, deed: Effect) {
         let account = &mut self.accounts[side];
         match deed {
-            Deed::Activated => account.stage = Stage::Active,
-            Deed::Added(thing) => drop(account.things.insert(thing)),
-            Deed::Removed(thing) => self.remove(|one| *one == thing),
-            Deed::Withdrew => {
-                let keys: Vec<_> = self.things(side).into_iter().filter(Thing::is_key).collect();
+            Effect::Activated => account.stage = ErasureStage::Active,
+            Effect::Added(thing) => drop(account.things.insert(thing)),
+            Effect::Removed(thing) => self.remove(|one| *one == thing),
+            Effect::Withdrew => {
+                let keys: Vec<_> = self
+                    .possessions(side)
+                    .into_iter()
+                    .filter(Possession::is_key)
+                    .collect();
                 self.remove(|one| keys.contains(one));
                 self.destroyed_keys.extend(keys);
                 self.has_withdrawn = true;
             }
-            Deed::Deleted { due_ms } => (account.stage, self.due_ms[side]) = (Stage::Pending, due_ms),
-            Deed::Purged => *account = Account::default(),
-            Deed::Held(is_held) => account.is_held = is_held,
-            Deed::Merged(is_merged) => {
+            Effect::Deleted { due_ms } => {
+                (account.stage, self.due_ms[side]) = (ErasureStage::Pending, due_ms)
+            }
+            Effect::Purged => *account = Account::default(),
+            Effect::Held(is_held) => account.is_held = is_held,
+            Effect::Merged(is_merged) => {
                 self.is_merged = is_merged;
                 self.separations += u32::from(!is_merged);
-                self.accounts[SECOND].stage = Stage::Active;
+                self.accounts[SECOND].stage = ErasureStage::Active;
                 self.accounts[SECOND].is_held = self.accounts[FIRST].is_held;
-                self.doubt_keys();
+                self.mark_keys_uncertain();
             }
         }
     }
 
-    fn remove(&mut self, is_chosen: impl Fn(&Thing) -> bool) {
+    fn remove(&mut self, is_chosen: impl Fn(&Possession) -> bool) {
         for account in &mut self.accounts {
             account.things.retain(|thing| !is_chosen(thing));
         }
     }
 
     /// In a merge, a withdrawal of one account may also end the key of the other.
-    fn doubt_keys(&mut self) {
+    fn mark_keys_uncertain(&mut self) {
         if self.has_withdrawn {
             let all = self.accounts.iter().flat_map(|account| &account.things);
             self.doubted_keys.extend(all.filter(|one| one.is_key()).cloned());
-            self.remove(Thing::is_key);
+            self.remove(Possession::is_key);
         }
     }
 
-    /// Goes back to a moment at which the person was `then`. Things are as they were. Erasures,
-    /// requests for deletion, their undoing, withdrawals and undone merges stay.
+    /// Models a restore to a point in time at which the person was `then`. Possessions are reset to
+    /// that time. Erasures, requests for deletion, their undoing, withdrawals and undone merges
+    /// stay.
     pub fn restore(&mut self, then: &Person) {
         let end = self.clone();
         self.is_merged = then.is_merged;
@@ -197,32 +207,36 @@ impl Person {
         self.is_merge_open |= self.is_second_open;
         self.must_be_separate = was_separated && !self.is_second_open;
         for side in [FIRST, SECOND] {
-            let (earlier, later) = (&then.accounts[then.holder(side)], &end.accounts[end.holder(side)]);
+            let (earlier, later) = (
+                &then.accounts[then.effective_side(side)],
+                &end.accounts[end.effective_side(side)],
+            );
             self.accounts[side] = Account {
-                stage: if earlier.stage == Stage::Gone {
-                    Stage::Gone
+                stage: if earlier.stage == ErasureStage::Gone {
+                    ErasureStage::Gone
                 } else {
                     later.stage
                 },
                 is_held: later.is_held,
                 things: &then.accounts[side].things - &(&end.destroyed_keys | &end.doubted_keys),
             };
-            self.due_ms[side] = end.due_ms[end.holder(side)];
+            self.due_ms[side] = end.due_ms[end.effective_side(side)];
             self.is_hold_open[side] = self.is_second_open || (self.is_merge_open && !later.is_held);
         }
         // A withdrawal also covers an account that only another cluster has merged in.
         if then.is_merged || self.is_second_open {
-            self.doubt_keys();
+            self.mark_keys_uncertain();
         }
     }
 
-    /// Compares the model with what was read until `now_ms`, and learns what it could not know.
+    /// Compares the model with what was read until `now_ms`, and adopts what the model could not
+    /// predict.
     ///
     /// # Errors
     /// The first difference.
     pub fn judge(&mut self, read: &[Account; 2], is_merged: bool, now_ms: u64) -> Result<(), Violation> {
         let is_open = std::mem::take(&mut self.is_merge_open);
-        if is_merged != self.is_merged && !is_open && read.iter().any(|one| one.stage != Stage::Gone) {
+        if is_merged != self.is_merged && !is_open && read.iter().any(|one| one.stage != ErasureStage::Gone) {
             let message = format!(
                 "{} is merged: {is_merged}, against what was acknowledged",
                 self.ids[SECOND]
@@ -233,32 +247,37 @@ impl Person {
             let message = format!("{} is merged again, although that was undone", self.ids[SECOND]);
             return Err(Violation::new("nothing forgotten", message));
         }
-        // After a restore, each account must have its own fate, whether it is merged or not.
-        let expected = [FIRST, SECOND].map(|side| if is_open { side } else { self.holder(side) });
+        // After a restore, each account must be at its own expected stage, whether it is merged or
+        // not.
+        let expected = [FIRST, SECOND].map(|side| if is_open { side } else { self.effective_side(side) });
         self.is_merged = is_merged;
-        if std::mem::take(&mut self.is_second_open) && self.accounts[SECOND].stage != Stage::Gone {
-            self.accounts[SECOND].stage = read[self.holder(SECOND)].stage;
+        if std::mem::take(&mut self.is_second_open) && self.accounts[SECOND].stage != ErasureStage::Gone {
+            self.accounts[SECOND].stage = read[self.effective_side(SECOND)].stage;
             self.due_ms[SECOND] = 0;
         }
         for side in [FIRST, SECOND] {
-            let found = &read[self.holder(side)];
+            let found = &read[self.effective_side(side)];
             let judged = self.judge_stage(expected[side], found, now_ms);
             self.accounts[side].stage = found.stage;
-            let judged = judged.and_then(|()| self.judge_things(side, &read[side]));
+            let judged = judged.and_then(|()| self.judge_possessions(side, &read[side]));
             judged.map_err(|(judge, what)| Violation::new(judge, format!("{} {what}", self.ids[side])))?;
         }
         Ok(())
     }
 
     /// Judges whether an account is gone, and the ids of the keys that it or its survivor has. Only
-    /// its own keys are required, so the state may be from before a merge. Nothing is learned.
+    /// its own keys are required, so the state may be from before a merge. The model is not
+    /// updated.
     ///
     /// # Errors
     /// What is wrong with the account.
     pub fn judge_erasure(&self, side: usize, is_gone: bool, keys: &[&[u8]]) -> Result<(), &'static str> {
-        let found: BTreeSet<_> = keys.iter().map(|id| Thing::Key(id.to_vec())).collect();
-        let has_lost_key = self.accounts[side].things.difference(&found).any(Thing::is_key);
-        match (self.stage(side) == Stage::Gone, is_gone) {
+        let found: BTreeSet<_> = keys.iter().map(|id| Possession::Key(id.to_vec())).collect();
+        let has_lost_key = self.accounts[side]
+            .things
+            .difference(&found)
+            .any(Possession::is_key);
+        match (self.stage(side) == ErasureStage::Gone, is_gone) {
             (true, false) => Err("is back"),
             (false, true) => Err("is purged"),
             // A purge destroys all keys, but does not list them in `destroyed_keys`.
@@ -269,16 +288,20 @@ impl Person {
         }
     }
 
-    fn judge_stage(&mut self, side: usize, found: &Account, now_ms: u64) -> Result<(), Wrong> {
+    fn judge_stage(&mut self, side: usize, found: &Account, now_ms: u64) -> Result<(), JudgeFinding> {
         let account = &mut self.accounts[side];
         if std::mem::take(&mut self.is_hold_open[side]) {
             account.is_held = found.is_held;
         }
         let judge = match (account.stage, found.stage) {
-            (Stage::Gone, Stage::Gone) => return Ok(()),
-            (Stage::Pending, Stage::Gone) if !account.is_held && now_ms >= self.due_ms[side] => return Ok(()),
+            (ErasureStage::Gone, ErasureStage::Gone) => return Ok(()),
+            (ErasureStage::Pending, ErasureStage::Gone)
+                if !account.is_held && now_ms >= self.due_ms[side] =>
+            {
+                return Ok(());
+            }
             (one, other) if one == other && account.is_held == found.is_held => return Ok(()),
-            (Stage::Gone, _) | (Stage::Pending, Stage::Active) => "nothing forgotten",
+            (ErasureStage::Gone, _) | (ErasureStage::Pending, ErasureStage::Active) => "nothing forgotten",
             _ => "nothing lost",
         };
         let text = |one: &Account| format!("{:?}{}", one.stage, if one.is_held { " and held" } else { "" });
@@ -288,14 +311,14 @@ impl Person {
         ))
     }
 
-    fn judge_things(&mut self, side: usize, found: &Account) -> Result<(), Wrong> {
+    fn judge_possessions(&mut self, side: usize, found: &Account) -> Result<(), JudgeFinding> {
         if let Some(key) = found.things.intersection(&self.destroyed_keys).next() {
             return Err(("nothing forgotten", format!("has {key:?}, which was withdrawn")));
         }
-        if found.stage != Stage::Active {
+        if found.stage != ErasureStage::Active {
             return Ok(());
         }
-        let expected = self.things(side);
+        let expected = self.possessions(side);
         if let Some(thing) = expected.difference(&found.things).next() {
             return Err(("nothing lost", format!("lacks {thing:?}")));
         }
@@ -313,30 +336,30 @@ impl Person {
     }
 }
 
-/// A judge, and what it has found.
-type Wrong = (&'static str, String);
+/// The name of a judge, and the violation that it has found.
+type JudgeFinding = (&'static str, String);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn item(key: &str) -> Thing {
-        Thing::Item(key.into())
+    fn item(key: &str) -> Possession {
+        Possession::Item(key.into())
     }
 
     /// A person with two active accounts, after these requests about the first.
-    fn after(deeds: &[Deed]) -> Person {
+    fn person_after(deeds: &[Effect]) -> Person {
         let mut person = Person::new("p");
-        person.note(FIRST, Deed::Activated);
-        person.note(SECOND, Deed::Activated);
-        deeds.iter().for_each(|deed| person.note(FIRST, deed.clone()));
+        person.apply(FIRST, Effect::Activated);
+        person.apply(SECOND, Effect::Activated);
+        deeds.iter().for_each(|deed| person.apply(FIRST, deed.clone()));
         person
     }
 
-    /// The judge that objects if the first account is read like this at time 10, and the second is
-    /// active.
-    fn objector(person: &Person, stage: Stage, things: &[Thing]) -> String {
-        let mut read = after(&[]).accounts;
+    /// The judge that reports a violation if the first account is read like this at time 10, and
+    /// the second is active.
+    fn objecting_judge(person: &Person, stage: ErasureStage, things: &[Possession]) -> String {
+        let mut read = person_after(&[]).accounts;
         read[FIRST].stage = stage;
         read[FIRST].things.extend(things.iter().cloned());
         let judged = person.clone().judge(&read, false, 10);
@@ -345,47 +368,62 @@ mod tests {
 
     #[test]
     fn a_restore_loses_exactly_the_later_things() {
-        let deeds = [Deed::Added(item("early")), Deed::Added(item("late"))];
-        let mut person = after(&deeds);
-        assert_eq!(objector(&person, Stage::Active, &[item("early")]), "nothing lost");
-        person.restore(&after(&deeds[..1]));
-        assert_eq!(objector(&person, Stage::Active, &[item("early")]), "");
-        assert_eq!(objector(&person, Stage::Active, &[]), "nothing lost");
+        let deeds = [Effect::Added(item("early")), Effect::Added(item("late"))];
+        let mut person = person_after(&deeds);
         assert_eq!(
-            objector(&person, Stage::Active, &[item("early"), item("late")]),
+            objecting_judge(&person, ErasureStage::Active, &[item("early")]),
+            "nothing lost"
+        );
+        person.restore(&person_after(&deeds[..1]));
+        assert_eq!(
+            objecting_judge(&person, ErasureStage::Active, &[item("early")]),
+            ""
+        );
+        assert_eq!(
+            objecting_judge(&person, ErasureStage::Active, &[]),
+            "nothing lost"
+        );
+        assert_eq!(
+            objecting_judge(&person, ErasureStage::Active, &[item("early"), item("late")]),
             "one history"
         );
     }
 
     #[test]
     fn a_restore_keeps_purges_deletions_and_withdrawals() {
-        let key = [Thing::Key(vec![1])];
-        let then = after(&[Deed::Added(key[0].clone())]);
+        let key = [Possession::Key(vec![1])];
+        let then = person_after(&[Effect::Added(key[0].clone())]);
         for (deed, stage) in [
-            (Deed::Purged, Stage::Gone),
-            (Deed::Deleted { due_ms: 20 }, Stage::Pending),
-            (Deed::Withdrew, Stage::Active),
+            (Effect::Purged, ErasureStage::Gone),
+            (Effect::Deleted { due_ms: 20 }, ErasureStage::Pending),
+            (Effect::Withdrew, ErasureStage::Active),
         ] {
             let mut person = then.clone();
-            person.note(FIRST, deed);
+            person.apply(FIRST, deed);
             person.restore(&then);
-            assert_eq!(objector(&person, Stage::Active, &key), "nothing forgotten");
-            assert_eq!(objector(&person, stage, &[]), "");
+            assert_eq!(
+                objecting_judge(&person, ErasureStage::Active, &key),
+                "nothing forgotten"
+            );
+            assert_eq!(objecting_judge(&person, stage, &[]), "");
         }
     }
 
     #[test]
     fn a_purge_covers_an_account_that_was_merged_after_the_restored_moment() {
-        let mut person = after(&[Deed::Merged(true), Deed::Purged]);
-        person.restore(&after(&[]));
-        assert_eq!(objector(&person, Stage::Gone, &[]), "nothing forgotten");
+        let mut person = person_after(&[Effect::Merged(true), Effect::Purged]);
+        person.restore(&person_after(&[]));
+        assert_eq!(
+            objecting_judge(&person, ErasureStage::Gone, &[]),
+            "nothing forgotten"
+        );
     }
 
     #[test]
     fn a_restore_brings_back_no_merge_that_was_undone() {
-        let mut person = after(&[Deed::Merged(true), Deed::Merged(false)]);
-        person.restore(&after(&[Deed::Merged(true)]));
-        let read = after(&[]).accounts;
+        let mut person = person_after(&[Effect::Merged(true), Effect::Merged(false)]);
+        person.restore(&person_after(&[Effect::Merged(true)]));
+        let read = person_after(&[]).accounts;
         assert!(person.clone().judge(&read, false, 10).is_ok());
         assert_eq!(
             person.judge(&read, true, 10).unwrap_err().judge,
@@ -395,21 +433,21 @@ mod tests {
 
     const KEYS: [&[u8]; 2] = [b"first", b"second"];
 
-    /// Like `after`, but each account begins with its key.
-    fn with_keys(deeds: &[Deed]) -> Person {
-        let mut person = after(&[]);
+    /// Like `person_after`, but each account begins with its key.
+    fn person_with_keys(deeds: &[Effect]) -> Person {
+        let mut person = person_after(&[]);
         for side in [FIRST, SECOND] {
-            person.note(side, Deed::Added(Thing::Key(KEYS[side].to_vec())));
+            person.apply(side, Effect::Added(Possession::Key(KEYS[side].to_vec())));
         }
         for deed in deeds {
-            person.note(FIRST, deed.clone());
+            person.apply(FIRST, deed.clone());
         }
         person
     }
 
     #[test]
     fn a_merged_account_must_keep_its_own_key() {
-        let person = with_keys(&[Deed::Merged(true)]);
+        let person = person_with_keys(&[Effect::Merged(true)]);
         for (side, other) in [(FIRST, SECOND), (SECOND, FIRST)] {
             assert_eq!(person.judge_erasure(side, false, &KEYS), Ok(()));
             assert_eq!(person.judge_erasure(side, false, &[KEYS[side]]), Ok(()));
@@ -423,7 +461,7 @@ mod tests {
 
     #[test]
     fn a_purged_account_stays_gone_and_has_no_key() {
-        let person = with_keys(&[Deed::Merged(true), Deed::Purged]);
+        let person = person_with_keys(&[Effect::Merged(true), Effect::Purged]);
         for side in [FIRST, SECOND] {
             assert_eq!(person.judge_erasure(side, true, &[]), Ok(()));
             assert_eq!(person.judge_erasure(side, false, &[]), Err("is back"));
@@ -436,9 +474,9 @@ mod tests {
 
     #[test]
     fn a_withdrawal_destroys_the_second_key_only_during_a_merge() {
-        let apart = with_keys(&[Deed::Withdrew]);
+        let apart = person_with_keys(&[Effect::Withdrew]);
         assert_eq!(apart.judge_erasure(SECOND, false, &[]), Err("has lost its key"));
-        let person = with_keys(&[Deed::Merged(true), Deed::Withdrew, Deed::Merged(false)]);
+        let person = person_with_keys(&[Effect::Merged(true), Effect::Withdrew, Effect::Merged(false)]);
         for side in [FIRST, SECOND] {
             assert_eq!(person.judge_erasure(side, false, &[]), Ok(()));
             assert_eq!(
@@ -450,11 +488,11 @@ mod tests {
 
     #[test]
     fn a_purge_waits_for_the_grace_period_and_for_holds() {
-        let purged = |deeds: &[Deed]| objector(&after(deeds), Stage::Gone, &[]);
-        assert_eq!(purged(&[Deed::Deleted { due_ms: 10 }]), "");
-        assert_eq!(purged(&[Deed::Deleted { due_ms: 11 }]), "nothing lost");
+        let purged = |deeds: &[Effect]| objecting_judge(&person_after(deeds), ErasureStage::Gone, &[]);
+        assert_eq!(purged(&[Effect::Deleted { due_ms: 10 }]), "");
+        assert_eq!(purged(&[Effect::Deleted { due_ms: 11 }]), "nothing lost");
         assert_eq!(
-            purged(&[Deed::Deleted { due_ms: 10 }, Deed::Held(true)]),
+            purged(&[Effect::Deleted { due_ms: 10 }, Effect::Held(true)]),
             "nothing lost"
         );
     }

@@ -30,12 +30,12 @@ pub fn judge(history: &History) -> Verdict {
     let mut verdict = Verdict::default();
     for pages in scans.values() {
         verdict.checked += 1;
-        scan(pages, &evidence, &mut verdict);
+        check_scan(pages, &evidence, &mut verdict);
     }
     verdict
 }
 
-fn scan(pages: &BTreeMap<u32, &Operation>, evidence: &Evidence<'_>, verdict: &mut Verdict) {
+fn check_scan(pages: &BTreeMap<u32, &Operation>, evidence: &Evidence<'_>, verdict: &mut Verdict) {
     let mut seen: BTreeMap<&str, u64> = BTreeMap::new();
     let mut complete = false;
     for operation in pages.values() {
@@ -56,7 +56,7 @@ fn scan(pages: &BTreeMap<u32, &Operation>, evidence: &Evidence<'_>, verdict: &mu
     }
     let Some(first) = pages
         .get(&0)
-        .filter(|_| complete && pages.len() as u64 == span(pages))
+        .filter(|_| complete && pages.len() as u64 == page_count(pages))
     else {
         return;
     };
@@ -68,7 +68,7 @@ fn scan(pages: &BTreeMap<u32, &Operation>, evidence: &Evidence<'_>, verdict: &mu
     });
     let oldest = oldest.min().unwrap_or(0);
     for (account, track) in &evidence.tracks {
-        let there = track.since(1).filter(|(since, _)| *since < oldest);
+        let there = track.reached_since(1).filter(|(since, _)| *since < oldest);
         if let Some((_, by)) = there
             && !seen.contains_key(account)
             && !track.may_be_purged(&evidence.requests)
@@ -82,7 +82,7 @@ fn scan(pages: &BTreeMap<u32, &Operation>, evidence: &Evidence<'_>, verdict: &mu
 }
 
 /// The number of pages up to the last one answered.
-fn span(pages: &BTreeMap<u32, &Operation>) -> u64 {
+fn page_count(pages: &BTreeMap<u32, &Operation>) -> u64 {
     pages.keys().next_back().map_or(0, |last| u64::from(*last) + 1)
 }
 
@@ -100,11 +100,11 @@ mod tests {
                 history.ok(
                     (from, from + 5),
                     create(account, account, &[]),
-                    made(view(account, 1, account, &[])),
+                    changed(view(account, 1, account, &[])),
                 );
             }
-            history.ok((100, 110), delete("c"), made(view("c", 2, "c", &[])));
-            history.ok((150, 400), create("d", "d", &[]), made(view("d", 1, "d", &[])));
+            history.ok((100, 110), delete("c"), changed(view("c", 2, "c", &[])));
+            history.ok((150, 400), create("d", "d", &[]), changed(view("d", 1, "d", &[])));
             for (page, accounts) in pages.iter().enumerate() {
                 let from = 200 + 10 * page as u64;
                 let list = Input::List {

@@ -19,9 +19,9 @@ use std::collections::HashSet;
 use std::fmt::Debug;
 use std::hash::Hash;
 
-/// A sequential object.
+/// A sequential model of the object whose history is checked.
 pub(crate) trait Model {
-    /// Its state.
+    /// The object's state.
     type State: Clone + Eq + Hash + Debug;
     /// A call together with its answer.
     type Call;
@@ -39,7 +39,7 @@ pub(crate) trait Model {
 
 /// A call with its times.
 #[derive(Debug, Clone)]
-pub(crate) struct Timed<C> {
+pub(crate) struct TimedCall<C> {
     /// The operation that the call belongs to.
     pub(crate) id: u64,
     pub(crate) invoked: u64,
@@ -54,7 +54,7 @@ pub(crate) struct Timed<C> {
 
 /// The result of a search.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum SearchResult {
     /// The calls have a valid order.
     Linearizable,
     /// The calls have no valid order. The fields describe the end of the deepest attempt: the
@@ -69,10 +69,10 @@ pub(crate) enum Answer {
 }
 
 /// How many of the last linearized calls are reported if there is no valid order.
-const LAST: usize = 3;
+const REPORTED_CALLS_MAX: usize = 3;
 
 /// Searches for an order, in at most `steps` steps.
-pub(crate) fn search<M: Model>(model: &M, calls: &[Timed<M::Call>], steps: u64) -> Answer {
+pub(crate) fn search<M: Model>(model: &M, calls: &[TimedCall<M::Call>], steps: u64) -> SearchResult {
     let mut known: Vec<usize> = (0..calls.len())
         .filter(|at| calls[*at].returned.is_some())
         .collect();
@@ -87,7 +87,7 @@ pub(crate) fn search<M: Model>(model: &M, calls: &[Timed<M::Call>], steps: u64) 
         known,
         unknown,
         first: 0,
-        done: Bits::new(calls.len()),
+        done: BitSet::new(calls.len()),
         order: Vec::new(),
         entered: HashSet::new(),
         deepest: None,
@@ -97,17 +97,17 @@ pub(crate) fn search<M: Model>(model: &M, calls: &[Timed<M::Call>], steps: u64) 
 
 struct Search<'c, M: Model> {
     model: &'c M,
-    calls: &'c [Timed<M::Call>],
+    calls: &'c [TimedCall<M::Call>],
     /// Calls that returned, sorted by invocation. Those before `first` are all linearized.
     known: Vec<usize>,
     unknown: Vec<usize>,
     first: usize,
-    done: Bits,
+    done: BitSet,
     /// The linearized calls, in order.
     order: Vec<usize>,
-    entered: HashSet<(Bits, M::State)>,
+    entered: HashSet<(BitSet, M::State)>,
     /// The deepest attempt: the number of linearized calls, and its explanation.
-    deepest: Option<(usize, Answer)>,
+    deepest: Option<(usize, SearchResult)>,
 }
 
 /// A configuration on the current path, and the calls that may come next.
@@ -119,27 +119,27 @@ struct Frame<S> {
 }
 
 impl<M: Model> Search<'_, M> {
-    fn run(&mut self, steps: u64) -> Answer {
+    fn run(&mut self, steps: u64) -> SearchResult {
         let mut state = self.model.initial();
         let mut left = steps;
         let mut stack: Vec<Frame<M::State>> = Vec::new();
         loop {
             // Go deeper: place all calls that fit and change nothing, then one that changes the
             // state.
-            let reads = self.take_reads(&state);
+            let reads = self.linearize_reads(&state);
             left = left.saturating_sub(1 + reads);
             if self.all_known_done() {
-                return Answer::Linearizable;
+                return SearchResult::Linearizable;
             }
             if left == 0 {
-                return Answer::Undecided;
+                return SearchResult::Undecided;
             }
             let candidates = match self.entered.insert((self.done.clone(), state.clone())) {
                 true => self.candidates(&state),
                 false => Vec::new(),
             };
             if candidates.is_empty() {
-                self.note(&state);
+                self.record_dead_end(&state);
             }
             stack.push(Frame {
                 depth: self.order.len(),
@@ -152,13 +152,13 @@ impl<M: Model> Search<'_, M> {
                     return self
                         .deepest
                         .take()
-                        .map_or(Answer::Undecided, |(_, answer)| answer);
+                        .map_or(SearchResult::Undecided, |(_, answer)| answer);
                 };
                 match frame.candidates.next() {
                     Some((call, next)) => {
                         let (depth, first) = (frame.depth, frame.first);
-                        self.unwind(depth, first);
-                        self.take(call);
+                        self.backtrack(depth, first);
+                        self.linearize(call);
                         break next;
                     }
                     None => drop(stack.pop()),
@@ -174,12 +174,12 @@ impl<M: Model> Search<'_, M> {
         self.first == self.known.len()
     }
 
-    fn take(&mut self, call: usize) {
+    fn linearize(&mut self, call: usize) {
         self.done.set(call);
         self.order.push(call);
     }
 
-    fn unwind(&mut self, depth: usize, first: usize) {
+    fn backtrack(&mut self, depth: usize, first: usize) {
         for call in self.order.drain(depth..) {
             self.done.clear(call);
         }
@@ -188,11 +188,11 @@ impl<M: Model> Search<'_, M> {
 
     /// Linearizes every remaining read that may come next and fits, until none is left. Returns the
     /// number of steps that this took.
-    fn take_reads(&mut self, state: &M::State) -> u64 {
+    fn linearize_reads(&mut self, state: &M::State) -> u64 {
         let mut looked = 0;
         loop {
             let fitting: Vec<usize> = self
-                .open()
+                .eligible_calls()
                 .into_iter()
                 .filter(|at| {
                     let call = &self.calls[*at].call;
@@ -204,14 +204,14 @@ impl<M: Model> Search<'_, M> {
                 return looked;
             }
             for at in fitting {
-                self.take(at);
+                self.linearize(at);
             }
         }
     }
 
     /// The remaining calls that returned and may come next, because no other remaining call
     /// returned before they began.
-    fn open(&mut self) -> Vec<usize> {
+    fn eligible_calls(&mut self) -> Vec<usize> {
         self.all_known_done();
         let mut open = Vec::new();
         let mut first_return = u64::MAX;
@@ -233,7 +233,7 @@ impl<M: Model> Search<'_, M> {
     /// The calls that may come next, except reads, each with the state after it. Calls that
     /// returned are listed before those with an unknown outcome.
     fn candidates(&mut self, state: &M::State) -> Vec<(usize, M::State)> {
-        let mut open = self.open();
+        let mut open = self.eligible_calls();
         let first_return = open
             .iter()
             .filter_map(|at| self.calls[*at].returned)
@@ -255,7 +255,7 @@ impl<M: Model> Search<'_, M> {
     }
 
     /// Records where the search got stuck, if it never got further.
-    fn note(&mut self, state: &M::State) {
+    fn record_dead_end(&mut self, state: &M::State) {
         let depth = self.order.len();
         if self
             .deepest
@@ -264,16 +264,20 @@ impl<M: Model> Search<'_, M> {
         {
             return;
         }
-        let stuck = self.open().into_iter().map(|at| self.calls[at].id).collect();
+        let stuck = self
+            .eligible_calls()
+            .into_iter()
+            .map(|at| self.calls[at].id)
+            .collect();
         let last = self
             .order
             .iter()
             .rev()
-            .take(LAST)
+            .take(REPORTED_CALLS_MAX)
             .rev()
             .map(|at| self.calls[*at].id)
             .collect();
-        let answer = Answer::Not {
+        let answer = SearchResult::Not {
             state: format!("{state:?}"),
             stuck,
             last,
@@ -284,11 +288,11 @@ impl<M: Model> Search<'_, M> {
 
 /// A set of small numbers.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Bits(Vec<u64>);
+struct BitSet(Vec<u64>);
 
-impl Bits {
+impl BitSet {
     fn new(len: usize) -> Self {
-        Bits(vec![0; len.div_ceil(64)])
+        BitSet(vec![0; len.div_ceil(64)])
     }
 
     fn has(&self, at: usize) -> bool {

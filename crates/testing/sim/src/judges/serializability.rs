@@ -18,8 +18,8 @@
 //! an edge to the barrier of its return, and an edge from the last barrier before its invocation.
 //!
 //! An answer with several accounts (a batch, a page, an export) is one operation, so all its
-//! accounts must be from one moment. Stale reads have no edge from operations that returned before
-//! them.
+//! accounts must be from one point in time. Stale reads have no edge from operations that returned
+//! before them.
 //!
 //! *What it cannot detect.* Edges that do not follow from answers: refusals, and revisions that
 //! several calls with unknown outcomes may have created.
@@ -29,7 +29,7 @@ mod cycles;
 use std::collections::BTreeMap;
 
 use super::Verdict;
-use super::evidence::{Evidence, NEVER, Seen, Track};
+use super::evidence::{AccountHistory, Evidence, NEVER, Observed};
 use crate::history::{Consistency, History, Input, Outcome, Output};
 
 const JUDGE: &str = "serializability";
@@ -38,9 +38,9 @@ const JUDGE: &str = "serializability";
 pub fn judge(history: &History) -> Verdict {
     let evidence = Evidence::of(history);
     let mut graph = Graph::of(&evidence);
-    graph.accounts(&evidence);
-    graph.identifiers(&evidence);
-    graph.real_time();
+    graph.add_account_edges(&evidence);
+    graph.add_identifier_edges(&evidence);
+    graph.add_real_time_edges();
     let mut verdict = Verdict {
         checked: graph.nodes.len() as u64,
         ..Verdict::default()
@@ -70,9 +70,9 @@ pub fn judge(history: &History) -> Verdict {
 struct Node {
     /// The id of the operation.
     id: u64,
-    /// Operations that returned before this time precede it. `None` for stale reads.
+    /// Operations that returned before this time precede this one. `None` for stale reads.
     invoked: Option<u64>,
-    /// It precedes operations that began after this time.
+    /// This operation precedes those that began after this time.
     returned: u64,
 }
 
@@ -130,14 +130,14 @@ impl Graph {
         graph
     }
 
-    fn edge(&mut self, from: usize, to: usize, why: String) {
+    fn add_edge(&mut self, from: usize, to: usize, why: String) {
         if from != to {
             self.edges[from].push((to, Edge::Because(why)));
         }
     }
 
     /// Adds the ww, wr and rw edges for accounts.
-    fn accounts(&mut self, evidence: &Evidence<'_>) {
+    fn add_account_edges(&mut self, evidence: &Evidence<'_>) {
         for (account, track) in &evidence.tracks {
             let makers: Vec<(u64, usize)> = track
                 .makers
@@ -148,27 +148,27 @@ impl Graph {
                 let [(one, from), (other, to)] = pair else {
                     continue;
                 };
-                self.edge(*from, *to, format!("ww {account} {one}, {other}"));
+                self.add_edge(*from, *to, format!("ww {account} {one}, {other}"));
             }
             let purgeable = track.may_be_purged(&evidence.requests);
-            for sight in &track.sights {
-                let Some(read) = self.reads.get(&sight.by.id).copied() else {
+            for observed in &track.observations {
+                let Some(read) = self.reads.get(&observed.by.id).copied() else {
                     continue;
                 };
-                let seen = match sight.seen {
-                    Seen::View(view) => view.revision,
-                    Seen::NotFound => 0,
-                    Seen::Gone if !purgeable => 0,
-                    Seen::Gone => continue,
+                let seen = match observed.seen {
+                    Observed::View(view) => view.revision,
+                    Observed::NotFound => 0,
+                    Observed::Gone if !purgeable => 0,
+                    Observed::Gone => continue,
                     // A purge comes after every change.
-                    Seen::Purged => NEVER,
+                    Observed::Purged => NEVER,
                 };
                 let next = makers.partition_point(|(revision, _)| *revision <= seen);
                 if let Some((revision, maker)) = next.checked_sub(1).map(|at| makers[at]) {
-                    self.edge(maker, read, format!("wr {account} {revision}"));
+                    self.add_edge(maker, read, format!("wr {account} {revision}"));
                 }
                 if let Some((revision, maker)) = makers.get(next) {
-                    self.edge(read, *maker, format!("rw {account} {revision}"));
+                    self.add_edge(read, *maker, format!("rw {account} {revision}"));
                 }
             }
         }
@@ -176,19 +176,19 @@ impl Graph {
 
     /// The request that removed an identifier comes before later requests that add it and later
     /// reads that do not find it.
-    fn identifiers(&mut self, evidence: &Evidence<'_>) {
+    fn add_identifier_edges(&mut self, evidence: &Evidence<'_>) {
         for (identifier, accounts) in evidence.identifiers() {
-            let mut tenures: Vec<(&str, usize, Option<usize>)> = Vec::new();
+            let mut ownerships: Vec<(&str, usize, Option<usize>)> = Vec::new();
             for account in accounts {
-                for (start, left) in self.tenures(&evidence.tracks[account], identifier) {
-                    tenures.push((account, start, left));
+                for (start, left) in self.ownerships(&evidence.tracks[account], identifier) {
+                    ownerships.push((account, start, left));
                 }
             }
-            for (one, start, left) in &tenures {
+            for (one, start, left) in &ownerships {
                 let Some(left) = left else { continue };
-                for (other, later, _) in &tenures {
+                for (other, later, _) in &ownerships {
                     if one != other && self.precedes(*start, *later) {
-                        self.edge(
+                        self.add_edge(
                             *left,
                             *later,
                             format!("identifier {identifier} from {one} to {other}"),
@@ -214,9 +214,9 @@ impl Graph {
                     }
                     let read = self.reads[&operation.id];
                     if self.precedes(*start, read) {
-                        self.edge(*left, read, format!("identifier {identifier} left by {one}"));
+                        self.add_edge(*left, read, format!("identifier {identifier} left by {one}"));
                     } else if self.precedes(read, *left) {
-                        self.edge(
+                        self.add_edge(
                             read,
                             *start,
                             format!("identifier {identifier} not yet added by {one}"),
@@ -229,13 +229,13 @@ impl Graph {
 
     /// Each time that an account had an identifier: the request that added it, and the one that
     /// removed it again.
-    fn tenures(&self, track: &Track<'_>, identifier: &str) -> Vec<(usize, Option<usize>)> {
+    fn ownerships(&self, track: &AccountHistory<'_>, identifier: &str) -> Vec<(usize, Option<usize>)> {
         let holds = |revision: u64| {
             let state = track.states.get(&revision)?;
             Some(state.identifiers.contains(identifier))
         };
         let maker = |revision: u64| track.makers.get(&revision).map(|at| self.makers[at]);
-        let mut tenures = Vec::new();
+        let mut ownerships = Vec::new();
         for revision in track.states.keys().copied() {
             let taken = revision == 1 || holds(revision - 1) == Some(false);
             if holds(revision) != Some(true) || !taken {
@@ -251,10 +251,10 @@ impl Graph {
                 None
             };
             if let Some(start) = maker(revision) {
-                tenures.push((start, left));
+                ownerships.push((start, left));
             }
         }
-        tenures
+        ownerships
     }
 
     /// Whether one operation certainly returned before the other began.
@@ -265,7 +265,7 @@ impl Graph {
     }
 
     /// Adds the chain of barriers.
-    fn real_time(&mut self) {
+    fn add_real_time_edges(&mut self) {
         let mut returns: Vec<(u64, usize)> = self
             .nodes
             .iter()
@@ -297,11 +297,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::judges::miniature::random_run;
+    use crate::judges::mock_service::random_run;
     use crate::judges::testing::*;
 
     /// The ids of the operations in the cycle, if there is one.
-    fn cycle(history: &History) -> Vec<u64> {
+    fn cycle_operations(history: &History) -> Vec<u64> {
         let verdict = judge(history);
         let mut ids: Vec<u64> = verdict
             .violations
@@ -312,69 +312,69 @@ mod tests {
         ids
     }
 
-    fn begun() -> History {
+    fn base_history() -> History {
         let mut history = History::default();
-        history.ok((0, 10), create("a", "a1", &[]), made(view("a", 1, "a1", &[])));
-        history.ok((0, 10), create("b", "b1", &[]), made(view("b", 1, "b1", &[])));
+        history.ok((0, 10), create("a", "a1", &[]), changed(view("a", 1, "a1", &[])));
+        history.ok((0, 10), create("b", "b1", &[]), changed(view("b", 1, "b1", &[])));
         history
     }
 
     #[test]
     fn two_reads_that_see_two_writes_in_opposite_orders_are_rejected() {
         let seen = |a: u64, b: u64| {
-            found(vec![
+            batch_output(vec![
                 view("a", a, &format!("a{a}"), &[]),
                 view("b", b, &format!("b{b}"), &[]),
             ])
         };
         let history = |one: (u64, u64), other: (u64, u64)| {
-            let mut history = begun();
-            history.ok((20, 90), update("a", "a2"), made(view("a", 2, "a2", &[])));
-            history.ok((20, 90), update("b", "b2"), made(view("b", 2, "b2", &[])));
+            let mut history = base_history();
+            history.ok((20, 90), update("a", "a2"), changed(view("a", 2, "a2", &[])));
+            history.ok((20, 90), update("b", "b2"), changed(view("b", 2, "b2", &[])));
             history.ok((20, 90), batch(&["a", "b"]), seen(one.0, one.1));
             history.ok((20, 90), batch(&["a", "b"]), seen(other.0, other.1));
             history
         };
         // A long fork: each account by itself is correct.
-        assert_eq!(cycle(&history((2, 1), (1, 2))), [3, 4, 5, 6]);
-        assert_eq!(cycle(&history((2, 1), (2, 2))), [0; 0]);
-        assert_eq!(cycle(&history((2, 1), (1, 1))), [0; 0]);
+        assert_eq!(cycle_operations(&history((2, 1), (1, 2))), [3, 4, 5, 6]);
+        assert_eq!(cycle_operations(&history((2, 1), (2, 2))), [0; 0]);
+        assert_eq!(cycle_operations(&history((2, 1), (1, 1))), [0; 0]);
         let linearizable = super::super::linearizability::judge(&history((2, 1), (1, 2)), 10_000);
         assert_eq!(linearizable.violations, []);
     }
 
     #[test]
     fn an_answer_that_mixes_two_moments_is_rejected() {
-        let mut history = begun();
-        history.ok((20, 30), update("a", "a2"), made(view("a", 2, "a2", &[])));
-        history.ok((40, 50), update("b", "b2"), made(view("b", 2, "b2", &[])));
+        let mut history = base_history();
+        history.ok((20, 30), update("a", "a2"), changed(view("a", 2, "a2", &[])));
+        history.ok((40, 50), update("b", "b2"), changed(view("b", 2, "b2", &[])));
         let mut fine = history.clone();
         fine.ok(
             (15, 60),
             batch(&["a", "b"]),
-            found(vec![view("a", 2, "a2", &[]), view("b", 1, "b1", &[])]),
+            batch_output(vec![view("a", 2, "a2", &[]), view("b", 1, "b1", &[])]),
         );
-        assert_eq!(cycle(&fine), [0; 0]);
+        assert_eq!(cycle_operations(&fine), [0; 0]);
         // It sees the second write but not the first, which had ended before the second began.
         history.ok(
             (15, 60),
             batch(&["a", "b"]),
-            found(vec![view("a", 1, "a1", &[]), view("b", 2, "b2", &[])]),
+            batch_output(vec![view("a", 1, "a1", &[]), view("b", 2, "b2", &[])]),
         );
-        assert_eq!(cycle(&history), [3, 4, 5]);
+        assert_eq!(cycle_operations(&history), [3, 4, 5]);
     }
 
     #[test]
     fn a_stale_read_is_rejected_unless_it_may_be_old() {
         let read = |consistency| {
-            let mut history = begun();
-            history.ok((20, 30), update("a", "a2"), made(view("a", 2, "a2", &[])));
+            let mut history = base_history();
+            history.ok((20, 30), update("a", "a2"), changed(view("a", 2, "a2", &[])));
             history.ok(
                 (40, 50),
                 get_with("a", consistency),
                 Output::Account(view("a", 1, "a1", &[])),
             );
-            cycle(&history)
+            cycle_operations(&history)
         };
         assert_eq!(read(Consistency::Linearizable), [3, 4]);
         assert_eq!(read(Consistency::Stale { max_ms: None }), [0; 0]);
@@ -386,15 +386,19 @@ mod tests {
         history.ok(
             (0, 10),
             create("a", "a1", &["x"]),
-            made(view("a", 1, "a1", &["x"])),
+            changed(view("a", 1, "a1", &["x"])),
         );
-        history.ok((20, 90), change("a", &[], &["x"]), made(view("a", 2, "a1", &[])));
+        history.ok(
+            (20, 90),
+            change("a", &[], &["x"]),
+            changed(view("a", 2, "a1", &[])),
+        );
         history.ok(
             (20, 90),
             create("b", "b1", &["x"]),
-            made(view("b", 1, "b1", &["x"])),
+            changed(view("b", 1, "b1", &["x"])),
         );
-        let both = |a: AccountView, b: AccountView| found(vec![a, b]);
+        let both = |a: AccountView, b: AccountView| batch_output(vec![a, b]);
         use crate::history::AccountView;
         let mut fine = history.clone();
         fine.ok(
@@ -402,17 +406,17 @@ mod tests {
             batch(&["a", "b"]),
             both(view("a", 2, "a1", &[]), view("b", 1, "b1", &["x"])),
         );
-        assert_eq!(cycle(&fine), [0; 0]);
+        assert_eq!(cycle_operations(&fine), [0; 0]);
         history.ok(
             (20, 90),
             batch(&["a", "b"]),
             both(view("a", 1, "a1", &["x"]), view("b", 1, "b1", &["x"])),
         );
-        assert_eq!(cycle(&history), [2, 3, 4]);
+        assert_eq!(cycle_operations(&history), [2, 3, 4]);
     }
 
     proptest! {
-        #![proptest_config(cases(256))]
+        #![proptest_config(proptest_cases(256))]
         #[test]
         fn runs_of_a_correct_service_pass(seed: u64, calls in 1_usize..120) {
             let run = random_run(seed, calls);

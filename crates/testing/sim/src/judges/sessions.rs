@@ -10,9 +10,9 @@
 //!
 //! `devices` has the further properties of sessions that expire.
 //!
-//! *Algorithm.* One call is before another if it returned before the other began. A valid ticket
-//! is wrong if a certain ending lies between its first sight and now. An invalid one is wrong if no
-//! ending can have happened since its last sight.
+//! *Algorithm.* One call is before another if it returned before the other began. A valid ticket is
+//! wrong if a certain ending lies between its first observation and now. An invalid one is wrong if
+//! no ending can have happened since its last observation.
 //!
 //! *What it cannot detect.* A ticket that ends without a cause while an ending of its account has
 //! an unknown outcome, and a write that is refused for another reason than an ended ticket.
@@ -22,7 +22,7 @@ pub(crate) mod devices;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Verdict;
-use crate::history::{Ends, SessionEvent, SessionFact, Ticket};
+use crate::history::{EndScope, SessionEvent, SessionFact, Ticket};
 
 const JUDGE: &str = "sessions";
 
@@ -38,19 +38,20 @@ pub fn judge(events: &[SessionEvent]) -> Verdict {
         own.extend(&of_realm);
         for event in &own {
             let wrong = match &event.fact {
-                SessionFact::Device { device, fact } => devices::wrong(event, (device, fact), &own, events),
+                SessionFact::Device { device, fact } => {
+                    devices::check_event(event, (device, fact), &own, events)
+                }
                 SessionFact::Valid(ticket) | SessionFact::Created { session: ticket, .. } => {
-                    ended_before(event, ticket, &own).map(|end| ("an ended ticket is valid", end))
+                    find_earlier_end(event, ticket, &own).map(|end| ("an ended ticket is valid", end))
                 }
-                SessionFact::Invalid(ticket) => {
-                    still_valid(event, ticket, &own).map(|sight| ("nothing has ended this ticket", sight))
-                }
+                SessionFact::Invalid(ticket) => last_valid_observation(event, ticket, &own)
+                    .map(|sight| ("nothing has ended this ticket", sight)),
                 SessionFact::Ended { .. } => continue,
             };
             verdict.checked += 1;
             if let Some((what, other)) = wrong {
                 verdict.violation(JUDGE, format!("{what}: {event:?}, although {other:?}"), []);
-                // The account's later events would only repeat this.
+                // The account's later events would only repeat this violation.
                 break;
             }
         }
@@ -58,12 +59,20 @@ pub fn judge(events: &[SessionEvent]) -> Verdict {
     verdict
 }
 
-/// Takes the events back to the moment `then`, for a restore at `now` that keeps sessions.
+/// Rewinds the events to the point in time `then`, for a restore at `now` that keeps sessions.
 ///
-/// The restore repeats erasures, also those of earlier clusters. So it may end the sessions of each
-/// account whose sessions have ever ended.
-pub fn go_back(events: &mut Vec<SessionEvent>, then: u64, now: u64) {
-    let ends_all = |one: &&SessionEvent| matches!(one.fact, SessionFact::Ended { ends: Ends::All, .. });
+/// The restore re-applies erasures, also those of earlier clusters. So it may end the sessions of
+/// each account whose sessions have ever ended.
+pub fn rewind_events(events: &mut Vec<SessionEvent>, then: u64, now: u64) {
+    let ends_all = |one: &&SessionEvent| {
+        matches!(
+            one.fact,
+            SessionFact::Ended {
+                ends: EndScope::All,
+                ..
+            }
+        )
+    };
     let ended = events.iter().filter(ends_all).map(|one| one.account.clone());
     let doubted: BTreeSet<_> = ended.filter(|account| !account.is_empty()).collect();
     events.retain(|event| event.invoked < then);
@@ -73,22 +82,26 @@ pub fn go_back(events: &mut Vec<SessionEvent>, then: u64, now: u64) {
         account,
         fact: SessionFact::Ended {
             cause: "restore that keeps sessions".into(),
-            ends: Ends::All,
+            ends: EndScope::All,
             is_certain: false,
         },
     }));
 }
 
 /// The events that show the ticket as valid.
-fn sights<'e>(ticket: &Ticket, all: &[&'e SessionEvent]) -> impl Iterator<Item = &'e SessionEvent> {
+fn valid_observations<'e>(
+    ticket: &Ticket,
+    all: &[&'e SessionEvent],
+) -> impl Iterator<Item = &'e SessionEvent> {
     all.iter().copied().filter(move |event| match &event.fact {
         SessionFact::Valid(one) | SessionFact::Created { session: one, .. } => one == ticket,
         SessionFact::Invalid(_) | SessionFact::Ended { .. } | SessionFact::Device { .. } => false,
     })
 }
 
-/// Looks for what has certainly ended the ticket, or one that it was made from, before `event`.
-fn ended_before<'e>(
+/// Finds an event that has certainly ended the ticket, or a ticket that it was made from, before
+/// `event`.
+fn find_earlier_end<'e>(
     event: &SessionEvent,
     ticket: &'e Ticket,
     all: &[&'e SessionEvent],
@@ -96,16 +109,18 @@ fn ended_before<'e>(
     let mut line = vec![ticket];
     loop {
         let oldest = *line.last()?;
-        let since = sights(oldest, all).map(|sight| sight.returned).min()?;
+        let since = valid_observations(oldest, all)
+            .map(|sight| sight.returned)
+            .min()?;
         let ends_it = |other: &&SessionEvent| match &other.fact {
             SessionFact::Ended {
                 ends,
                 is_certain: true,
                 ..
             } => match ends {
-                Ends::All => true,
-                Ends::AllBut(kept) => !line.contains(&kept),
-                Ends::Only(one) => one == ticket,
+                EndScope::All => true,
+                EndScope::AllBut(kept) => !line.contains(&kept),
+                EndScope::Only(one) => one == ticket,
             },
             SessionFact::Invalid(one) => one == ticket && oldest == ticket,
             _ => false,
@@ -121,19 +136,20 @@ fn ended_before<'e>(
     }
 }
 
-/// The last sight of the ticket before `event`, unless something may have ended it since.
-fn still_valid<'e>(
+/// The last event before `event` that shows the ticket as valid. `None` if another event may have
+/// ended the ticket since.
+fn last_valid_observation<'e>(
     event: &SessionEvent,
     ticket: &Ticket,
     all: &[&'e SessionEvent],
 ) -> Option<&'e SessionEvent> {
-    let before = sights(ticket, all).filter(|sight| sight.returned < event.invoked);
+    let before = valid_observations(ticket, all).filter(|sight| sight.returned < event.invoked);
     let last = before.max_by_key(|sight| sight.invoked)?;
     let may_end_it = |other: &&SessionEvent| match &other.fact {
         SessionFact::Ended { ends, .. } => match ends {
-            Ends::All => true,
-            Ends::AllBut(kept) => kept != ticket,
-            Ends::Only(one) => one == ticket,
+            EndScope::All => true,
+            EndScope::AllBut(kept) => kept != ticket,
+            EndScope::Only(one) => one == ticket,
         },
         _ => false,
     };
@@ -169,7 +185,7 @@ mod tests {
         event("a", time, SessionFact::Created { session, from })
     }
 
-    fn ended(account: &str, time: (u64, u64), ends: Ends) -> SessionEvent {
+    fn ended(account: &str, time: (u64, u64), ends: EndScope) -> SessionEvent {
         let fact = SessionFact::Ended {
             cause: String::new(),
             ends,
@@ -179,68 +195,75 @@ mod tests {
     }
 
     /// A stamp is read until time 1, and gives the session `k` until time 5. Then `more` happens.
-    fn history(more: &[SessionEvent]) -> Vec<SessionEvent> {
+    fn after_login(more: &[SessionEvent]) -> Vec<SessionEvent> {
         let login = [event("a", (0, 1), Valid(stamp())), created((2, 5), "k", stamp())];
         [&login, more].concat()
     }
 
     /// Whether a read at time 20 may find the ticket, and whether it may miss it.
-    fn allowed(events: &[SessionEvent], ticket: &Ticket) -> [bool; 2] {
+    fn allowed_reads(events: &[SessionEvent], ticket: &Ticket) -> [bool; 2] {
         [Valid(ticket.clone()), Invalid(ticket.clone())].map(|fact| {
             let events = [events, &[event("a", (20, 21), fact)]].concat();
             judge(&events).violations.is_empty()
         })
     }
 
-    const STAYS: [bool; 2] = [true, false];
-    const ENDS: [bool; 2] = [false, true];
-    const OPEN: [bool; 2] = [true, true];
+    const MUST_BE_VALID: [bool; 2] = [true, false];
+    const MUST_BE_ENDED: [bool; 2] = [false, true];
+    const MAY_BE_EITHER: [bool; 2] = [true, true];
 
     #[test]
     fn a_ticket_ends_with_its_account_or_realm_and_with_nothing_else() {
         for ticket in [stamp(), session("k")] {
-            let after = |account, time| allowed(&history(&[ended(account, time, Ends::All)]), &ticket);
-            assert_eq!(after("a", (6, 7)), ENDS);
-            assert_eq!(after("", (6, 7)), ENDS);
-            assert_eq!(after("b", (6, 7)), STAYS);
-            assert_eq!(after("a", (6, 20)), OPEN);
-            assert_eq!(after("a", (6, u64::MAX)), OPEN);
-            assert_eq!(after("a", (3, 4)), ENDS, "during the login");
+            let after =
+                |account, time| allowed_reads(&after_login(&[ended(account, time, EndScope::All)]), &ticket);
+            assert_eq!(after("a", (6, 7)), MUST_BE_ENDED);
+            assert_eq!(after("", (6, 7)), MUST_BE_ENDED);
+            assert_eq!(after("b", (6, 7)), MUST_BE_VALID);
+            assert_eq!(after("a", (6, 20)), MAY_BE_EITHER);
+            assert_eq!(after("a", (6, u64::MAX)), MAY_BE_EITHER);
+            assert_eq!(after("a", (3, 4)), MUST_BE_ENDED, "during the login");
         }
     }
 
     #[test]
     fn a_logout_ends_one_session_and_a_change_can_keep_one() {
-        let logout = history(&[ended("a", (6, 7), Ends::Only(session("k")))]);
-        assert_eq!(allowed(&logout, &session("k")), ENDS);
-        assert_eq!(allowed(&logout, &stamp()), STAYS);
-        let change = history(&[
-            ended("a", (6, 7), Ends::AllBut(session("k"))),
-            ended("a", (8, 9), Ends::Only(session("k"))),
+        let logout = after_login(&[ended("a", (6, 7), EndScope::Only(session("k")))]);
+        assert_eq!(allowed_reads(&logout, &session("k")), MUST_BE_ENDED);
+        assert_eq!(allowed_reads(&logout, &stamp()), MUST_BE_VALID);
+        let change = after_login(&[
+            ended("a", (6, 7), EndScope::AllBut(session("k"))),
+            ended("a", (8, 9), EndScope::Only(session("k"))),
             created((8, 9), "rotated", session("k")),
         ]);
-        assert_eq!(allowed(&change[..3], &session("k")), STAYS);
-        assert_eq!(allowed(&change, &session("rotated")), STAYS);
-        assert_eq!(allowed(&change, &stamp()), ENDS);
+        assert_eq!(allowed_reads(&change[..3], &session("k")), MUST_BE_VALID);
+        assert_eq!(allowed_reads(&change, &session("rotated")), MUST_BE_VALID);
+        assert_eq!(allowed_reads(&change, &stamp()), MUST_BE_ENDED);
     }
 
     #[test]
     fn nothing_brings_a_ticket_back() {
-        let late = history(&[ended("a", (6, 7), Ends::All), created((8, 9), "late", stamp())]);
+        let late = after_login(&[
+            ended("a", (6, 7), EndScope::All),
+            created((8, 9), "late", stamp()),
+        ]);
         assert_eq!(judge(&late).violations.len(), 1);
-        let missed = history(&[
-            ended("a", (6, u64::MAX), Ends::All),
+        let missed = after_login(&[
+            ended("a", (6, u64::MAX), EndScope::All),
             event("a", (8, 9), Invalid(session("k"))),
         ]);
-        assert_eq!(allowed(&missed, &session("k")), ENDS);
+        assert_eq!(allowed_reads(&missed, &session("k")), MUST_BE_ENDED);
     }
 
     #[test]
     fn a_restore_that_keeps_sessions_undoes_a_logout_but_perhaps_no_deletion() {
-        for (ends, expected) in [(Ends::Only(session("k")), STAYS), (Ends::All, OPEN)] {
-            let mut events = history(&[ended("a", (7, 8), ends)]);
-            go_back(&mut events, 6, 10);
-            assert_eq!(allowed(&events, &session("k")), expected);
+        for (ends, expected) in [
+            (EndScope::Only(session("k")), MUST_BE_VALID),
+            (EndScope::All, MAY_BE_EITHER),
+        ] {
+            let mut events = after_login(&[ended("a", (7, 8), ends)]);
+            rewind_events(&mut events, 6, 10);
+            assert_eq!(allowed_reads(&events, &session("k")), expected);
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::history::*;
 
 /// A configuration with this many cases. It writes no failure files, because a failing case prints
 /// its seed.
-pub(crate) fn cases(cases: u32) -> ProptestConfig {
+pub(crate) fn proptest_cases(cases: u32) -> ProptestConfig {
     ProptestConfig {
         cases,
         failure_persistence: None,
@@ -103,14 +103,14 @@ pub(crate) fn batch(accounts: &[&str]) -> Input {
 }
 
 /// The answer to a mutation.
-pub(crate) fn made(view: AccountView) -> Output {
+pub(crate) fn changed(view: AccountView) -> Output {
     Output::Changed {
         revision: view.revision,
         account: view,
     }
 }
 
-pub(crate) fn found(accounts: Vec<AccountView>) -> Output {
+pub(crate) fn batch_output(accounts: Vec<AccountView>) -> Output {
     Output::Batch {
         accounts,
         not_found: Vec::new(),
@@ -127,7 +127,7 @@ impl History {
             client: 1,
             invoked: times.0,
             returned: Some(times.1),
-            request_id: input.changes().map(|_| format!("r{id}")),
+            request_id: input.changed_account().map(|_| format!("r{id}")),
             input,
             outcome,
         };
@@ -154,7 +154,7 @@ impl History {
     }
 
     /// Adds a call that had no effect.
-    pub(crate) fn no(&mut self, times: (u64, u64), input: Input, reason: Reason) -> &mut Operation {
+    pub(crate) fn refused(&mut self, times: (u64, u64), input: Input, reason: Reason) -> &mut Operation {
         self.call(times, input, Outcome::DefinitelyNot(reason))
     }
 

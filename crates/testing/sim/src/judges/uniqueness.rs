@@ -22,7 +22,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Verdict;
-use super::evidence::{Evidence, Fate, Track};
+use super::evidence::{AccountHistory, Evidence};
 use crate::history::{AccountView, ChangeKind, EndState, History, Input, Outcome, Output, Rules, State};
 
 const JUDGE: &str = "uniqueness";
@@ -31,43 +31,46 @@ const JUDGE: &str = "uniqueness";
 pub fn judge(history: &History, ends: &[EndState], rules: &Rules) -> Verdict {
     let evidence = Evidence::of(history);
     let mut verdict = Verdict::default();
-    in_one_answer(history, &mut verdict);
-    let tenures: Vec<Tenure<'_>> = evidence
+    check_within_answers(history, &mut verdict);
+    let ownerships: Vec<Ownership<'_>> = evidence
         .tracks
         .iter()
-        .flat_map(|(account, track)| tenures(account, track, &evidence, ends))
+        .flat_map(|(account, track)| find_ownerships(account, track, &evidence, ends))
         .collect();
-    let mut by_identifier: BTreeMap<&str, Vec<&Tenure<'_>>> = BTreeMap::new();
-    for tenure in &tenures {
-        by_identifier.entry(tenure.identifier).or_default().push(tenure);
+    let mut by_identifier: BTreeMap<&str, Vec<&Ownership<'_>>> = BTreeMap::new();
+    for ownership in &ownerships {
+        by_identifier
+            .entry(ownership.identifier)
+            .or_default()
+            .push(ownership);
     }
-    for (identifier, tenures) in by_identifier {
+    for (identifier, ownerships) in by_identifier {
         verdict.checked += 1;
-        for (at, one) in tenures.iter().enumerate() {
-            for other in tenures[at + 1..]
+        for (at, one) in ownerships.iter().enumerate() {
+            for other in ownerships[at + 1..]
                 .iter()
                 .filter(|other| other.account != one.account)
             {
-                not_at_once(identifier, one, other, &mut verdict);
-                quarantined(identifier, one, other, rules, &mut verdict);
-                quarantined(identifier, other, one, rules, &mut verdict);
+                check_no_overlap(identifier, one, other, &mut verdict);
+                check_quarantine(identifier, one, other, rules, &mut verdict);
+                check_quarantine(identifier, other, one, rules, &mut verdict);
             }
         }
     }
     for track in evidence.tracks.values() {
-        grace(track, &evidence, rules, &mut verdict);
+        check_grace_period(track, &evidence, rules, &mut verdict);
     }
     for end in ends {
-        claims_agree(end, &mut verdict);
-        not_purged_early(end, &mut verdict);
-        by_log_index(&evidence, end, &mut verdict);
+        check_claims(end, &mut verdict);
+        check_purge_times(end, &mut verdict);
+        check_owners_in_log(&evidence, end, &mut verdict);
     }
     verdict
 }
 
 /// In one answer, no two accounts may have the same identifier, and the account found by a lookup
 /// must have the requested one.
-fn in_one_answer(history: &History, verdict: &mut Verdict) {
+fn check_within_answers(history: &History, verdict: &mut Verdict) {
     for operation in &history.operations {
         let Outcome::Ok { output, .. } = &operation.outcome else {
             continue;
@@ -75,7 +78,7 @@ fn in_one_answer(history: &History, verdict: &mut Verdict) {
         match (output, &operation.input) {
             (Output::Batch { accounts, .. } | Output::Page { accounts, .. }, _) => {
                 verdict.checked += 1;
-                if let Some((identifier, one, other)) = listed_twice(accounts) {
+                if let Some((identifier, one, other)) = find_shared_identifier(accounts) {
                     let message = format!(
                         "one answer shows identifier {identifier} for both accounts {one} and {other}"
                     );
@@ -97,7 +100,7 @@ fn in_one_answer(history: &History, verdict: &mut Verdict) {
     }
 }
 
-fn listed_twice(accounts: &[AccountView]) -> Option<(&str, &str, &str)> {
+fn find_shared_identifier(accounts: &[AccountView]) -> Option<(&str, &str, &str)> {
     let mut owners: BTreeMap<&str, &str> = BTreeMap::new();
     for view in accounts {
         for identifier in &view.identifiers {
@@ -113,7 +116,7 @@ fn listed_twice(accounts: &[AccountView]) -> Option<(&str, &str, &str)> {
 
 /// Consecutive revisions at which an account certainly had an identifier.
 #[derive(Debug)]
-struct Tenure<'h> {
+struct Ownership<'h> {
     identifier: &'h str,
     account: &'h str,
     /// The start and end of the simulated time in which the account certainly had the identifier,
@@ -126,12 +129,12 @@ struct Tenure<'h> {
     left_ms: Option<u64>,
 }
 
-fn tenures<'h>(
+fn find_ownerships<'h>(
     account: &'h str,
-    track: &Track<'h>,
+    track: &AccountHistory<'h>,
     evidence: &Evidence<'h>,
     ends: &[EndState],
-) -> Vec<Tenure<'h>> {
+) -> Vec<Ownership<'h>> {
     let time_of = |revision: u64| {
         let seen = track.views.get(&revision).map(|(view, _)| view.update_time_ms);
         seen.filter(|time| *time > 0)
@@ -164,11 +167,11 @@ fn tenures<'h>(
                 continue;
             }
             first = None;
-            let since = track.since(from);
-            let until = track.until(revision);
+            let since = track.reached_since(from);
+            let until = track.not_exceeded_until(revision);
             let taken = from == 1 || holds(from - 1, identifier) == Some(false);
             let left = holds(revision + 1, identifier) == Some(false);
-            found.push(Tenure {
+            found.push(Ownership {
                 identifier,
                 account,
                 certain: since
@@ -188,10 +191,10 @@ fn tenures<'h>(
 
 /// Whether the identifier may have been moved away from the account, alone or in a merge, or
 /// released from its quarantine.
-fn may_lack_quarantine(track: &Track<'_>, identifier: &str, evidence: &Evidence<'_>) -> bool {
+fn may_lack_quarantine(track: &AccountHistory<'_>, identifier: &str, evidence: &Evidence<'_>) -> bool {
     let requests = track.requests.iter().map(|at| &evidence.requests[*at]);
     requests
-        .filter(|request| matches!(request.fate, Fate::Done { .. } | Fate::Unknown))
+        .filter(|request| request.may_have_effect())
         .any(|request| match request.input {
             Input::Lose { identifier: lost, .. } => lost == identifier,
             Input::Vanish { .. } => true,
@@ -200,7 +203,7 @@ fn may_lack_quarantine(track: &Track<'_>, identifier: &str, evidence: &Evidence<
         })
 }
 
-fn not_at_once(identifier: &str, one: &Tenure<'_>, other: &Tenure<'_>, verdict: &mut Verdict) {
+fn check_no_overlap(identifier: &str, one: &Ownership<'_>, other: &Ownership<'_>, verdict: &mut Verdict) {
     let (Some(a), Some(b)) = (one.certain, other.certain) else {
         return;
     };
@@ -216,10 +219,10 @@ fn not_at_once(identifier: &str, one: &Tenure<'_>, other: &Tenure<'_>, verdict: 
     }
 }
 
-fn quarantined(
+fn check_quarantine(
     identifier: &str,
-    left: &Tenure<'_>,
-    taken: &Tenure<'_>,
+    left: &Ownership<'_>,
+    taken: &Ownership<'_>,
     rules: &Rules,
     verdict: &mut Verdict,
 ) {
@@ -244,7 +247,12 @@ fn quarantined(
 }
 
 /// The purge must not be due before the end of the grace period.
-fn grace(track: &Track<'_>, evidence: &Evidence<'_>, rules: &Rules, verdict: &mut Verdict) {
+fn check_grace_period(
+    track: &AccountHistory<'_>,
+    evidence: &Evidence<'_>,
+    rules: &Rules,
+    verdict: &mut Verdict,
+) {
     for (revision, at) in &track.makers {
         let request = &evidence.requests[*at];
         let Some((view, _)) = track.views.get(revision) else {
@@ -260,7 +268,7 @@ fn grace(track: &Track<'_>, evidence: &Evidence<'_>, rules: &Rules, verdict: &mu
 }
 
 /// No account may be purged before its purge is due.
-fn not_purged_early(end: &EndState, verdict: &mut Verdict) {
+fn check_purge_times(end: &EndState, verdict: &mut Verdict) {
     for view in end.accounts.iter().filter(|view| view.state == State::Deleted) {
         if view.purge_time_ms.is_some_and(|due| view.update_time_ms < due) {
             let message = format!(
@@ -274,11 +282,11 @@ fn not_purged_early(end: &EndState, verdict: &mut Verdict) {
 
 /// Each identifier of each account must have a claim of that account, and each active claim must
 /// belong to an identifier in its account.
-fn claims_agree(end: &EndState, verdict: &mut Verdict) {
+fn check_claims(end: &EndState, verdict: &mut Verdict) {
     let mut violation = |what: String| {
         verdict.violation(JUDGE, format!("at the end on node {}, {what}", end.node), []);
     };
-    if let Some((identifier, one, other)) = listed_twice(&end.accounts) {
+    if let Some((identifier, one, other)) = find_shared_identifier(&end.accounts) {
         violation(format!(
             "accounts {one} and {other} both have identifier {identifier}"
         ));
@@ -325,7 +333,7 @@ fn claims_agree(end: &EndState, verdict: &mut Verdict) {
 }
 
 /// Goes through the change log. When an account gets an identifier, no other account may have it.
-fn by_log_index(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdict) {
+fn check_owners_in_log(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdict) {
     let mut owners: BTreeMap<&str, &str> = BTreeMap::new();
     for change in &end.changes {
         let Some((account, track)) = evidence.tracks.get_key_value(change.account.as_str()) else {
@@ -363,7 +371,7 @@ mod tests {
 
     use super::*;
     use crate::history::{Change, ClaimView};
-    use crate::judges::miniature::{RULES, random_run};
+    use crate::judges::mock_service::{RULES, random_run};
     use crate::judges::testing::*;
 
     fn rejects(history: &History, ends: &[EndState]) -> bool {
@@ -373,7 +381,7 @@ mod tests {
     #[test]
     fn two_owners_in_one_answer_are_rejected() {
         let mut history = History::default();
-        let both = |x: &[&str], y: &[&str]| found(vec![view("a", 1, "f1", x), view("b", 1, "f2", y)]);
+        let both = |x: &[&str], y: &[&str]| batch_output(vec![view("a", 1, "f1", x), view("b", 1, "f2", y)]);
         history.ok((0, 10), batch(&["a", "b"]), both(&["x"], &["y"]));
         assert!(!rejects(&history, &[]));
         history.ok((0, 10), batch(&["a", "b"]), both(&["x"], &["x", "y"]));
@@ -392,12 +400,12 @@ mod tests {
             history.ok(
                 (0, 10),
                 create("a", "f1", &["x"]),
-                made(view("a", 1, "f1", &["x"])),
+                changed(view("a", 1, "f1", &["x"])),
             );
             history.ok(
                 (20, 30),
                 create("b", "f2", &["x"]),
-                made(view("b", 1, "f2", &["x"])),
+                changed(view("b", 1, "f2", &["x"])),
             );
             history.ok((50, 60), get("b"), Output::Account(view("b", 1, "f2", &["x"])));
             history.ok(last_read, get("a"), Output::Account(view("a", 1, "f1", &["x"])));
@@ -419,17 +427,17 @@ mod tests {
             history.ok(
                 (0, 10),
                 create("a", "f1", &["x"]),
-                made(at(view("a", 1, "f1", &["x"]), 1_000)),
+                changed(at(view("a", 1, "f1", &["x"]), 1_000)),
             );
             history.ok(
                 (20, 30),
                 change("a", &[], &["x"]),
-                made(at(view("a", 2, "f1", &[]), 2_000)),
+                changed(at(view("a", 2, "f1", &[]), 2_000)),
             );
             history.ok(
                 (40, 50),
                 create("b", "f2", &["x"]),
-                made(at(view("b", 1, "f2", &["x"]), taken_ms)),
+                changed(at(view("b", 1, "f2", &["x"]), taken_ms)),
             );
             history
         };
@@ -447,8 +455,8 @@ mod tests {
                 ..view("a", 2, "f1", &[])
             };
             let mut history = History::default();
-            history.ok((0, 10), create("a", "f1", &[]), made(view("a", 1, "f1", &[])));
-            history.ok((20, 30), delete("a"), made(pending));
+            history.ok((0, 10), create("a", "f1", &[]), changed(view("a", 1, "f1", &[])));
+            history.ok((20, 30), delete("a"), changed(pending));
             history
         };
         assert!(!rejects(&history(RULES.deletion_grace_ms), &[]));
@@ -499,13 +507,17 @@ mod tests {
         history.ok(
             (0, 90),
             create("a", "f1", &["x"]),
-            made(view("a", 1, "f1", &["x"])),
+            changed(view("a", 1, "f1", &["x"])),
         );
-        history.ok((0, 90), change("a", &[], &["x"]), made(view("a", 2, "f1", &[])));
+        history.ok(
+            (0, 90),
+            change("a", &[], &["x"]),
+            changed(view("a", 2, "f1", &[])),
+        );
         history.ok(
             (0, 90),
             create("b", "f2", &["x"]),
-            made(view("b", 1, "f2", &["x"])),
+            changed(view("b", 1, "f2", &["x"])),
         );
         let change = |position, account: &str, revision| Change {
             position,
@@ -527,7 +539,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(cases(256))]
+        #![proptest_config(proptest_cases(256))]
         #[test]
         fn runs_of_a_correct_service_pass(seed: u64, calls in 1_usize..120) {
             let run = random_run(seed, calls);

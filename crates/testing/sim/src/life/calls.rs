@@ -1,4 +1,4 @@
-//! Calls that are repeated until they have an answer, and the realm that they use.
+//! Calls that are retried until they have an answer, and the realm that they use.
 
 use std::time::Duration;
 
@@ -7,21 +7,21 @@ use holdfast_client::{CallOptions, Client, ClientConfig, ClientError, Import, Im
 use holdfast_types::NodeId;
 use tokio::time::{Instant, sleep};
 
-use super::{Judged, PAUSE, World, eventually};
+use super::{JudgeResult, LifeContext, POLL_INTERVAL, eventually};
 use crate::cluster::{admin_address, member_addresses};
 use crate::config::Life;
 use crate::judges::Violation;
-use crate::one_run::PATIENCE;
-use crate::privacy::{PURPOSE, REALM, name, with_rules};
+use crate::one_run::RECOVERY_TIMEOUT;
+use crate::privacy::{PURPOSE, REALM, account_name, realm_with_config};
 use crate::workload::convert::duration;
 use crate::workload::request::request_id;
 use crate::workload::sessions::{self, devices};
 
-/// An account that every state of every cluster has.
-pub(super) const WITNESS: &str = "witness";
+/// The id of an account that exists in every state of every cluster.
+pub(super) const PROBE_ACCOUNT: &str = "witness";
 const COLLECTION: &str = "notes";
-/// The refusals that people may meet. They are answers, so the request is not sent again.
-const REFUSALS: [&str; 13] = [
+/// The refusals that requests may get. They are final answers, so the request is not retried.
+const FINAL_REFUSALS: [&str; 13] = [
     "ACCOUNT_NOT_FOUND",
     "ACCOUNT_PURGED",
     "CALLER_STOPPED",
@@ -42,7 +42,7 @@ macro_rules! call {
     ($world:expr, $method:ident, $request:ident { $($field:ident: $value:expr),* }) => {{
         #[allow(clippy::needless_update, reason = "only some callers name all fields")]
         let request = &v1::$request { $($field: $value,)* ..Default::default() };
-        $world.insist(stringify!($method), &|client, options| {
+        $world.call_with_retries(stringify!($method), &|client, options| {
             Box::pin(async move { client.$method(request.clone(), &options).await })
         }).await?
     }};
@@ -64,25 +64,25 @@ pub(super) use change;
 type Attempt<'a, T> = LocalBoxFuture<'a, Result<T, ClientError>>;
 
 /// The name of an account's collection.
-pub(super) fn collection(id: &str) -> String {
-    format!("{}/collections/{COLLECTION}", name(id))
+pub(super) fn collection_name(id: &str) -> String {
+    format!("{}/collections/{COLLECTION}", account_name(id))
 }
 
 /// The name of an item.
-pub(super) fn item(id: &str, key: &str) -> String {
-    format!("{}/items/{key}", collection(id))
+pub(super) fn item_name(id: &str, key: &str) -> String {
+    format!("{}/items/{key}", collection_name(id))
 }
 
-impl World<'_> {
-    pub(super) async fn insist<'a, T>(
+impl LifeContext<'_> {
+    pub(super) async fn call_with_retries<'a, T>(
         &self,
         method: &str,
         attempt: &dyn Fn(Client, CallOptions) -> Attempt<'a, T>,
-    ) -> Judged<Option<T>> {
-        let give_up = Instant::now() + PATIENCE;
+    ) -> JudgeResult<Option<T>> {
+        let give_up = Instant::now() + RECOVERY_TIMEOUT;
         let count = |outcome: &str| {
             *self
-                .lived
+                .results
                 .borrow_mut()
                 .operations
                 .entry(outcome.into())
@@ -91,7 +91,7 @@ impl World<'_> {
         loop {
             let client = self.client.borrow().clone();
             match attempt(client, self.options()).await {
-                Err(error) if !REFUSALS.contains(&error.reason.as_str()) => {
+                Err(error) if !FINAL_REFUSALS.contains(&error.reason.as_str()) => {
                     count("unknown");
                     if Instant::now() >= give_up {
                         return Err(Violation::new(
@@ -99,7 +99,7 @@ impl World<'_> {
                             format!("{method} keeps failing: {error}"),
                         ));
                     }
-                    sleep(PAUSE).await;
+                    sleep(POLL_INTERVAL).await;
                     self.client.replace(self.cluster.operators_client());
                 }
                 answer => {
@@ -119,7 +119,7 @@ impl World<'_> {
     }
 
     /// A client whose first call goes to this node and to no other.
-    pub(super) fn client_of(&self, id: NodeId) -> Client {
+    pub(super) fn single_node_client(&self, id: NodeId) -> Client {
         let config = ClientConfig {
             endpoints: vec![member_addresses(id).client],
             attempts_max: 1,
@@ -128,10 +128,10 @@ impl World<'_> {
         Client::connect(config).expect("the simulated addresses are well formed")
     }
 
-    /// Founds the cluster, and creates the realm and the witness.
-    pub(super) async fn prepare(&self, life: &Life) -> Judged {
+    /// Bootstraps the cluster, and creates the realm and the probe account.
+    pub(super) async fn prepare(&self, life: &Life) -> JudgeResult {
         if life.founds_on_command {
-            self.insist("init_cluster", &|client, options| {
+            self.call_with_retries("init_cluster", &|client, options| {
                 Box::pin(async move {
                     let node = client
                         .node(&admin_address(1))
@@ -150,11 +150,11 @@ impl World<'_> {
         };
         if self.configuration.workload.sessions {
             config.collections.extend([
-                (sessions::COLLECTION.into(), sessions::rules()),
-                (devices::DEVICES.into(), devices::rules()),
+                (sessions::COLLECTION.into(), sessions::collection_rules()),
+                (devices::DEVICES.into(), devices::collection_rules()),
             ]);
         }
-        let (rules, mask) = with_rules(config, &["purposes", "collections", "deletion_grace"]);
+        let (rules, mask) = realm_with_config(config, &["purposes", "collections", "deletion_grace"]);
         call!(
             self,
             create_realm,
@@ -168,23 +168,27 @@ impl World<'_> {
             create_account,
             CreateAccountRequest {
                 parent: REALM.into(),
-                account_id: WITNESS.into(),
+                account_id: PROBE_ACCOUNT.into(),
                 account: Some(v1::Account::default())
             }
         );
-        self.settle().await
+        self.await_convergence().await
     }
 
-    /// Asks for a pass.
-    pub(super) async fn forget(&self) -> Judged {
+    /// Requests an erasure compaction.
+    pub(super) async fn request_erasure_compaction(&self) -> JudgeResult {
         call!(self, forget, ForgetRequest {});
         Ok(())
     }
 
-    /// Waits until the ledger's present entries have reached a stage.
-    pub(super) async fn await_erasures(&self, stage: &str, reached: fn(&v1::ErasureStatus) -> u64) -> Judged {
-        let last = self.erasures().await?.last_number;
-        let is_reached = async || Ok(reached(&self.erasures().await?) >= last);
+    /// Waits until the current entries of the erasure ledger have reached a stage.
+    pub(super) async fn await_erasures(
+        &self,
+        stage: &str,
+        reached: fn(&v1::ErasureStatus) -> u64,
+    ) -> JudgeResult {
+        let last = self.erasure_status().await?.last_number;
+        let is_reached = async || Ok(reached(&self.erasure_status().await?) >= last);
         eventually(
             "nothing forgotten",
             &format!("erasure {last} is {stage}"),
@@ -193,14 +197,14 @@ impl World<'_> {
         .await
     }
 
-    async fn erasures(&self) -> Judged<v1::ErasureStatus> {
+    async fn erasure_status(&self) -> JudgeResult<v1::ErasureStatus> {
         let status = call!(self, get_privacy_status, GetPrivacyStatusRequest {});
         Ok(status.and_then(|status| status.erasures).unwrap_or_default())
     }
 }
 
 /// Runs an import of one item to its end, and returns the item's result.
-pub(super) async fn result_of(mut import: Import) -> Result<Option<v1::ImportItemResult>, ClientError> {
+pub(super) async fn import_result(mut import: Import) -> Result<Option<v1::ImportItemResult>, ClientError> {
     let mut last = None;
     while let Some(event) = import.next().await {
         if let ImportEvent::Result(result) = event? {

@@ -8,35 +8,36 @@ use std::time::Duration;
 use holdfast_client::v1;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::calls::{WITNESS, call, change, item};
-use super::people::Wish;
-use super::{Judged, PAUSE, World, eventually};
+use super::calls::{PROBE_ACCOUNT, call, change, item_name};
+use super::people::RequestKind;
+use super::{JudgeResult, LifeContext, POLL_INTERVAL, eventually};
 use crate::judges::Violation;
 use crate::judges::person::FIRST;
 use crate::workload::convert::duration;
 
 const JUDGE: &str = "true time";
-/// Longer than the chapter, and shorter than any leap.
-const LONG_MS: u64 = 300_000;
-/// How long the session from the wrong time lasts after the correction.
-const REST_MS: u64 = 12_000;
-/// For how long an item may still be read after its end.
-const LATE: Duration = Duration::from_millis(1_500);
+/// A lifetime that is longer than the chapter, and shorter than any clock jump.
+const LONG_TTL_MS: u64 = 300_000;
+/// How long a session that was created with wrong clocks lasts after they are corrected.
+const REMAINING_TTL_MS: u64 = 12_000;
+/// For how long an item may still be read after its expiry.
+const LATE_EXPIRY_MAX: Duration = Duration::from_millis(1_500);
 /// No node can know how long it was off while its clock is behind. The cluster makes up for that
 /// time at the correction, so a lifetime may end this much early.
-const EARLY: Duration = Duration::from_secs(5);
-/// People work only during a leap that is certainly ignored. Otherwise their purges come late.
-const IGNORED_MS: u64 = 20_000;
+const EARLY_EXPIRY_MAX: Duration = Duration::from_secs(5);
+/// The longest time for which the cluster certainly ignores a clock jump. People work only during
+/// jumps that are this short, because otherwise their purges would come late.
+const IGNORED_JUMP_MS_MAX: u64 = 20_000;
 
-impl World<'_> {
-    pub(super) async fn wrong_clocks(&self, by_ms: i64, for_ms: u64, restarts: bool) -> Judged {
-        let (counter, request_id) = (format!("count-{}", self.newest()), self.request_id());
-        self.put_for("before", LONG_MS).await?;
-        self.count_once(&counter, &request_id).await?;
+impl LifeContext<'_> {
+    pub(super) async fn wrong_clocks(&self, by_ms: i64, for_ms: u64, restarts: bool) -> JudgeResult {
+        let (counter, request_id) = (format!("count-{}", self.newest_index()), self.request_id());
+        self.put_with_ttl("before", LONG_TTL_MS).await?;
+        self.check_increment_once(&counter, &request_id).await?;
         let who = self.sign_up("clocks-").await?;
-        self.ask(who, FIRST, Wish::Delete).await?;
+        self.send_request(who, FIRST, RequestKind::Delete).await?;
 
-        let nodes = self.cluster.present();
+        let nodes = self.cluster.unretired_ids();
         let set = |offset_ms| {
             nodes
                 .iter()
@@ -53,53 +54,53 @@ impl World<'_> {
             .for_each(|id| self.cluster.release(*id));
         self.count_fault("wrong clocks");
 
-        let (began, ttl_ms) = (Instant::now(), for_ms + REST_MS);
-        self.put_for("during", ttl_ms).await?;
+        let (began, ttl_ms) = (Instant::now(), for_ms + REMAINING_TTL_MS);
+        self.put_with_ttl("during", ttl_ms).await?;
         let (ttl, answered) = (Duration::from_millis(ttl_ms), Instant::now());
         let slider = match self.configuration.workload.sessions {
-            true => Some(Box::pin(self.begin_sliding()).await?),
+            true => Some(Box::pin(self.create_sliding_session()).await?),
             false => None,
         };
         let watch = async {
             while began.elapsed() < Duration::from_millis(for_ms) {
-                self.judge(who).await?;
-                sleep(PAUSE * 4).await;
+                self.judge_person(who).await?;
+                sleep(POLL_INTERVAL * 4).await;
             }
-            self.count_once(&counter, &request_id).await
+            self.check_increment_once(&counter, &request_id).await
         };
-        match restarts || for_ms > IGNORED_MS {
+        match restarts || for_ms > IGNORED_JUMP_MS_MAX {
             true => watch.await?,
             false => Box::pin(self.work_during(watch)).await?,
         }
         set(0);
 
-        let is_back = async || self.has("before").await;
-        eventually(JUDGE, "a session from before the leap is back", is_back).await?;
-        if !self.has("during").await? && began.elapsed() + EARLY < ttl {
+        let is_back = async || self.has_item("before").await;
+        eventually(JUDGE, "a session from before the clock jump is back", is_back).await?;
+        if !self.has_item("during").await? && began.elapsed() + EARLY_EXPIRY_MAX < ttl {
             return Err(Violation::new(
                 JUDGE,
                 "a session from the wrong time has ended early".into(),
             ));
         }
         if let Some(key) = slider {
-            Box::pin(self.judge_slid_in_wrong_time(&key)).await?;
+            Box::pin(self.judge_corrected_session(&key)).await?;
         }
-        sleep_until(answered + ttl + LATE).await;
-        if self.has("during").await? {
+        sleep_until(answered + ttl + LATE_EXPIRY_MAX).await;
+        if self.has_item("during").await? {
             return Err(Violation::new(
                 JUDGE,
                 "a session from the wrong time outlives its ttl".into(),
             ));
         }
-        self.count_once(&counter, &request_id).await
+        self.check_increment_once(&counter, &request_id).await
     }
 
-    async fn put_for(&self, key: &str, ttl_ms: u64) -> Judged {
+    async fn put_with_ttl(&self, key: &str, ttl_ms: u64) -> JudgeResult {
         change!(
             self,
             put_item,
             PutItemRequest {
-                name: item(WITNESS, key),
+                name: item_name(PROBE_ACCOUNT, key),
                 value: Some(v1::put_item_request::Value::Json("1".into())),
                 ttl: Some(duration(ttl_ms))
             }
@@ -107,24 +108,24 @@ impl World<'_> {
         Ok(())
     }
 
-    async fn has(&self, key: &str) -> Judged<bool> {
+    async fn has_item(&self, key: &str) -> JudgeResult<bool> {
         Ok(call!(
             self,
             get_item,
             GetItemRequest {
-                name: item(WITNESS, key)
+                name: item_name(PROBE_ACCOUNT, key)
             }
         )
         .is_some())
     }
 
-    /// Sends one increment again.
-    async fn count_once(&self, key: &str, request_id: &str) -> Judged {
+    /// Sends an increment with a fixed request id, and checks that the counter is still 1.
+    async fn check_increment_once(&self, key: &str, request_id: &str) -> JudgeResult {
         let counted = call!(
             self,
             increment_item,
             IncrementItemRequest {
-                name: item(WITNESS, key),
+                name: item_name(PROBE_ACCOUNT, key),
                 delta: 1,
                 request_id: request_id.to_owned()
             }

@@ -7,46 +7,46 @@ use holdfast_client::v1;
 
 use super::calls::change;
 use super::sessions::password;
-use super::{Judged, World};
+use super::{JudgeResult, LifeContext};
 use crate::judges::Violation;
-use crate::privacy::{REALM, name};
+use crate::privacy::{REALM, account_name};
 use crate::trace;
 
 const JUDGE: &str = "codes";
 const LOG_IN: i32 = v1::CodePurpose::LogIn as i32;
 
 /// An account and its unused code.
-pub(super) type Mailed = (String, String);
+pub(super) type MailedCode = (String, String);
 
 fn email(id: &str) -> String {
     format!("{id}@example.org")
 }
 
-impl World<'_> {
-    /// Leaves a code that a restore of the next checkpoint must end.
-    pub(super) async fn mail_a_code(&self) -> Judged {
+impl LifeContext<'_> {
+    /// Creates an unused code, which a restore of the next checkpoint must invalidate.
+    pub(super) async fn mail_a_code(&self) -> JudgeResult {
         if self.configuration.workload.sessions {
             let id = Box::pin(self.sign_up_by_mail()).await?;
             Box::pin(self.set_first_password(&id)).await?;
-            let mailed = Box::pin(self.new_code(id)).await?;
+            let mailed = Box::pin(self.create_code(id)).await?;
             self.codes.borrow_mut().push(mailed);
         }
         Ok(())
     }
 
     /// Tries all earlier codes on the new cluster, and then a new one.
-    pub(super) async fn judge_codes(&self) -> Judged {
+    pub(super) async fn judge_codes(&self) -> JudgeResult {
         let earlier = self.codes.borrow().clone();
         for mailed in &earlier {
-            if Box::pin(self.redeem(mailed)).await? {
+            if Box::pin(self.redeem_code(mailed)).await? {
                 let why = format!("the code of {} has outlived a restore", mailed.0);
                 return Err(Violation::new(JUDGE, why));
             }
         }
         if self.configuration.workload.sessions {
             let id = Box::pin(self.sign_up_by_mail()).await?;
-            let mailed = Box::pin(self.new_code(id)).await?;
-            if !Box::pin(self.redeem(&mailed)).await? {
+            let mailed = Box::pin(self.create_code(id)).await?;
+            if !Box::pin(self.redeem_code(&mailed)).await? {
                 let why = format!("the new code of {} is refused after a restore", mailed.0);
                 return Err(Violation::new(JUDGE, why));
             }
@@ -54,7 +54,7 @@ impl World<'_> {
         Ok(())
     }
 
-    async fn sign_up_by_mail(&self) -> Judged<String> {
+    async fn sign_up_by_mail(&self) -> JudgeResult<String> {
         let id = format!("mailed-{}", trace::now());
         let identifiers = vec![v1::Identifier {
             kind: v1::IdentifierKind::Email.into(),
@@ -77,21 +77,21 @@ impl World<'_> {
         Ok(id)
     }
 
-    async fn set_first_password(&self, id: &str) -> Judged {
-        let mut service = self.service(self.below(usize::MAX) as u64);
-        let session = Box::pin(service.step(id)).await;
+    async fn set_first_password(&self, id: &str) -> JudgeResult {
+        let mut service = self.session_client(self.random_below(usize::MAX) as u64);
+        let session = Box::pin(service.random_action(id)).await;
         let invoked = trace::now();
         let added = change!(
             self,
             add_credential,
             AddCredentialRequest {
-                name: name(id),
+                name: account_name(id),
                 credential: Some(password(2)),
                 end_sessions: true
             }
         );
         if added.is_some() {
-            self.note_ending(id, invoked, "first password".into());
+            self.record_session_end(id, invoked, "first password".into());
         }
         if let Some(key) = session {
             Box::pin(service.look_up(id, &key)).await;
@@ -99,7 +99,7 @@ impl World<'_> {
         Ok(())
     }
 
-    async fn new_code(&self, id: String) -> Judged<Mailed> {
+    async fn create_code(&self, id: String) -> JudgeResult<MailedCode> {
         let identifier = v1::IdentifierReference {
             kind: v1::IdentifierKind::Email.into(),
             value: email(&id),
@@ -109,7 +109,7 @@ impl World<'_> {
             self,
             create_verification_code,
             CreateVerificationCodeRequest {
-                name: name(&id),
+                name: account_name(&id),
                 identifier: Some(identifier),
                 method: "email_link".into(),
                 purpose: LOG_IN
@@ -119,13 +119,13 @@ impl World<'_> {
         Ok((id, created.code))
     }
 
-    /// Whether the code lets its holder in.
-    async fn redeem(&self, (id, code): &Mailed) -> Judged<bool> {
+    /// Redeems a login code. Returns whether it was accepted.
+    async fn redeem_code(&self, (id, code): &MailedCode) -> JudgeResult<bool> {
         let redeemed = change!(
             self,
             redeem_verification_code,
             RedeemVerificationCodeRequest {
-                name: name(id),
+                name: account_name(id),
                 code: code.clone(),
                 purpose: LOG_IN
             }

@@ -10,39 +10,40 @@ use holdfast_types::NodeId;
 use tokio::time::{Instant, sleep};
 use tonic::bandwidth;
 
-use super::calls::{WITNESS, call, change, item};
-use super::{Judged, World, eventually};
+use super::calls::{PROBE_ACCOUNT, call, change, item_name};
+use super::{JudgeResult, LifeContext, eventually};
 use crate::judges::Violation;
-use crate::one_run::PATIENCE;
+use crate::one_run::RECOVERY_TIMEOUT;
 use crate::trace;
 use crate::workload::convert::duration;
 
-const SESSION: &str = "session";
-const SESSION_MS: u64 = 1_500;
-/// It ends long after the second for which an expired item may still be read.
-const OUTAGE: Duration = Duration::from_secs(6);
+const SESSION_KEY: &str = "session";
+const SESSION_TTL_MS: u64 = 1_500;
+/// The outage ends long after the session's expiry, plus the second for which an expired item may
+/// still be read.
+const OUTAGE_DURATION: Duration = Duration::from_secs(6);
 /// Callers retry at once, so that one of them gets a node's first answer.
-const RETRY: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// What the replica misses: 3 MB.
+/// The number of items that the replica misses, 3 MB in total.
 const MISSED_ITEMS: usize = 50;
 const ITEM_BYTES: usize = 60_000;
 /// How long it may take until the first byte is sent: to join, or to connect again.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
-impl World<'_> {
-    pub(super) async fn outage(&self, leader_stays: bool) -> Judged {
+impl LifeContext<'_> {
+    pub(super) async fn outage(&self, leader_stays: bool) -> JudgeResult {
         change!(
             self,
             put_item,
             PutItemRequest {
-                name: item(WITNESS, SESSION),
+                name: item_name(PROBE_ACCOUNT, SESSION_KEY),
                 value: Some(v1::put_item_request::Value::Json("1".into())),
-                ttl: Some(duration(SESSION_MS))
+                ttl: Some(duration(SESSION_TTL_MS))
             }
         );
         let (nodes, stays) = (
-            self.cluster.present(),
+            self.cluster.unretired_ids(),
             self.cluster.leader().filter(|_| leader_stays),
         );
         let down = || nodes.iter().copied().filter(|id| Some(*id) != stays);
@@ -50,27 +51,27 @@ impl World<'_> {
             self.cluster.hold_down(id);
             self.cluster.cut_power(id);
         }
-        sleep(OUTAGE).await;
+        sleep(OUTAGE_DURATION).await;
         down().for_each(|id| self.cluster.release(id));
         self.count_fault("outage");
-        try_join_all(nodes.iter().map(|id| self.miss_session(*id)))
+        try_join_all(nodes.iter().map(|id| self.check_session_expired(*id)))
             .await
             .map(drop)
     }
 
     /// Asks a node for the expired session until it answers.
-    async fn miss_session(&self, id: NodeId) -> Judged {
-        let give_up = Instant::now() + PATIENCE;
+    async fn check_session_expired(&self, id: NodeId) -> JudgeResult {
+        let give_up = Instant::now() + RECOVERY_TIMEOUT;
         let wrong = loop {
             let request = v1::GetItemRequest {
-                name: item(WITNESS, SESSION),
+                name: item_name(PROBE_ACCOUNT, SESSION_KEY),
                 consistency: None,
             };
-            match Box::pin(self.client_of(id).get_item(request, &self.options())).await {
+            match Box::pin(self.single_node_client(id).get_item(request, &self.options())).await {
                 Ok(_) => break "serves a session that has expired".to_owned(),
                 Err(error) if error.reason == "ITEM_NOT_FOUND" => return Ok(()),
                 Err(error) if Instant::now() >= give_up => break format!("keeps answering: {error}"),
-                Err(_) => sleep(RETRY).await,
+                Err(_) => sleep(RETRY_DELAY).await,
             }
         };
         Err(Violation::new(
@@ -79,10 +80,10 @@ impl World<'_> {
         ))
     }
 
-    /// The replica must catch up within twice the time of the bytes.
-    pub(super) async fn slow_link(&self, kbit_per_s: NonZeroU64, is_new: bool) -> Judged {
+    /// The replica must catch up within twice the time that the link needs for the missed bytes.
+    pub(super) async fn slow_link(&self, kbit_per_s: NonZeroU64, is_new: bool) -> JudgeResult {
         if is_new {
-            self.write_much().await?;
+            self.write_large_items().await?;
         }
         let replica = self.cluster.add_replica(0);
         if !is_new {
@@ -90,29 +91,33 @@ impl World<'_> {
                 Ok(self.is_ready(replica))
             })
             .await?;
-            self.cut_off(replica);
-            self.write_much().await?;
+            self.isolate_node(replica);
+            self.write_large_items().await?;
             // The leader gives its stream up, and later sends the entries in large requests.
-            sleep(OUTAGE).await;
-            self.cluster.links().mend_all();
+            sleep(OUTAGE_DURATION).await;
+            self.cluster.links().uncut_all();
         }
         let limit = |kbit_per_s| {
-            for from in self.cluster.present() {
-                bandwidth::limit(self.cluster.place(from), self.cluster.place(replica), kbit_per_s);
+            for from in self.cluster.unretired_ids() {
+                bandwidth::limit(
+                    self.cluster.machine_id(from),
+                    self.cluster.machine_id(replica),
+                    kbit_per_s,
+                );
             }
         };
         limit(Some(kbit_per_s));
         let of_bytes = Duration::from_millis((MISSED_ITEMS * ITEM_BYTES * 8) as u64 / kbit_per_s);
-        let (began, goal) = (Instant::now(), self.newest());
-        while self.applied(replica) < goal {
-            if began.elapsed() > of_bytes * 2 + CONNECT {
-                let (applied, took) = (self.applied(replica), began.elapsed());
+        let (began, goal) = (Instant::now(), self.newest_index());
+        while self.applied_index(replica) < goal {
+            if began.elapsed() > of_bytes * 2 + CONNECT_TIME_MAX {
+                let (applied, took) = (self.applied_index(replica), began.elapsed());
                 let message = format!(
                     "replica {replica} is at entry {applied} of {goal} after {took:?}; the bytes take {of_bytes:?}"
                 );
                 return Err(Violation::new("ready", message));
             }
-            sleep(super::PAUSE).await;
+            sleep(super::POLL_INTERVAL).await;
         }
         trace::event(
             "caught_up",
@@ -126,7 +131,7 @@ impl World<'_> {
                 self,
                 delete_item,
                 DeleteItemRequest {
-                    name: item(WITNESS, &key.to_string()),
+                    name: item_name(PROBE_ACCOUNT, &key.to_string()),
                     request_id: self.request_id()
                 }
             );
@@ -134,15 +139,15 @@ impl World<'_> {
         Ok(())
     }
 
-    async fn write_much(&self) -> Judged {
+    async fn write_large_items(&self) -> JudgeResult {
         for key in 0..MISSED_ITEMS {
-            // Values are sealed, so even these cannot be compressed.
+            // Values are encrypted, so even zeros cannot be compressed.
             let value = v1::put_item_request::Value::Data(vec![0; ITEM_BYTES].into());
             change!(
                 self,
                 put_item,
                 PutItemRequest {
-                    name: item(WITNESS, &key.to_string()),
+                    name: item_name(PROBE_ACCOUNT, &key.to_string()),
                     value: Some(value)
                 }
             );
@@ -151,9 +156,14 @@ impl World<'_> {
     }
 
     /// Cuts the links between a node and all others.
-    pub(super) fn cut_off(&self, id: NodeId) {
-        for other in self.cluster.present().into_iter().filter(|other| *other != id) {
-            let (here, there) = (self.cluster.place(id), self.cluster.place(other));
+    pub(super) fn isolate_node(&self, id: NodeId) {
+        for other in self
+            .cluster
+            .unretired_ids()
+            .into_iter()
+            .filter(|other| *other != id)
+        {
+            let (here, there) = (self.cluster.machine_id(id), self.cluster.machine_id(other));
             self.cluster.links().cut(here, there);
             self.cluster.links().cut(there, here);
         }

@@ -1,58 +1,63 @@
-//! Chapters in which a new cluster takes the place of a lost one, with the steps of `holdfast
-//! backup restore` and `holdfast recover`.
+//! Chapters in which a new cluster replaces a lost one, with the steps of `holdfast backup restore`
+//! and `holdfast recover`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_backup::{LogArchive, Manifest, Place};
 use holdfast_consensus::Survivor;
-use holdfast_restore::{Order, Origin};
+use holdfast_restore::{Origin, RestoreOptions};
 use holdfast_storage::engine::Engine;
-use holdfast_storage::faulty::FaultyDisk;
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::{NodeId, ShardId};
 use uuid::Uuid;
 
-use super::people::Wish;
-use super::{A_WHILE, Judged, World, eventually};
-use crate::backups::PLACE;
+use super::people::RequestKind;
+use super::{JudgeResult, LifeContext, WORK_DURATION, eventually};
+use crate::backups::BACKUP_LOCATION;
 use crate::judges::Violation;
-use crate::judges::person::{Deed, FIRST, Person, Stage};
-use crate::privacy::name;
-use crate::privacy::restores::{Failed, make_cluster, order, origin};
+use crate::judges::person::{Effect, ErasureStage, FIRST, Person};
+use crate::privacy::account_name;
+use crate::privacy::restores::{BoxError, backup_origin, restore_cluster, restore_options};
 use crate::{faults, trace};
 
 const SHARD: ShardId = ShardId(0);
 
-/// A moment at which no request of a person was open.
+/// A point in time that can be restored. No request of a person was in progress then.
 #[derive(Clone)]
 pub(super) struct Checkpoint {
     cluster_id: Uuid,
     index: u64,
-    /// In simulated nanoseconds.
+    /// The checkpoint's time, in simulated nanoseconds.
     time: u64,
     people: Vec<Person>,
 }
 
 impl Checkpoint {
-    /// Where a restore finds it.
-    pub(super) async fn origin(&self) -> Result<Origin, Failed> {
+    /// The backup and the log index from which a restore gets this checkpoint.
+    pub(super) async fn restore_origin(&self) -> Result<Origin, BoxError> {
         let manifest = backup_before(self.cluster_id, self.index).await?;
-        origin(manifest.ok_or("the backup is gone")?, self.index)
+        backup_origin(manifest.ok_or("the backup is gone")?, self.index)
     }
 
-    pub(super) async fn await_archive(&self) -> Judged {
-        let is_archived = async || Ok(archived(self.cluster_id).await.map_err(failed)? >= self.index);
+    pub(super) async fn await_archive(&self) -> JudgeResult {
+        let is_archived = async || {
+            Ok(last_archived_index(self.cluster_id)
+                .await
+                .map_err(restore_violation)?
+                >= self.index)
+        };
         eventually("nothing lost", "the log is archived", is_archived).await
     }
 }
 
-pub(super) fn failed(error: Failed) -> Violation {
+pub(super) fn restore_violation(error: BoxError) -> Violation {
     Violation::new("nothing lost", format!("no new cluster can be made: {error}"))
 }
 
 /// The newest full backup of a cluster that is not after this log entry.
-async fn backup_before(cluster_id: Uuid, index: u64) -> Result<Option<Manifest>, Failed> {
-    let backups = Place::open(PLACE)?.list().await?.into_iter();
+async fn backup_before(cluster_id: Uuid, index: u64) -> Result<Option<Manifest>, BoxError> {
+    let backups = Place::open(BACKUP_LOCATION)?.list().await?.into_iter();
     for manifest in backups.rev().filter_map(|backup| backup.manifest) {
         if manifest.cluster_id == cluster_id.to_string() && manifest.shard()?.position().index <= index {
             return Ok(Some(manifest));
@@ -62,25 +67,25 @@ async fn backup_before(cluster_id: Uuid, index: u64) -> Result<Option<Manifest>,
 }
 
 /// The last log entry in the archive of a cluster.
-async fn archived(cluster_id: Uuid) -> Result<u64, Failed> {
-    let files = LogArchive::new(&Place::open(PLACE)?, &cluster_id.to_string())
+async fn last_archived_index(cluster_id: Uuid) -> Result<u64, BoxError> {
+    let files = LogArchive::new(&Place::open(BACKUP_LOCATION)?, &cluster_id.to_string())
         .files()
         .await?;
     Ok(files.iter().map(|file| file.last).max().unwrap_or(0))
 }
 
-impl World<'_> {
-    /// Notes the present as a moment that can be restored.
-    pub(super) async fn checkpoint(&self) -> Judged {
+impl LifeContext<'_> {
+    /// Records the current state as a checkpoint that can be restored.
+    pub(super) async fn checkpoint(&self) -> JudgeResult {
         let cluster_id = self.cluster.id();
         let has_backup = async || {
-            Ok(backup_before(cluster_id, self.newest())
+            Ok(backup_before(cluster_id, self.newest_index())
                 .await
-                .map_err(failed)?
+                .map_err(restore_violation)?
                 .is_some())
         };
         eventually("nothing lost", "the cluster has a backup", has_backup).await?;
-        let (index, people) = (self.newest(), self.people.borrow().clone());
+        let (index, people) = (self.newest_index(), self.people.borrow().clone());
         self.checkpoints.borrow_mut().push(Checkpoint {
             cluster_id,
             index,
@@ -90,106 +95,123 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Chooses a checkpoint. The later ones are no longer part of the history.
-    pub(super) fn go_back(&self, back: usize) -> Checkpoint {
+    /// Returns the checkpoint `back` steps before the newest. Discards the later checkpoints,
+    /// because a restore abandons their history.
+    pub(super) fn rewind_to_checkpoint(&self, back: usize) -> Checkpoint {
         let mut checkpoints = self.checkpoints.borrow_mut();
         let chosen = checkpoints.len().saturating_sub(back + 1);
         checkpoints.truncate(chosen + 1);
         checkpoints[chosen].clone()
     }
 
-    pub(super) async fn restore(&self, back: usize) -> Judged {
-        let then = self.go_back(back);
-        self.work_for(A_WHILE).await?;
-        let order = self.lose_cluster(&then).await?;
-        let disk = Box::pin(self.restored(&then, &order)).await;
+    pub(super) async fn restore(&self, back: usize) -> JudgeResult {
+        let then = self.rewind_to_checkpoint(back);
+        self.work_for(WORK_DURATION).await?;
+        let options = self.lose_cluster(&then).await?;
+        let disk = Box::pin(self.restore_to_disk(&then, &options)).await;
         self.count_fault("restore");
-        self.go_on_from(disk.map_err(failed)?).await
+        self.start_restored_cluster(disk.map_err(restore_violation)?)
+            .await
     }
 
-    pub(super) async fn spare(&self) -> Judged {
+    pub(super) async fn restore_excluding_purge(&self) -> JudgeResult {
         let who = self.sign_up("spared-").await?;
-        self.ask(who, FIRST, Wish::Delete).await?;
+        self.send_request(who, FIRST, RequestKind::Delete).await?;
         self.checkpoint().await?;
-        let then = self.go_back(0);
+        let then = self.rewind_to_checkpoint(0);
         self.work_during(self.await_purge(who)).await?;
-        let mut order = self.lose_cluster(&then).await?;
-        self.people.borrow_mut()[who].note(FIRST, Deed::Activated);
-        order.spared = BTreeSet::from([name(&self.person(who).ids[FIRST])]);
-        let disk = Box::pin(self.restored(&then, &order)).await;
+        let mut options = self.lose_cluster(&then).await?;
+        self.people.borrow_mut()[who].apply(FIRST, Effect::Activated);
+        options.spared = BTreeSet::from([account_name(&self.person(who).ids[FIRST])]);
+        let disk = Box::pin(self.restore_to_disk(&then, &options)).await;
         self.count_fault("restore that spares");
-        self.go_on_from(disk.map_err(failed)?).await
+        self.start_restored_cluster(disk.map_err(restore_violation)?)
+            .await
     }
 
-    pub(super) async fn recover(&self) -> Judged {
-        let then = self.go_back(0);
+    pub(super) async fn recover(&self) -> JudgeResult {
+        let then = self.rewind_to_checkpoint(0);
         // A leader that is cut off would add requests to its log that the model cannot know.
-        let mut members = self.cluster.present();
+        let mut members = self.cluster.unretired_ids();
         members.retain(|id| Some(*id) != self.cluster.leader());
-        let survivor = members[self.below(members.len())];
-        self.cut_off(survivor);
-        self.work_for(A_WHILE).await?;
-        let order = self.lose_cluster(&then).await?;
-        let disk = Box::pin(self.recovered(survivor, &order)).await;
+        let survivor = members[self.random_below(members.len())];
+        self.isolate_node(survivor);
+        self.work_for(WORK_DURATION).await?;
+        let options = self.lose_cluster(&then).await?;
+        let disk = Box::pin(self.recover_to_disk(survivor, &options)).await;
         self.count_fault("recover");
-        self.go_on_from(disk.map_err(failed)?).await
+        self.start_restored_cluster(disk.map_err(restore_violation)?)
+            .await
     }
 
-    /// Switches all machines off for good, and takes the model back to `then`. Returns the order
-    /// for the new cluster.
-    async fn lose_cluster(&self, then: &Checkpoint) -> Judged<Order> {
+    /// Switches all machines off permanently, and rewinds the model to `then`. Returns the options
+    /// for the restore.
+    async fn lose_cluster(&self, then: &Checkpoint) -> JudgeResult<RestoreOptions> {
         // The grace period is short. This request is still pending when the cluster is lost.
-        if let Some(who) = self.people_who(|one| one.stage(FIRST) == Stage::Active).first() {
-            self.ask(*who, FIRST, Wish::Delete).await?;
+        if let Some(who) = self
+            .filter_people(|one| one.stage(FIRST) == ErasureStage::Active)
+            .first()
+        {
+            self.send_request(*who, FIRST, RequestKind::Delete).await?;
         }
-        // Only recorded erasures are promised to last. So this also tests that claim.
+        // Only erasures that the cluster reports as recorded must survive a restore. So this also
+        // tests that report.
         self.await_erasures("recorded", |status| status.recorded_number)
             .await?;
         then.await_archive().await?;
-        for id in self.cluster.present() {
+        for id in self.cluster.unretired_ids() {
             self.cluster.cut_power(id);
             self.cluster.retire(id);
         }
         for (who, person) in self.people.borrow_mut().iter_mut().enumerate() {
             person.restore(then.people.get(who).unwrap_or(&Person::default()));
         }
-        Ok(Order {
-            relatives: self.relatives(then.cluster_id),
+        Ok(RestoreOptions {
+            relatives: self.other_clusters(then.cluster_id),
             keeps_sessions: self.restore_sessions(then.time)?,
-            ..order(self.cluster.successor())
+            ..restore_options(self.cluster.next_cluster())
         })
     }
 
-    /// Each cluster has taken the place of the one before, so the erasures of all count.
-    pub(super) fn relatives(&self, of: Uuid) -> BTreeMap<String, bool> {
+    /// The ids of all other clusters. Each has replaced the one before, so a restore must re-apply
+    /// the erasures of all.
+    pub(super) fn other_clusters(&self, of: Uuid) -> BTreeMap<String, bool> {
         let others = self.cluster.cluster_ids().into_iter().filter(|id| *id != of);
         others.map(|id| (id.to_string(), true)).collect()
     }
 
-    async fn restored(&self, then: &Checkpoint, order: &Order) -> Result<FaultyDisk, Failed> {
-        let disk = self.cluster.new_disk(order.new.node_id, 0);
-        make_cluster(order, then.origin().await?, Arc::new(disk.open()?)).await?;
+    async fn restore_to_disk(
+        &self,
+        then: &Checkpoint,
+        options: &RestoreOptions,
+    ) -> Result<FaultyDisk, BoxError> {
+        let disk = self.cluster.new_disk(options.new.node_id, 0);
+        restore_cluster(options, then.restore_origin().await?, Arc::new(disk.open()?)).await?;
         Ok(disk)
     }
 
-    async fn recovered(&self, survivor: NodeId, order: &Order) -> Result<FaultyDisk, Failed> {
+    async fn recover_to_disk(
+        &self,
+        survivor: NodeId,
+        options: &RestoreOptions,
+    ) -> Result<FaultyDisk, BoxError> {
         let disk = self.cluster.disk(survivor);
         self.cluster.wipe(survivor);
         let engine: Arc<dyn Engine> = Arc::new(disk.open()?);
         let origin = Origin::of_survivor(Survivor::read(&engine, SHARD).await?, &*engine);
-        make_cluster(order, origin, engine).await?;
+        restore_cluster(options, origin, engine).await?;
         Ok(disk)
     }
 
-    /// Starts the new cluster, judges everyone there, and lets it grow while it serves.
-    async fn go_on_from(&self, disk: FaultyDisk) -> Judged {
-        // What the command has written must be durable when it ends.
+    /// Starts the new cluster, judges all people on it, and lets it grow while it serves.
+    async fn start_restored_cluster(&self, disk: FaultyDisk) -> JudgeResult {
+        // Everything that the restore has written must be durable when it returns.
         disk.crash();
-        self.monitor.begin_again();
-        self.cluster.start_successor(disk);
+        self.monitor.reset_for_new_cluster();
+        self.cluster.start_next_cluster(disk);
         self.client.replace(self.cluster.operators_client());
         self.judge_everyone().await?;
-        self.read_sessions().await?;
+        self.reread_sessions().await?;
         self.judge_codes().await?;
         let grow = async {
             for _ in 1..self.configuration.nodes {

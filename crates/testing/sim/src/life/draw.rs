@@ -5,21 +5,21 @@ use std::num::NonZeroU64;
 use crate::config::{Chapter, Configuration, Ending, Fault, Life, RealmRules, Regions, Target, Workload};
 use crate::workload::dice::Dice;
 
-/// Separates these random choices from all others.
-const CHOICES: u64 = 501;
+/// The number of this module's random stream, which separates its choices from all others.
+const RNG_STREAM: u64 = 501;
 
-/// A life with the seed, the latencies and the disks of another run. It has two disasters.
+/// A life with the seed, the latencies and the disks of another run. It loses its cluster twice.
 pub(crate) fn draw(mut run: Configuration) -> Configuration {
-    let dice = &mut Dice::new(run.seed, CHOICES);
+    let dice = &mut Dice::new(run.seed, RNG_STREAM);
     let mut chapters = vec![
-        fault(dice),
-        disaster(dice),
+        draw_fault(dice),
+        draw_disaster(dice),
         Chapter::EmptyFirstNode,
         Chapter::Outage {
             leader_stays: dice.percent(50),
         },
-        fault(dice),
-        disaster(dice),
+        draw_fault(dice),
+        draw_disaster(dice),
     ];
     if dice.percent(40) {
         chapters.push(Chapter::SlowLink {
@@ -28,12 +28,12 @@ pub(crate) fn draw(mut run: Configuration) -> Configuration {
         });
     }
     if dice.percent(50)
-        && let Chapter::Fault { fault, for_ms } = fault(dice)
+        && let Chapter::Fault { fault, for_ms } = draw_fault(dice)
     {
         chapters.push(Chapter::Mirror { fault, for_ms });
     }
     if dice.percent(50)
-        && let Chapter::Fault { fault, for_ms } = fault(dice)
+        && let Chapter::Fault { fault, for_ms } = draw_fault(dice)
     {
         chapters.push(Chapter::Repair { fault, for_ms });
     }
@@ -93,7 +93,7 @@ pub(crate) fn draw(mut run: Configuration) -> Configuration {
     }
 }
 
-fn disaster(dice: &mut Dice) -> Chapter {
+fn draw_disaster(dice: &mut Dice) -> Chapter {
     match dice.below(4) {
         0 => Chapter::Recover,
         1 => Chapter::Spare,
@@ -103,7 +103,7 @@ fn disaster(dice: &mut Dice) -> Chapter {
     }
 }
 
-fn fault(dice: &mut Dice) -> Chapter {
+fn draw_fault(dice: &mut Dice) -> Chapter {
     let target = if dice.percent(60) {
         Target::Leader
     } else {

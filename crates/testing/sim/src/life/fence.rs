@@ -1,92 +1,95 @@
 //! The chapters in which an operator replaces a cluster that still serves or has just stopped, and
-//! takes that back.
+//! then lifts the fence.
 //!
-//! The judge *fence*: the replacement has each purge, ban and revocation that the old cluster has
-//! acknowledged, also during the restore, and knows that. The old cluster takes no write while the
-//! fence stands, not even right after a start of all its nodes. An account whose password has
-//! only got a new hash keeps it, and is not restricted.
+//! The judge *fence*: the restored cluster has each purge, ban and revocation that the old cluster
+//! has acknowledged, also during the restore, and reports that it is complete. The old cluster
+//! accepts no write while the fence is set, not even right after a start of all its nodes. An
+//! account whose password has only got a new hash keeps it, and is not restricted.
 
 use std::cell::Cell;
 use std::sync::Arc;
 
 use holdfast_accounts::{View as _, kind};
-use holdfast_backup::{Generations, Keys, Lifting, Place};
+use holdfast_backup::{Generations, Keys, LiftRequest, Place};
 use holdfast_client::v1;
-use holdfast_restore::{Order, Purpose};
+use holdfast_restore::{Purpose, RestoreOptions};
 use holdfast_storage::engine::Engine;
-use holdfast_storage::faulty::FaultyDisk;
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::{AccountId, AccountState, Millis, NodeId};
 use tokio::time::sleep;
 
-use super::calls::{WITNESS, change};
-use super::disasters::{Checkpoint, failed};
-use super::{Judged, PAUSE, World, eventually};
-use crate::backups::PLACE;
+use super::calls::{PROBE_ACCOUNT, change};
+use super::disasters::{Checkpoint, restore_violation};
+use super::{JudgeResult, LifeContext, POLL_INTERVAL, eventually};
+use crate::backups::BACKUP_LOCATION;
 use crate::judges::Violation;
-use crate::privacy::restores::{Failed, make_cluster, order_for_trial, rows_in};
-use crate::privacy::{REALM, name};
+use crate::privacy::restores::{BoxError, realm_rows, restore_cluster, test_restore_options};
+use crate::privacy::{REALM, account_name};
 
 const JUDGE: &str = "fence";
-/// Enough accounts to go on until the fence is seen.
-const ACCOUNTS: usize = 45;
-/// The default interval of the archive, seconds. The stop comes long before its end.
-const RARELY_S: u64 = 60;
+/// The number of accounts to purge, ban or revoke. They last until the old cluster sees the fence.
+const TARGET_ACCOUNTS: usize = 45;
+/// The default interval for archiving the log, in seconds. The nodes shut down long before it has
+/// passed.
+const LONG_ARCHIVE_INTERVAL_S: u64 = 60;
 
 /// An account, and the id of its credential.
-type Victim = (String, String);
+type TargetAccount = (String, String);
 
-impl World<'_> {
-    pub(super) async fn replace_while_serving(&self) -> Judged {
-        let (victims, then, mut order) = self.prepare_replacement().await?;
-        order.running.insert(self.cluster.id().to_string());
+impl LifeContext<'_> {
+    pub(super) async fn replace_while_serving(&self) -> JudgeResult {
+        let (targets, then, mut options) = self.prepare_restore().await?;
+        options.running.insert(self.cluster.id().to_string());
         let is_over = Cell::new(false);
         let restore = async {
-            let made = replacement(&order, &then).await;
+            let made = restore_to_engine(&options, &then).await;
             is_over.set(true);
             made
         };
-        let (engine, done) =
-            futures::try_join!(Box::pin(restore), Box::pin(self.act_on(&victims, &is_over)))?;
+        let (engine, done) = futures::try_join!(
+            Box::pin(restore),
+            Box::pin(self.purge_ban_revoke(&targets, &is_over))
+        )?;
         self.count_fault("replacement of a living cluster");
-        require_all(&*engine, &victims, done)?;
+        require_changes(&*engine, &targets, done)?;
         self.require_fence().await?;
-        for id in self.cluster.present() {
+        for id in self.cluster.unretired_ids() {
             self.cluster.cut_power(id);
             self.cluster.restart(id);
         }
         self.require_fence().await?;
-        self.lift_fence(&order).await
+        self.lift_fence(&options).await
     }
 
-    pub(super) async fn replace_after_stop(&self) -> Judged {
-        let (victims, then, order) = self.prepare_replacement().await?;
-        let mut nodes = self.cluster.present();
+    pub(super) async fn replace_after_stop(&self) -> JudgeResult {
+        let (targets, then, options) = self.prepare_restore().await?;
+        let mut nodes = self.cluster.unretired_ids();
         for id in &nodes {
-            self.archive_every(*id, RARELY_S);
+            self.set_archive_interval(*id, LONG_ARCHIVE_INTERVAL_S);
             self.cluster.restart(*id);
         }
-        self.settle().await?;
-        let done = self.act_on(&victims[..6], &Cell::new(false)).await?;
+        self.await_convergence().await?;
+        let done = self.purge_ban_revoke(&targets[..6], &Cell::new(false)).await?;
         self.dice.borrow_mut().shuffle(&mut nodes);
         for id in &nodes {
             self.cluster.hold_down(*id);
             self.cluster.stop(*id);
-            sleep(PAUSE * self.below(10) as u32).await;
+            sleep(POLL_INTERVAL * self.random_below(10) as u32).await;
         }
         let has_stopped = async || Ok(nodes.iter().all(|id| self.cluster.node(*id).is_none()));
         eventually(JUDGE, "all nodes have stopped", has_stopped).await?;
-        let engine = Box::pin(replacement(&order, &then)).await?;
+        let engine = Box::pin(restore_to_engine(&options, &then)).await?;
         self.count_fault("replacement of a stopped cluster");
-        require_all(&*engine, &victims, done)?;
+        require_changes(&*engine, &targets, done)?;
         for id in &nodes {
-            self.archive_every(*id, 1);
+            self.set_archive_interval(*id, 1);
             self.cluster.release(*id);
         }
         self.require_fence().await?;
-        self.lift_fence(&order).await
+        self.lift_fence(&options).await
     }
 
-    fn archive_every(&self, id: NodeId, seconds: u64) {
+    fn set_archive_interval(&self, id: NodeId, seconds: u64) {
         self.cluster.reconfigure(id, |config| {
             if let Some(backup) = &mut config.backup {
                 backup.log_interval_seconds = seconds;
@@ -94,45 +97,48 @@ impl World<'_> {
         });
     }
 
-    /// Returns the accounts to change, an archived moment that has them, and the order to go back.
-    async fn prepare_replacement(&self) -> Judged<(Vec<Victim>, Checkpoint, Order)> {
-        let victims = self.create_victims().await?;
-        let id = rehashed(&victims);
+    /// Returns the accounts to change, an archived checkpoint that has them, and the options for
+    /// its restore.
+    async fn prepare_restore(&self) -> JudgeResult<(Vec<TargetAccount>, Checkpoint, RestoreOptions)> {
+        let targets = self.create_targets().await?;
+        let id = rehashed_account_id(&targets);
         let password = self.create_with_password(&id).await?;
         self.checkpoint().await?;
-        let then = self.go_back(0);
+        let then = self.rewind_to_checkpoint(0);
         self.rehash(&id, password).await?;
         then.await_archive().await?;
-        let order = Order {
+        let options = RestoreOptions {
             purpose: Some(Purpose::Replace),
-            relatives: self.relatives(self.cluster.id()),
-            ..order_for_trial(self.newest())
+            relatives: self.other_clusters(self.cluster.id()),
+            ..test_restore_options(self.newest_index())
         };
-        Ok((victims, then, order))
+        Ok((targets, then, options))
     }
 
-    async fn lift_fence(&self, order: &Order) -> Judged {
-        let lifting = Lifting {
+    async fn lift_fence(&self, options: &RestoreOptions) -> JudgeResult {
+        let lifting = LiftRequest {
             cluster_id: self.cluster.id().to_string(),
-            test: Some(order.new.cluster_id.to_string()),
+            test: Some(options.new.cluster_id.to_string()),
             now: Millis(0),
         };
         let lift = async {
-            Generations::read(vec![Place::open(PLACE)?], Keys::default(), None)
+            Generations::read(vec![Place::open(BACKUP_LOCATION)?], Keys::default(), None)
                 .await?
                 .lift(&lifting)
                 .await
         };
-        Box::pin(lift).await.map_err(|error| failed(error.into()))?;
+        Box::pin(lift)
+            .await
+            .map_err(|error| restore_violation(error.into()))?;
         eventually(JUDGE, "the cluster takes writes again", async || {
-            self.takes_a_write().await
+            self.accepts_write().await
         })
         .await
     }
 
-    async fn create_victims(&self) -> Judged<Vec<Victim>> {
-        let (mut victims, first) = (Vec::new(), self.newest());
-        for number in 0..ACCOUNTS {
+    async fn create_targets(&self) -> JudgeResult<Vec<TargetAccount>> {
+        let (mut targets, first) = (Vec::new(), self.newest_index());
+        for number in 0..TARGET_ACCOUNTS {
             let id = format!("fence-{first}-{number}");
             change!(
                 self,
@@ -143,35 +149,42 @@ impl World<'_> {
                     account: Some(v1::Account::default())
                 }
             );
-            let credential = self.add_under(&id, "").await?.unwrap_or_default();
-            victims.push((id, credential));
+            let credential = self.add_with_etag(&id, "").await?.unwrap_or_default();
+            targets.push((id, credential));
         }
-        Ok(victims)
+        Ok(targets)
     }
 
     /// Purges, bans and revokes in turn. Returns how many of these were acknowledged.
-    async fn act_on(&self, victims: &[Victim], is_over: &Cell<bool>) -> Judged<usize> {
-        for (number, (id, credential)) in victims.iter().enumerate() {
+    async fn purge_ban_revoke(&self, targets: &[TargetAccount], is_over: &Cell<bool>) -> JudgeResult<usize> {
+        for (number, (id, credential)) in targets.iter().enumerate() {
             let is_done = match number % 3 {
                 _ if is_over.get() => false,
-                0 => change!(self, purge_account, PurgeAccountRequest { name: name(id) }).is_some(),
-                1 => self.restrict_under(id, "").await?,
-                _ => self.revoke_under(id, credential, "").await?,
+                0 => change!(
+                    self,
+                    purge_account,
+                    PurgeAccountRequest {
+                        name: account_name(id)
+                    }
+                )
+                .is_some(),
+                1 => self.restrict_with_etag(id, "").await?,
+                _ => self.revoke_with_etag(id, credential, "").await?,
             };
             if !is_done {
                 return Ok(number);
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
-        Ok(victims.len())
+        Ok(targets.len())
     }
 
-    async fn takes_a_write(&self) -> Judged<bool> {
-        Ok(self.add_under(WITNESS, "").await?.is_some())
+    async fn accepts_write(&self) -> JudgeResult<bool> {
+        Ok(self.add_with_etag(PROBE_ACCOUNT, "").await?.is_some())
     }
 
-    async fn require_fence(&self) -> Judged {
-        match self.takes_a_write().await? {
+    async fn require_fence(&self) -> JudgeResult {
+        match self.accepts_write().await? {
             true => Err(Violation::new(
                 JUDGE,
                 "a replaced cluster has taken a write".into(),
@@ -181,32 +194,48 @@ impl World<'_> {
     }
 }
 
-/// The id of the account whose password gets a new hash after the restored moment.
-fn rehashed(victims: &[Victim]) -> String {
-    format!("{}-rehashed", victims.first().map_or("", |(id, _)| id))
+/// The id of the account whose password gets a new hash after the restored point in time.
+fn rehashed_account_id(targets: &[TargetAccount]) -> String {
+    format!("{}-rehashed", targets.first().map_or("", |(id, _)| id))
 }
 
-/// The state of a replacement, which must know that it has the old cluster's end.
-async fn replacement(order: &Order, then: &Checkpoint) -> Judged<Arc<dyn Engine>> {
-    let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(0).open().map_err(|error| failed(error.into()))?);
-    let made = async { make_cluster(order, then.origin().await?, engine.clone()).await };
-    match made.await.map_err(failed)?.changes.ending.is_complete {
+/// Restores a checkpoint into a new engine. The restore must report that it has seen the old
+/// cluster's last changes.
+async fn restore_to_engine(options: &RestoreOptions, then: &Checkpoint) -> JudgeResult<Arc<dyn Engine>> {
+    let engine: Arc<dyn Engine> = Arc::new(
+        FaultyDisk::new(0)
+            .open()
+            .map_err(|error| restore_violation(error.into()))?,
+    );
+    let made = async { restore_cluster(options, then.restore_origin().await?, engine.clone()).await };
+    match made.await.map_err(restore_violation)?.changes.ending.is_complete {
         true => Ok(engine),
-        false => Err(Violation::new(JUDGE, "the replacement doubts its end".into())),
+        false => Err(Violation::new(
+            JUDGE,
+            "the restore may lack the last changes".into(),
+        )),
     }
 }
 
-fn require_all(engine: &dyn Engine, victims: &[Victim], done: usize) -> Judged {
-    match lacking(engine, victims, done).map_err(failed)? {
-        Some(wrong) => Err(Violation::new(JUDGE, format!("the replacement lacks {wrong}"))),
+fn require_changes(engine: &dyn Engine, targets: &[TargetAccount], done: usize) -> JudgeResult {
+    match find_missing_change(engine, targets, done).map_err(restore_violation)? {
+        Some(wrong) => Err(Violation::new(
+            JUDGE,
+            format!("the restored cluster lacks {wrong}"),
+        )),
         None => Ok(()),
     }
 }
 
-/// The first change of the first `done` accounts that a state lacks, or the rehashed password.
-fn lacking(engine: &dyn Engine, victims: &[Victim], done: usize) -> Result<Option<String>, Failed> {
-    let rows = rows_in(&engine.view().into())?;
-    for (number, (id, _)) in victims[..done].iter().enumerate() {
+/// Describes the first thing that the restored state lacks: a change of one of the first `done`
+/// accounts, or the rehashed password.
+fn find_missing_change(
+    engine: &dyn Engine,
+    targets: &[TargetAccount],
+    done: usize,
+) -> Result<Option<String>, BoxError> {
+    let rows = realm_rows(&engine.view().into())?;
+    for (number, (id, _)) in targets[..done].iter().enumerate() {
         let account = AccountId::new(id)?;
         let state = rows.account(&account)?.map(|one| one.value.state());
         let (what, is_there) = match number % 3 {
@@ -218,7 +247,7 @@ fn lacking(engine: &dyn Engine, victims: &[Victim], done: usize) -> Result<Optio
             return Ok(Some(format!("the {what} of {id}")));
         }
     }
-    let id = AccountId::new(rehashed(victims))?;
+    let id = AccountId::new(rehashed_account_id(targets))?;
     let is_active = rows
         .account(&id)?
         .is_some_and(|one| one.value.state() == AccountState::Active);

@@ -2,44 +2,45 @@
 
 use holdfast_client::{ImportOptions, v1};
 
-use super::calls::{call, result_of};
-use super::{A_WHILE, Judged, World};
+use super::calls::{call, import_result};
+use super::{JudgeResult, LifeContext, WORK_DURATION};
 use crate::config::Fault;
 use crate::judges::Violation;
-use crate::judges::person::{Deed, FIRST, Stage, Thing};
+use crate::judges::person::{Effect, ErasureStage, FIRST, Possession};
 use crate::privacy::REALM;
 use crate::trace;
 use crate::workload::request::request_id;
 
-fn require(holds: bool, id: &str, otherwise: &str) -> Judged {
+fn require(holds: bool, id: &str, otherwise: &str) -> JudgeResult {
     holds
         .then_some(())
         .ok_or_else(|| Violation::new("mirror", format!("{id} {otherwise}")))
 }
 
-impl World<'_> {
-    pub(super) async fn mirror(&self, fault: &Fault, for_ms: u64) -> Judged {
+impl LifeContext<'_> {
+    pub(super) async fn mirror(&self, fault: &Fault, for_ms: u64) -> JudgeResult {
         self.count_fault("mirror");
         self.work_during(async { self.set_mirror(true).await.map(drop) })
             .await?;
         let copy = async {
-            let source = self.export().await?;
-            for who in self.people_who(|one| one.stage(FIRST) == Stage::Active) {
+            let source = self.export_rows().await?;
+            for who in self.filter_people(|one| one.stage(FIRST) == ErasureStage::Active) {
                 let id = &self.person(who).ids[FIRST];
                 let row = source.iter().find(|row| row.account_id == *id);
                 require(row.is_some(), id, "is not in the export")?;
-                Box::pin(self.copy(who, row.cloned().unwrap_or_default())).await?;
-                self.judge(who).await?;
+                Box::pin(self.copy_changed_row(who, row.cloned().unwrap_or_default())).await?;
+                self.judge_person(who).await?;
             }
             Ok(())
         };
         futures::try_join!(Box::pin(self.inject(fault.clone(), for_ms)), Box::pin(copy))?;
         self.set_mirror(false).await?;
-        self.work_for(A_WHILE).await
+        self.work_for(WORK_DURATION).await
     }
 
-    /// A new process copies a change. The one that it has replaced then sends the old row.
-    async fn copy(&self, who: usize, old: v1::ImportItem) -> Judged {
+    /// A new mirroring process copies a changed row. The process that it has replaced then sends
+    /// the old row, which must be refused.
+    async fn copy_changed_row(&self, who: usize, old: v1::ImportItem) -> JudgeResult {
         use v1::ImportAction::{Rejected, Skipped, Updated};
         let (id, invoked) = (&old.account_id, trace::now());
         require(
@@ -48,7 +49,7 @@ impl World<'_> {
             "was changed in a mirrored realm",
         )?;
         require(
-            self.import(&old, None).await? == Some(Skipped),
+            self.import_row(&old, None).await? == Some(Skipped),
             id,
             "differs from its export",
         )?;
@@ -57,48 +58,48 @@ impl World<'_> {
         let credentials = &mut new.secrets.get_or_insert_default().credentials;
         let gone = credentials
             .drain(..)
-            .map(|one| Deed::Removed(Thing::Credential(one.credential_id)));
+            .map(|one| Effect::Removed(Possession::Credential(one.credential_id)));
         let mut deeds: Vec<_> = gone.collect();
-        if self.below(4) == 0 {
+        if self.random_below(4) == 0 {
             new.set_source_row(v1::SourceRow::Absent);
-            deeds.push(Deed::Deleted {
+            deeds.push(Effect::Deleted {
                 due_ms: trace::now_ms() + self.configuration.realm.deletion_grace_ms - 1,
             });
         } else {
             let credential_id = self.request_id();
-            deeds.push(Deed::Added(Thing::Credential(credential_id.clone())));
+            deeds.push(Effect::Added(Possession::Credential(credential_id.clone())));
             credentials.push(v1::Credential {
                 credential_id,
                 ..self.passkey()
             });
         }
         require(
-            self.import(&new, None).await? == Some(Rejected),
+            self.import_row(&new, None).await? == Some(Rejected),
             id,
             "equals a changed row",
         )?;
         require(
-            self.import(&new, Some(current)).await? == Some(Updated),
+            self.import_row(&new, Some(current)).await? == Some(Updated),
             id,
             "was not copied",
         )?;
         for deed in deeds {
-            self.note(who, FIRST, invoked, deed);
+            self.record_effect(who, FIRST, invoked, deed);
         }
         require(
-            self.import(&old, Some(replaced)).await?.is_none(),
+            self.import_row(&old, Some(replaced)).await?.is_none(),
             id,
             "was written by a replaced process",
         )
     }
 
-    /// Returns the generation.
-    async fn set_mirror(&self, is_on: bool) -> Judged<u64> {
+    /// Switches mirroring on or off. Returns the mirror's generation.
+    async fn set_mirror(&self, is_on: bool) -> JudgeResult<u64> {
         let mirror = &is_on.then(|| v1::Mirror {
             source: "old".into(),
             ..Default::default()
         });
-        self.insist("set_mirror", &|client, options| {
+        self.call_with_retries("set_mirror", &|client, options| {
             Box::pin(async move {
                 let read = v1::GetRealmRequest {
                     name: REALM.into(),
@@ -126,9 +127,9 @@ impl World<'_> {
             .map_or(0, |mirror| mirror.generation))
     }
 
-    async fn export(&self) -> Judged<Vec<v1::ImportItem>> {
+    async fn export_rows(&self) -> JudgeResult<Vec<v1::ImportItem>> {
         let rows = self
-            .insist("export_accounts", &|client, options| {
+            .call_with_retries("export_accounts", &|client, options| {
                 Box::pin(async move {
                     let request = v1::ExportAccountsRequest {
                         parent: REALM.into(),
@@ -155,14 +156,14 @@ impl World<'_> {
     }
 
     /// Mirrors a row, or compares it if there is no generation. `None`: the import was refused.
-    async fn import(
+    async fn import_row(
         &self,
         row: &v1::ImportItem,
         generation: Option<u64>,
-    ) -> Judged<Option<v1::ImportAction>> {
+    ) -> JudgeResult<Option<v1::ImportAction>> {
         let id = request_id(&mut self.dice.borrow_mut(), 0);
         let mode = generation.map_or(v1::ImportMode::Compare, |_| v1::ImportMode::Mirror);
-        self.insist("import_accounts", &|client, _| {
+        self.call_with_retries("import_accounts", &|client, _| {
             Box::pin(async move {
                 let mut import = client.import_accounts(
                     ImportOptions::new(REALM, id, mode),
@@ -171,7 +172,7 @@ impl World<'_> {
                 if let Some(generation) = generation {
                     import = import.mirroring(generation);
                 }
-                Ok(result_of(import).await?.unwrap_or_default().action())
+                Ok(import_result(import).await?.unwrap_or_default().action())
             })
         })
         .await

@@ -1,4 +1,5 @@
-//! What people ask for. After each request, the person is read back and judged.
+//! The requests of the people in a long life. After each request, the person is read back and
+//! judged.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -6,22 +7,24 @@ use std::time::Duration;
 use holdfast_client::v1;
 use tokio::time::sleep;
 
-use super::calls::{change, item};
-use super::{Judged, World};
+use super::calls::{change, item_name};
+use super::{JudgeResult, LifeContext};
 use crate::judges::Violation;
-use crate::judges::person::{Deed, FIRST, Person, SECOND, Stage, Thing};
-use crate::privacy::{PURPOSE, REALM, marker, name};
+use crate::judges::person::{Effect, ErasureStage, FIRST, Person, Possession, SECOND};
+use crate::privacy::{PURPOSE, REALM, account_name, marker};
 use crate::trace;
 
-/// The number of people that a client serves at a time. With few, much happens to each.
-const SERVED: usize = 2;
-/// An account with this many things gets no more, so that it stays within the realm's limits.
-const THINGS_MAX: usize = 8;
-const CASE: &str = "case-1";
+/// The number of people that a client serves at a time. It is small, so that each person gets many
+/// requests.
+const PEOPLE_PER_CLIENT: usize = 2;
+/// An account with this many credentials, items and keys gets no more, so that it stays within the
+/// realm's limits.
+const POSSESSIONS_MAX: usize = 8;
+const LEGAL_CASE: &str = "case-1";
 
-/// A kind of request. `Hold` and `Merge` undo their effect if it is there.
+/// A kind of request. `Hold` and `Merge` undo the hold or the merge if there is one.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Wish {
+pub(super) enum RequestKind {
     Create,
     Item,
     Credential,
@@ -35,46 +38,47 @@ pub(super) enum Wish {
     Purge,
 }
 
-/// The wishes about an active account, and how often each is chosen.
-const WHILE_ACTIVE: &[(Wish, usize)] = &[
-    (Wish::Item, 3),
-    (Wish::Credential, 2),
-    (Wish::Remove, 3),
-    (Wish::Grant, 3),
-    (Wish::Withdraw, 2),
-    (Wish::Merge, 5),
-    (Wish::Hold, 2),
-    (Wish::Delete, 3),
-    (Wish::Purge, 1),
+/// The kinds of request for an active account, and how often each is chosen.
+const ACTIVE_WEIGHTS: &[(RequestKind, usize)] = &[
+    (RequestKind::Item, 3),
+    (RequestKind::Credential, 2),
+    (RequestKind::Remove, 3),
+    (RequestKind::Grant, 3),
+    (RequestKind::Withdraw, 2),
+    (RequestKind::Merge, 5),
+    (RequestKind::Hold, 2),
+    (RequestKind::Delete, 3),
+    (RequestKind::Purge, 1),
 ];
-/// The same for an account whose deletion is pending.
-const WHILE_PENDING: &[(Wish, usize)] = &[
-    (Wish::Undelete, 4),
-    (Wish::Hold, 3),
-    (Wish::Withdraw, 1),
-    (Wish::Merge, 1),
-    (Wish::Purge, 1),
+/// The kinds of request for an account whose deletion is pending, and how often each is chosen.
+const PENDING_WEIGHTS: &[(RequestKind, usize)] = &[
+    (RequestKind::Undelete, 4),
+    (RequestKind::Hold, 3),
+    (RequestKind::Withdraw, 1),
+    (RequestKind::Merge, 1),
+    (RequestKind::Purge, 1),
 ];
 
-impl World<'_> {
+impl LifeContext<'_> {
     /// Serves the people of one client until `is_over`.
-    pub(super) async fn work(&self, client: usize, is_over: &Cell<bool>) -> Judged {
+    pub(super) async fn run_client(&self, client: usize, is_over: &Cell<bool>) -> JudgeResult {
         let prefix = format!("c{client}-");
         while !is_over.get() {
-            let served =
-                self.people_who(|one| one.ids[FIRST].starts_with(&prefix) && one.stage(FIRST) != Stage::Gone);
-            match served.get(self.below(SERVED)) {
-                Some(who) => self.ask_anything(*who).await?,
+            let served = self.filter_people(|one| {
+                one.ids[FIRST].starts_with(&prefix) && one.stage(FIRST) != ErasureStage::Gone
+            });
+            match served.get(self.random_below(PEOPLE_PER_CLIENT)) {
+                Some(who) => self.send_random_request(*who).await?,
                 None => drop(self.sign_up(&prefix).await?),
             }
-            let pause_ms = self.below(2 * self.configuration.workload.pause_ms as usize + 1);
+            let pause_ms = self.random_below(2 * self.configuration.workload.pause_ms as usize + 1);
             sleep(Duration::from_millis(pause_ms as u64)).await;
         }
         Ok(())
     }
 
-    /// The numbers of the chosen people.
-    pub(super) fn people_who(&self, is_chosen: impl Fn(&Person) -> bool) -> Vec<usize> {
+    /// The indexes of the people that `is_chosen` accepts.
+    pub(super) fn filter_people(&self, is_chosen: impl Fn(&Person) -> bool) -> Vec<usize> {
         let people = self.people.borrow();
         (0..people.len()).filter(|who| is_chosen(&people[*who])).collect()
     }
@@ -83,80 +87,108 @@ impl World<'_> {
         self.people.borrow()[who].clone()
     }
 
-    /// Adds a person whose accounts have one thing of each kind. Returns their number.
-    pub(super) async fn sign_up(&self, prefix: &str) -> Judged<usize> {
+    /// Adds a person whose accounts each have an item, a credential and a purpose key. Returns the
+    /// person's index.
+    pub(super) async fn sign_up(&self, prefix: &str) -> JudgeResult<usize> {
         let who = self.people.borrow().len();
         self.people
             .borrow_mut()
             .push(Person::new(&format!("{prefix}{who}")));
         for side in [FIRST, SECOND] {
-            for wish in [Wish::Create, Wish::Item, Wish::Credential, Wish::Grant] {
-                self.ask(who, side, wish).await?;
+            for wish in [
+                RequestKind::Create,
+                RequestKind::Item,
+                RequestKind::Credential,
+                RequestKind::Grant,
+            ] {
+                self.send_request(who, side, wish).await?;
             }
         }
-        self.judge(who).await.map(|()| who)
+        self.judge_person(who).await.map(|()| who)
     }
 
-    async fn ask_anything(&self, who: usize) -> Judged {
+    async fn send_random_request(&self, who: usize) -> JudgeResult {
         let person = self.person(who);
-        let side = Some(self.below(2)).filter(|side| person.stage(*side) != Stage::Gone);
-        let side = person.holder(side.unwrap_or(FIRST));
-        let weights = if person.stage(side) == Stage::Active {
-            WHILE_ACTIVE
+        let side = Some(self.random_below(2)).filter(|side| person.stage(*side) != ErasureStage::Gone);
+        let side = person.effective_side(side.unwrap_or(FIRST));
+        let weights = if person.stage(side) == ErasureStage::Active {
+            ACTIVE_WEIGHTS
         } else {
-            WHILE_PENDING
+            PENDING_WEIGHTS
         };
         let wishes: Vec<_> = weights
             .iter()
             .flat_map(|(wish, weight)| vec![*wish; *weight])
             .collect();
-        let wish = match wishes[self.below(wishes.len())] {
-            Wish::Item | Wish::Credential if person.things(side).len() >= THINGS_MAX => Wish::Remove,
+        let wish = match wishes[self.random_below(wishes.len())] {
+            RequestKind::Item | RequestKind::Credential
+                if person.possessions(side).len() >= POSSESSIONS_MAX =>
+            {
+                RequestKind::Remove
+            }
             wish => wish,
         };
-        self.ask(who, side, wish).await?;
-        self.judge(who).await
+        self.send_request(who, side, wish).await?;
+        self.judge_person(who).await
     }
 
-    /// Makes a request, and notes its effect.
-    pub(super) async fn ask(&self, who: usize, side: usize, wish: Wish) -> Judged {
+    /// Makes a request, and records its effect in the model.
+    pub(super) async fn send_request(&self, who: usize, side: usize, wish: RequestKind) -> JudgeResult {
         let person = self.person(who);
         let (id, invoked) = (&person.ids[side], trace::now());
         let deed = match wish {
-            Wish::Create => self.create(id).await?,
-            Wish::Item => self.put_item(id).await?,
-            Wish::Credential => self.add_credential(id).await?,
-            Wish::Remove => self.remove(&person, side).await?,
-            Wish::Grant => self.decide(id, v1::ConsentDecision::Granted).await?,
-            Wish::Withdraw => self.decide(id, v1::ConsentDecision::Withdrawn).await?,
-            Wish::Merge => self.merge(&person).await?,
-            Wish::Hold => self.hold(id, !person.accounts[side].is_held).await?,
-            Wish::Delete => {
-                // The two clocks round to milliseconds at different moments.
+            RequestKind::Create => self.create_account(id).await?,
+            RequestKind::Item => self.put_item(id).await?,
+            RequestKind::Credential => self.add_credential(id).await?,
+            RequestKind::Remove => self.remove_possession(&person, side).await?,
+            RequestKind::Grant => self.record_consent(id, v1::ConsentDecision::Granted).await?,
+            RequestKind::Withdraw => self.record_consent(id, v1::ConsentDecision::Withdrawn).await?,
+            RequestKind::Merge => self.toggle_merge(&person).await?,
+            RequestKind::Hold => self.set_legal_hold(id, !person.accounts[side].is_held).await?,
+            RequestKind::Delete => {
+                // Subtracts 1 ms, because the simulator's clock and the cluster's round to
+                // milliseconds at different instants.
                 let due_ms = trace::now_ms() + self.configuration.realm.deletion_grace_ms - 1;
-                change!(self, delete_account, DeleteAccountRequest { name: name(id) })
-                    .map(|_| Deed::Deleted { due_ms })
+                change!(
+                    self,
+                    delete_account,
+                    DeleteAccountRequest {
+                        name: account_name(id)
+                    }
+                )
+                .map(|_| Effect::Deleted { due_ms })
             }
-            Wish::Undelete => change!(self, undelete_account, UndeleteAccountRequest { name: name(id) })
-                .map(|_| Deed::Activated),
-            Wish::Purge => {
-                change!(self, purge_account, PurgeAccountRequest { name: name(id) }).map(|_| Deed::Purged)
-            }
+            RequestKind::Undelete => change!(
+                self,
+                undelete_account,
+                UndeleteAccountRequest {
+                    name: account_name(id)
+                }
+            )
+            .map(|_| Effect::Activated),
+            RequestKind::Purge => change!(
+                self,
+                purge_account,
+                PurgeAccountRequest {
+                    name: account_name(id)
+                }
+            )
+            .map(|_| Effect::Purged),
         };
         trace::event("person", &format!("account={id} wish={wish:?} deed={deed:?}"));
-        if deed == Some(Deed::Purged) && person.accounts[side].is_held {
+        if deed == Some(Effect::Purged) && person.accounts[side].is_held {
             return Err(Violation::new(
                 "nothing lost",
                 format!("{id} was purged under a legal hold"),
             ));
         }
         if let Some(deed) = deed {
-            self.note(who, side, invoked, deed);
+            self.record_effect(who, side, invoked, deed);
         }
         Ok(())
     }
 
-    async fn create(&self, id: &str) -> Judged<Option<Deed>> {
+    async fn create_account(&self, id: &str) -> JudgeResult<Option<Effect>> {
         let account = v1::Account {
             display_name: marker(id),
             ..Default::default()
@@ -170,27 +202,27 @@ impl World<'_> {
                 account: Some(account)
             }
         );
-        Ok(created.map(|_| Deed::Activated))
+        Ok(created.map(|_| Effect::Activated))
     }
 
-    async fn put_item(&self, id: &str) -> Judged<Option<Deed>> {
+    async fn put_item(&self, id: &str) -> JudgeResult<Option<Effect>> {
         let key = self.request_id();
         let value = v1::put_item_request::Value::Data(key.clone().into_bytes().into());
         let put = change!(
             self,
             put_item,
             PutItemRequest {
-                name: item(id, &key),
+                name: item_name(id, &key),
                 value: Some(value)
             }
         );
-        Ok(put.map(|_| Deed::Added(Thing::Item(key))))
+        Ok(put.map(|_| Effect::Added(Possession::Item(key))))
     }
 
     pub(super) fn passkey(&self) -> v1::Credential {
         let passkey = v1::Passkey {
             raw_id: self.request_id().into_bytes().into(),
-            // The shortest thing that looks like a COSE key: a map with a key type.
+            // The shortest value that looks like a COSE key: a map with a key type.
             public_key: vec![0xa1, 1, 2].into(),
             ..Default::default()
         };
@@ -200,57 +232,67 @@ impl World<'_> {
         }
     }
 
-    pub(super) async fn add_credential(&self, id: &str) -> Judged<Option<Deed>> {
+    pub(super) async fn add_credential(&self, id: &str) -> JudgeResult<Option<Effect>> {
         let new = self.passkey();
         let added = change!(
             self,
             add_credential,
             AddCredentialRequest {
-                name: name(id),
+                name: account_name(id),
                 credential: Some(new)
             }
         );
         let added = added.and_then(|added| added.credential);
-        Ok(added.map(|added| Deed::Added(Thing::Credential(added.credential_id))))
+        Ok(added.map(|added| Effect::Added(Possession::Credential(added.credential_id))))
     }
 
-    async fn remove(&self, person: &Person, side: usize) -> Judged<Option<Deed>> {
-        let (id, things) = (&person.ids[side], Vec::from_iter(person.things(side)));
+    async fn remove_possession(&self, person: &Person, side: usize) -> JudgeResult<Option<Effect>> {
+        let (id, things) = (&person.ids[side], Vec::from_iter(person.possessions(side)));
         let thing = self.dice.borrow_mut().pick(&things).cloned();
         let is_done = match &thing {
-            Some(Thing::Item(key)) => {
-                change!(self, take_item, TakeItemRequest { name: item(id, key) }).is_some()
-            }
-            Some(Thing::Credential(one)) => change!(
+            Some(Possession::Item(key)) => change!(
+                self,
+                take_item,
+                TakeItemRequest {
+                    name: item_name(id, key)
+                }
+            )
+            .is_some(),
+            Some(Possession::Credential(one)) => change!(
                 self,
                 revoke_credential,
                 RevokeCredentialRequest {
-                    name: name(id),
+                    name: account_name(id),
                     credential_id: one.clone()
                 }
             )
             .is_some(),
-            Some(Thing::Key(_)) | None => false,
+            Some(Possession::Key(_)) | None => false,
         };
-        Ok(thing.filter(|_| is_done).map(Deed::Removed))
+        Ok(thing.filter(|_| is_done).map(Effect::Removed))
     }
 
-    async fn decide(&self, id: &str, decision: v1::ConsentDecision) -> Judged<Option<Deed>> {
+    async fn record_consent(&self, id: &str, decision: v1::ConsentDecision) -> JudgeResult<Option<Effect>> {
         let recorded = change!(
             self,
             record_consent,
             RecordConsentRequest {
-                name: name(id),
+                name: account_name(id),
                 purpose: PURPOSE.into(),
                 decision: decision.into(),
                 text_version: "1".into()
             }
         );
         if recorded.is_none() || decision == v1::ConsentDecision::Withdrawn {
-            return Ok(recorded.map(|_| Deed::Withdrew));
+            return Ok(recorded.map(|_| Effect::Withdrew));
         }
-        match self.keys(id).await?.into_iter().find(|key| !key.decrypt_only) {
-            Some(key) => Ok(Some(Deed::Added(Thing::Key(key.id.into())))),
+        match self
+            .read_purpose_keys(id)
+            .await?
+            .into_iter()
+            .find(|key| !key.decrypt_only)
+        {
+            Some(key) => Ok(Some(Effect::Added(Possession::Key(key.id.into())))),
             None => Err(Violation::new(
                 "nothing lost",
                 format!("{id} has consented, but has no key"),
@@ -258,8 +300,8 @@ impl World<'_> {
         }
     }
 
-    async fn merge(&self, person: &Person) -> Judged<Option<Deed>> {
-        let [first, second] = person.ids.each_ref().map(|id| name(id));
+    async fn toggle_merge(&self, person: &Person) -> JudgeResult<Option<Effect>> {
+        let [first, second] = person.ids.each_ref().map(|id| account_name(id));
         let is_done = if person.is_merged {
             change!(self, undo_merge, UndoMergeRequest { name: second }).is_some()
         } else {
@@ -273,17 +315,17 @@ impl World<'_> {
             )
             .is_some()
         };
-        Ok(is_done.then_some(Deed::Merged(!person.is_merged)))
+        Ok(is_done.then_some(Effect::Merged(!person.is_merged)))
     }
 
-    async fn hold(&self, id: &str, is_held: bool) -> Judged<Option<Deed>> {
+    async fn set_legal_hold(&self, id: &str, is_held: bool) -> JudgeResult<Option<Effect>> {
         let is_done = if is_held {
             change!(
                 self,
                 place_legal_hold,
                 PlaceLegalHoldRequest {
-                    name: name(id),
-                    case_reference: CASE.into()
+                    name: account_name(id),
+                    case_reference: LEGAL_CASE.into()
                 }
             )
             .is_some()
@@ -292,12 +334,12 @@ impl World<'_> {
                 self,
                 lift_legal_hold,
                 LiftLegalHoldRequest {
-                    name: name(id),
-                    case_reference: CASE.into()
+                    name: account_name(id),
+                    case_reference: LEGAL_CASE.into()
                 }
             )
             .is_some()
         };
-        Ok(is_done.then_some(Deed::Held(is_held)))
+        Ok(is_done.then_some(Effect::Held(is_held)))
     }
 }

@@ -1,7 +1,7 @@
 //! The judge *ready*: a node that calls itself ready can answer.
 //!
-//! It asks for the witness with a read that allows old data. That needs no quorum, so an election
-//! or a partition is no excuse.
+//! It reads the probe account with a stale read. That needs no quorum, so an election or a
+//! partition is no excuse.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,34 +10,35 @@ use holdfast_client::{ClientError, v1};
 use holdfast_types::NodeId;
 use tokio::time::sleep;
 
-use super::calls::WITNESS;
-use super::{Judged, World};
+use super::calls::PROBE_ACCOUNT;
+use super::{JudgeResult, LifeContext};
 use crate::judges::Violation;
-use crate::privacy::name;
+use crate::privacy::account_name;
 
-/// The pause between two rounds.
-const ROUND: Duration = Duration::from_millis(500);
-/// A node may fail this many rounds in a row, because a fault may hit the call itself.
+/// The pause between two checks of all nodes.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// A node may fail this many checks in a row, because a fault may hit the call itself.
 const FAILURES_MAX: u32 = 3;
 
-impl World<'_> {
-    /// A paused node would not answer a probe either.
+impl LifeContext<'_> {
+    /// Whether a node reports that it is ready. A paused node does not count, because it would not
+    /// answer a readiness probe.
     pub(super) fn is_ready(&self, id: NodeId) -> bool {
         !self.cluster.is_paused(id) && self.cluster.node(id).is_some_and(|node| node.is_ready())
     }
 
-    /// Returns only with a violation.
-    pub(super) async fn watch_readiness(&self) -> Judged {
+    /// Checks all ready nodes in a loop. Returns only with a violation.
+    pub(super) async fn watch_readiness(&self) -> JudgeResult {
         let mut failures = BTreeMap::new();
         loop {
-            sleep(ROUND).await;
-            for id in self.cluster.present() {
+            sleep(CHECK_INTERVAL).await;
+            for id in self.cluster.unretired_ids() {
                 let before = failures.remove(&id).unwrap_or(0);
                 if !self.is_ready(id) {
                     continue;
                 }
-                self.lived.borrow_mut().checked += 1;
-                if let Err(error) = Box::pin(self.read_witness(id)).await {
+                self.results.borrow_mut().checked += 1;
+                if let Err(error) = Box::pin(self.read_probe_account(id)).await {
                     if before == FAILURES_MAX {
                         return Err(Violation::new(
                             "ready",
@@ -50,16 +51,16 @@ impl World<'_> {
         }
     }
 
-    async fn read_witness(&self, id: NodeId) -> Result<(), ClientError> {
+    async fn read_probe_account(&self, id: NodeId) -> Result<(), ClientError> {
         let request = v1::GetAccountRequest {
-            name: name(WITNESS),
+            name: account_name(PROBE_ACCOUNT),
             consistency: Some(v1::Consistency {
                 mode: Some(v1::consistency::Mode::Stale(v1::StaleRead::default())),
                 ..Default::default()
             }),
             ..Default::default()
         };
-        self.client_of(id)
+        self.single_node_client(id)
             .get_account(request, &self.options())
             .await
             .map(drop)

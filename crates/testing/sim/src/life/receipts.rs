@@ -11,38 +11,38 @@ use holdfast_client::v1::watch_accounts_request::Start;
 use holdfast_client::{Client, ClientError, v1};
 use tokio::time::{sleep, timeout};
 
-use super::{Judged, World};
+use super::{JudgeResult, LifeContext};
 use crate::judges::Violation;
-use crate::judges::person::{FIRST, Stage};
-use crate::privacy::{REALM, marker, name};
+use crate::judges::person::{ErasureStage, FIRST};
+use crate::privacy::{REALM, account_name, marker};
 use crate::trace;
 
-/// The pause between two rounds.
-pub(super) const ROUND: Duration = Duration::from_millis(1_500);
+/// The pause between two rounds of consuming changes and judging receipts.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(1_500);
 /// How long a consumer reads in each round.
-const READING: Duration = Duration::from_millis(100);
+const READ_DURATION: Duration = Duration::from_millis(100);
 /// The number of receipts that are judged in each round.
-const RECEIPTS: usize = 4;
+const RECEIPTS_PER_ROUND: usize = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Habit {
-    /// It follows all changes.
+enum ConsumerKind {
+    /// The consumer follows all changes.
     Complete,
-    /// It asks only for creations and updates.
+    /// The consumer asks only for creations and updates.
     Filtering,
-    /// It sometimes loses its cursor, and goes on from the present with its old copy.
+    /// The consumer sometimes loses its cursor, and continues with new changes on its old copy.
     Forgetful,
 }
 
 struct Consumer {
-    habit: Habit,
+    habit: ConsumerKind,
     cursor: Bytes,
-    /// The names of the accounts in its copy.
+    /// The names of the accounts in the consumer's copy.
     copy: BTreeSet<String>,
 }
 
 impl Consumer {
-    fn new(habit: Habit) -> Self {
+    fn new(habit: ConsumerKind) -> Self {
         Consumer {
             habit,
             cursor: Bytes::new(),
@@ -54,12 +54,12 @@ impl Consumer {
         format!("{:?}", self.habit).to_lowercase()
     }
 
-    async fn follow(&mut self, world: &World<'_>, client: &Client) -> Result<(), ClientError> {
+    async fn follow_feed(&mut self, world: &LifeContext<'_>, client: &Client) -> Result<(), ClientError> {
         let start = if self.cursor.is_empty() {
             self.acknowledge(world, client).await?;
             Some(Start::Snapshot(v1::SnapshotStart {}))
         } else {
-            let forgets = self.habit == Habit::Forgetful && world.below(3) == 0;
+            let forgets = self.habit == ConsumerKind::Forgetful && world.random_below(3) == 0;
             (!forgets).then(|| Start::Cursor(self.cursor.clone()))
         };
         let mut request = v1::WatchAccountsRequest {
@@ -68,25 +68,25 @@ impl Consumer {
             include_accounts: true,
             ..Default::default()
         };
-        if self.habit == Habit::Filtering {
+        if self.habit == ConsumerKind::Filtering {
             request.kinds = vec![v1::ChangeKind::Created.into(), v1::ChangeKind::Updated.into()];
         }
         let mut watch = Box::pin(client.watch_accounts(request, &world.options())).await?;
         let read = async {
             loop {
                 match Box::pin(watch.next()).await {
-                    Ok(message) => self.store(message),
+                    Ok(message) => self.apply_message(message),
                     Err(error) => return error,
                 }
             }
         };
-        match timeout(READING, read).await {
+        match timeout(READ_DURATION, read).await {
             Ok(error) => Err(error),
             Err(_) => self.acknowledge(world, client).await,
         }
     }
 
-    fn store(&mut self, message: v1::WatchAccountsResponse) {
+    fn apply_message(&mut self, message: v1::WatchAccountsResponse) {
         for change in message.changes {
             let is_tombstone = change
                 .account
@@ -101,7 +101,7 @@ impl Consumer {
         self.cursor = message.cursor;
     }
 
-    async fn acknowledge(&self, world: &World<'_>, client: &Client) -> Result<(), ClientError> {
+    async fn acknowledge(&self, world: &LifeContext<'_>, client: &Client) -> Result<(), ClientError> {
         let request = v1::AcknowledgeChangesRequest {
             parent: REALM.into(),
             consumer: self.name(),
@@ -113,26 +113,31 @@ impl Consumer {
     }
 }
 
-impl World<'_> {
-    /// Returns only with a violation.
-    pub(super) async fn watch_receipts(&self) -> Judged {
+impl LifeContext<'_> {
+    /// Runs the consumers and judges receipts in a loop. Returns only with a violation.
+    pub(super) async fn watch_receipts(&self) -> JudgeResult {
         loop {
             // A new cluster refuses the old cursors, so the consumers make new copies.
             let cluster_id = self.cluster.id();
-            let mut consumers = [Habit::Complete, Habit::Filtering, Habit::Forgetful].map(Consumer::new);
+            let mut consumers = [
+                ConsumerKind::Complete,
+                ConsumerKind::Filtering,
+                ConsumerKind::Forgetful,
+            ]
+            .map(Consumer::new);
             while self.cluster.id() == cluster_id {
                 let client = self.cluster.operators_client();
                 for consumer in &mut consumers {
-                    if let Err(error) = consumer.follow(self, &client).await {
+                    if let Err(error) = consumer.follow_feed(self, &client).await {
                         trace::event("consumer", &format!("name={} {error}", consumer.name()));
                     }
                 }
-                let mut purged = self.people_who(|person| person.stage(FIRST) == Stage::Gone);
+                let mut purged = self.filter_people(|person| person.stage(FIRST) == ErasureStage::Gone);
                 self.dice.borrow_mut().shuffle(&mut purged);
-                for who in purged.into_iter().take(RECEIPTS) {
+                for who in purged.into_iter().take(RECEIPTS_PER_ROUND) {
                     let [id, _] = self.person(who).ids;
                     let request = v1::GetErasureReceiptRequest {
-                        name: name(&id),
+                        name: account_name(&id),
                         consistency: None,
                     };
                     let receipt = Box::pin(client.get_erasure_receipt(request, &self.options())).await;
@@ -140,7 +145,7 @@ impl World<'_> {
                         self.judge_receipt(&id, &receipt, &consumers)?;
                     }
                 }
-                sleep(ROUND).await;
+                sleep(CHECK_INTERVAL).await;
             }
         }
     }
@@ -150,15 +155,18 @@ impl World<'_> {
         id: &str,
         receipt: &v1::GetErasureReceiptResponse,
         consumers: &[Consumer],
-    ) -> Judged {
+    ) -> JudgeResult {
         let (named, clean) = (&receipt.acknowledged_consumers, receipt.clean);
         trace::event(
             "receipt",
             &format!("account={id} clean={clean} acknowledged={named:?}"),
         );
-        self.lived.borrow_mut().checked += 1;
+        self.results.borrow_mut().checked += 1;
         let wrong = |what: String| Err(Violation::new("receipts", format!("the receipt of {id} {what}")));
-        for consumer in consumers.iter().filter(|one| one.copy.contains(&name(id))) {
+        for consumer in consumers
+            .iter()
+            .filter(|one| one.copy.contains(&account_name(id)))
+        {
             if named.contains(&consumer.name()) {
                 return wrong(format!(
                     "names the consumer {}, which never got the purge",
@@ -166,14 +174,14 @@ impl World<'_> {
                 ));
             }
         }
-        // A search of the disks is slow, so each cluster has one for each account.
+        // A search of the disks is slow, so it is done only once per cluster and account.
         if clean
             && self
                 .searched
                 .borrow_mut()
                 .insert((self.cluster.id(), id.to_owned()))
         {
-            for node in self.cluster.present() {
+            for node in self.cluster.unretired_ids() {
                 if let Some(place) = self.cluster.disk(node).find(marker(id).as_bytes()) {
                     return wrong(format!("says clean, but node {node} has the account in {place}"));
                 }

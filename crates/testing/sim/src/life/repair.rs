@@ -1,78 +1,85 @@
-//! An operator stops a job, and changes accounts under etags.
+//! An operator stops a job, and repairs accounts by writes with etags.
 
 use holdfast_client::{Client, ClientConfig, ImportOptions, v1};
 
-use super::calls::{call, change, result_of};
-use super::{Judged, World};
+use super::calls::{call, change, import_result};
+use super::{JudgeResult, LifeContext};
 use crate::config::Fault;
 use crate::judges::Violation;
-use crate::judges::person::{Deed, FIRST, Stage, Thing};
-use crate::privacy::{REALM, name};
+use crate::judges::person::{Effect, ErasureStage, FIRST, Possession};
+use crate::privacy::{REALM, account_name};
 use crate::trace;
 use crate::workload::request::request_id;
 
-fn forbid(has_happened: bool, id: &str, what: &str) -> Judged {
+fn fail_if(has_happened: bool, id: &str, what: &str) -> JudgeResult {
     match has_happened {
         true => Err(Violation::new("repair", format!("{id} {what}"))),
         false => Ok(()),
     }
 }
 
-impl World<'_> {
-    pub(super) async fn repair(&self, fault: &Fault, for_ms: u64) -> Judged {
+impl LifeContext<'_> {
+    pub(super) async fn repair(&self, fault: &Fault, for_ms: u64) -> JudgeResult {
         self.count_fault("repair");
-        // It stays stopped, because late copies of its requests could take effect otherwise.
+        // The job's caller stays stopped, because late copies of its requests could take effect
+        // otherwise.
         let job = format!("job-{}", self.request_id());
         call!(self, stop_caller, StopCallerRequest { caller: job.clone() });
         let repairs = async {
-            for who in self.people_who(|one| one.stage(FIRST) == Stage::Active) {
+            for who in self.filter_people(|one| one.stage(FIRST) == ErasureStage::Active) {
                 let id = &self.person(who).ids[FIRST];
-                forbid(
-                    self.patch(id, &job, "").await?,
+                fail_if(
+                    self.import_patch(id, &job, "").await?,
                     id,
                     "was changed by a stopped caller",
                 )?;
-                Box::pin(self.under_etags(who, id)).await?;
-                self.judge(who).await?;
+                Box::pin(self.check_etag_conditions(who, id)).await?;
+                self.judge_person(who).await?;
             }
             Ok(())
         };
         futures::try_join!(Box::pin(self.inject(fault.clone(), for_ms)), Box::pin(repairs)).map(drop)
     }
 
-    async fn under_etags(&self, who: usize, id: &str) -> Judged {
+    async fn check_etag_conditions(&self, who: usize, id: &str) -> JudgeResult {
         let first = self.etag_of(id).await?;
-        let Some(added) = self.add_under(id, &first).await? else {
-            return forbid(self.etag_of(id).await? == first, id, "refused its current etag");
+        let Some(added) = self.add_with_etag(id, &first).await? else {
+            return fail_if(self.etag_of(id).await? == first, id, "refused its current etag");
         };
-        let thing = Thing::Credential(added.clone());
-        self.people.borrow_mut()[who].note(FIRST, Deed::Added(thing.clone()));
-        let is_changed = self.add_under(id, &first).await?.is_some()
-            || self.revoke_under(id, &added, &first).await?
-            || self.restrict_under(id, &first).await?
-            || self.patch(id, "repair", &first).await?;
-        forbid(is_changed, id, "was changed under a stale etag")?;
+        let thing = Possession::Credential(added.clone());
+        self.people.borrow_mut()[who].apply(FIRST, Effect::Added(thing.clone()));
+        let is_changed = self.add_with_etag(id, &first).await?.is_some()
+            || self.revoke_with_etag(id, &added, &first).await?
+            || self.restrict_with_etag(id, &first).await?
+            || self.import_patch(id, "repair", &first).await?;
+        fail_if(is_changed, id, "was changed under a stale etag")?;
         let (second, invoked) = (self.etag_of(id).await?, trace::now());
-        if !self.revoke_under(id, &added, &second).await? {
-            return forbid(self.etag_of(id).await? == second, id, "refused its current etag");
+        if !self.revoke_with_etag(id, &added, &second).await? {
+            return fail_if(self.etag_of(id).await? == second, id, "refused its current etag");
         }
-        self.note(who, FIRST, invoked, Deed::Removed(thing));
+        self.record_effect(who, FIRST, invoked, Effect::Removed(thing));
         Ok(())
     }
 
-    async fn etag_of(&self, id: &str) -> Judged<String> {
-        let found = call!(self, get_account, GetAccountRequest { name: name(id) });
+    async fn etag_of(&self, id: &str) -> JudgeResult<String> {
+        let found = call!(
+            self,
+            get_account,
+            GetAccountRequest {
+                name: account_name(id)
+            }
+        );
         Ok(found.and_then(|found| found.account).unwrap_or_default().etag)
     }
 
-    /// Returns the id of the new credential.
-    pub(super) async fn add_under(&self, id: &str, etag: &str) -> Judged<Option<String>> {
+    /// Adds a passkey if the account has this etag. Returns the id of the new credential.
+    pub(super) async fn add_with_etag(&self, id: &str, etag: &str) -> JudgeResult<Option<String>> {
         let new = self.passkey();
         let added = change!(
             self,
             add_credential,
             AddCredentialRequest {
-                name: name(id),
+                name: account_name(id),
                 credential: Some(new),
                 account_etag: etag.to_owned()
             }
@@ -82,12 +89,12 @@ impl World<'_> {
             .map(|added| added.credential_id))
     }
 
-    pub(super) async fn restrict_under(&self, id: &str, etag: &str) -> Judged<bool> {
+    pub(super) async fn restrict_with_etag(&self, id: &str, etag: &str) -> JudgeResult<bool> {
         let restricted = change!(
             self,
             add_restriction,
             AddRestrictionRequest {
-                name: name(id),
+                name: account_name(id),
                 code: "fraud".into(),
                 etag: etag.to_owned()
             }
@@ -95,12 +102,12 @@ impl World<'_> {
         Ok(restricted.is_some())
     }
 
-    pub(super) async fn revoke_under(&self, id: &str, credential: &str, etag: &str) -> Judged<bool> {
+    pub(super) async fn revoke_with_etag(&self, id: &str, credential: &str, etag: &str) -> JudgeResult<bool> {
         let revoked = change!(
             self,
             revoke_credential,
             RevokeCredentialRequest {
-                name: name(id),
+                name: account_name(id),
                 credential_id: credential.to_owned(),
                 account_etag: etag.to_owned()
             }
@@ -109,7 +116,7 @@ impl World<'_> {
     }
 
     /// Whether this caller's import of a patch is accepted.
-    async fn patch(&self, id: &str, caller: &str, etag: &str) -> Judged<bool> {
+    async fn import_patch(&self, id: &str, caller: &str, etag: &str) -> JudgeResult<bool> {
         let import_id = request_id(&mut self.dice.borrow_mut(), 0);
         let item = &v1::ImportItem {
             index: 1,
@@ -122,7 +129,7 @@ impl World<'_> {
             ..Default::default()
         };
         let accepted = self
-            .insist("import_accounts", &|_, _| {
+            .call_with_retries("import_accounts", &|_, _| {
                 Box::pin(async move {
                     let config = ClientConfig {
                         caller: caller.to_owned(),
@@ -131,7 +138,9 @@ impl World<'_> {
                     let client = Client::connect(config).expect("the simulated addresses are well formed");
                     let options = ImportOptions::new(REALM, import_id, v1::ImportMode::Patch);
                     let import = client.import_accounts(options, futures::stream::iter([item.clone()]));
-                    Ok(result_of(import).await?.is_some_and(|result| result.code == 0))
+                    Ok(import_result(import)
+                        .await?
+                        .is_some_and(|result| result.code == 0))
                 })
             })
             .await?;

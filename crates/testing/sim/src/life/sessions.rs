@@ -1,4 +1,4 @@
-//! The sessions of a life's people. Two services use them while people work.
+//! The sessions of a life's people. Two clients use them while people work.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -7,40 +7,40 @@ use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
 use tokio::time::sleep;
 
-use super::calls::{WITNESS, change};
-use super::{Judged, World};
-use crate::history::{Ends, SessionFact};
-use crate::judges::person::{Deed, FIRST, SECOND, Stage, Thing};
+use super::calls::{PROBE_ACCOUNT, change};
+use super::{JudgeResult, LifeContext};
+use crate::history::{EndScope, SessionFact};
+use crate::judges::person::{Effect, ErasureStage, FIRST, Possession, SECOND};
 use crate::judges::{self, Violation};
-use crate::privacy::{REALM, name};
+use crate::privacy::{REALM, account_name};
 use crate::trace;
 use crate::workload::dice::Dice;
-use crate::workload::sessions::Service;
+use crate::workload::sessions::SessionClient;
 
-/// The number of services.
-const SERVICES: usize = 2;
+/// The number of clients that use sessions concurrently.
+const SESSION_CLIENTS: usize = 2;
 
-impl World<'_> {
+impl LifeContext<'_> {
     /// Uses the sessions of everyone until `is_over`.
-    pub(super) async fn use_sessions(&self, is_over: &Cell<bool>) -> Judged {
+    pub(super) async fn use_sessions(&self, is_over: &Cell<bool>) -> JudgeResult {
         let serve = async || {
             while self.configuration.workload.sessions && !is_over.get() {
-                let people = self.people_who(|one| one.stage(FIRST) != Stage::Gone);
-                let id = match people.get(self.below(people.len() + 1)) {
-                    Some(who) => self.person(*who).ids[self.below(2)].clone(),
-                    None => WITNESS.into(),
+                let people = self.filter_people(|one| one.stage(FIRST) != ErasureStage::Gone);
+                let id = match people.get(self.random_below(people.len() + 1)) {
+                    Some(who) => self.person(*who).ids[self.random_below(2)].clone(),
+                    None => PROBE_ACCOUNT.into(),
                 };
-                let mut service = self.service(self.below(usize::MAX) as u64);
-                Box::pin(service.step(&id)).await;
-                sleep(Duration::from_millis(self.below(150) as u64 + 1)).await;
+                let mut service = self.session_client(self.random_below(usize::MAX) as u64);
+                Box::pin(service.random_action(&id)).await;
+                sleep(Duration::from_millis(self.random_below(150) as u64 + 1)).await;
             }
         };
-        futures::future::join_all((0..SERVICES).map(|_| serve())).await;
+        futures::future::join_all((0..SESSION_CLIENTS).map(|_| serve())).await;
         Ok(())
     }
 
-    pub(super) fn service(&self, seed: u64) -> Service {
-        Service {
+    pub(super) fn session_client(&self, seed: u64) -> SessionClient {
+        SessionClient {
             client: self.client.borrow().clone(),
             options: self.options(),
             recorder: self.recorder.clone(),
@@ -50,58 +50,60 @@ impl World<'_> {
         }
     }
 
-    /// Notes the effect of a request that was sent at `invoked`, also on the person's sessions.
-    pub(super) fn note(&self, who: usize, side: usize, invoked: u64, deed: Deed) {
+    /// Records the effect of a request that was sent at `invoked`, also on the person's sessions.
+    pub(super) fn record_effect(&self, who: usize, side: usize, invoked: u64, deed: Effect) {
         let ended: &[usize] = match deed {
-            Deed::Removed(Thing::Credential(_)) | Deed::Deleted { .. } | Deed::Purged => &[side],
-            Deed::Merged(true) => &[SECOND],
-            Deed::Merged(false) => &[FIRST, SECOND],
+            Effect::Removed(Possession::Credential(_)) | Effect::Deleted { .. } | Effect::Purged => &[side],
+            Effect::Merged(true) => &[SECOND],
+            Effect::Merged(false) => &[FIRST, SECOND],
             _ => &[],
         };
         for side in ended {
-            self.note_ending(&self.person(who).ids[*side], invoked, format!("{deed:?}"));
+            self.record_session_end(&self.person(who).ids[*side], invoked, format!("{deed:?}"));
         }
-        self.people.borrow_mut()[who].note(side, deed);
+        self.people.borrow_mut()[who].apply(side, deed);
     }
 
-    pub(super) fn note_ending(&self, id: &str, invoked: u64, cause: String) {
+    pub(super) fn record_session_end(&self, id: &str, invoked: u64, cause: String) {
         let ended = SessionFact::Ended {
             cause,
-            ends: Ends::All,
+            ends: EndScope::All,
             is_certain: true,
         };
-        self.service(0).note(id, invoked, ended);
+        self.session_client(0).record_fact(id, invoked, ended);
     }
 
-    /// Decides whether the restore of the moment `then` keeps sessions, and tells the judge.
-    pub(super) fn restore_sessions(&self, then: u64) -> Judged<bool> {
-        let keeps = self.configuration.workload.sessions && self.below(3) == 0;
+    /// Decides whether the restore to the point in time `then` keeps sessions, and tells the judge.
+    pub(super) fn restore_sessions(&self, then: u64) -> JudgeResult<bool> {
+        let keeps = self.configuration.workload.sessions && self.random_below(3) == 0;
         if keeps {
             self.judge_sessions()?;
             self.codes.borrow_mut().clear();
             self.count_fault("restore that keeps sessions");
             let now = trace::now();
             self.recorder
-                .sessions(|events| judges::sessions::go_back(events, then, now));
+                .with_sessions(|events| judges::sessions::rewind_events(events, then, now));
         } else {
-            self.note_ending("", trace::now(), "restore".into());
+            self.record_session_end("", trace::now(), "restore".into());
         }
         Ok(keeps)
     }
 
     /// Reads the newest sessions, and judges everything so far.
-    pub(super) async fn read_sessions(&self) -> Judged {
-        Box::pin(self.service(0).read_again()).await;
+    pub(super) async fn reread_sessions(&self) -> JudgeResult {
+        Box::pin(self.session_client(0).reread_newest()).await;
         self.judge_sessions()
     }
 
-    fn judge_sessions(&self) -> Judged {
-        let verdict = self.recorder.sessions(|events| judges::sessions::judge(events));
+    fn judge_sessions(&self) -> JudgeResult {
+        let verdict = self
+            .recorder
+            .with_sessions(|events| judges::sessions::judge(events));
         verdict.violations.into_iter().next().map_or(Ok(()), Err)
     }
 
-    /// Creates an account with a password, which it returns.
-    pub(super) async fn create_with_password(&self, id: &str) -> Judged<v1::Credential> {
+    /// Creates an account with a password. Returns the password's credential.
+    pub(super) async fn create_with_password(&self, id: &str) -> JudgeResult<v1::Credential> {
         change!(
             self,
             create_account,
@@ -115,7 +117,7 @@ impl World<'_> {
             self,
             add_credential,
             AddCredentialRequest {
-                name: name(id),
+                name: account_name(id),
                 credential: Some(password(2))
             }
         );
@@ -123,12 +125,12 @@ impl World<'_> {
     }
 
     /// Replaces a password by a stronger hash of it.
-    pub(super) async fn rehash(&self, id: &str, old: v1::Credential) -> Judged {
+    pub(super) async fn rehash(&self, id: &str, old: v1::Credential) -> JudgeResult {
         let replaced = change!(
             self,
             replace_credential,
             ReplaceCredentialRequest {
-                name: name(id),
+                name: account_name(id),
                 credential_id: old.credential_id,
                 credential: Some(password(3)),
                 etag: old.etag,

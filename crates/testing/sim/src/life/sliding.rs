@@ -1,7 +1,8 @@
-//! A session that slides beside retention, and beside wrong clocks.
+//! A session whose expiry slides while retention runs, or while the clocks are wrong.
 //!
-//! The judge *sliding* wants its person to count as active, and its times to be true again after a
-//! correction. With a last use in the future, no library would slide it before it expires.
+//! The judge *sliding* demands that the session's account counts as active, and that the session's
+//! times are right again once the clocks are corrected. With a last use in the future, no client
+//! library would slide the session before it expires.
 
 use std::time::Duration;
 
@@ -9,44 +10,50 @@ use holdfast_client::v1;
 use holdfast_markers::sizes::INACTIVE_MS_MIN;
 use tokio::time::{Instant, sleep};
 
-use super::calls::{WITNESS, call, change};
-use super::{Judged, PAUSE, World};
+use super::calls::{PROBE_ACCOUNT, call, change};
+use super::{JudgeResult, LifeContext, POLL_INTERVAL};
 use crate::judges::Violation;
-use crate::privacy::{REALM, name};
+use crate::privacy::{REALM, account_name};
 use crate::workload::convert::duration;
 use crate::workload::sessions::COLLECTION;
 use crate::workload::sessions::devices::millis;
 
 const JUDGE: &str = "sliding";
-/// The idle timeout of the session. It is shorter than any leap.
-const IDLE_MS: u64 = 300_000;
-/// How far a corrected time may be off.
-const ERROR_MS: u64 = 10_000;
+/// The idle timeout of the session. It is shorter than any clock jump.
+const IDLE_TIMEOUT_MS: u64 = 300_000;
+/// How wrong a session's times may be after the clocks are corrected, in milliseconds.
+const CLOCK_ERROR_MS_MAX: u64 = 10_000;
 
-fn violation<T>(what: &str) -> Judged<T> {
+fn violation<T>(what: &str) -> JudgeResult<T> {
     Err(Violation::new(JUDGE, what.into()))
 }
 
-impl World<'_> {
+impl LifeContext<'_> {
     /// Creates an account with a session, whose key is the account's id.
-    pub(super) async fn begin_sliding(&self) -> Judged<String> {
+    pub(super) async fn create_sliding_session(&self) -> JudgeResult<String> {
         let id = format!("slider-{}", self.request_id());
         self.create_with_password(&id).await?;
-        let record = call!(self, get_login_record, GetLoginRecordRequest { name: name(&id) });
+        let record = call!(
+            self,
+            get_login_record,
+            GetLoginRecordRequest {
+                name: account_name(&id)
+            }
+        );
         change!(
             self,
             put_item,
             PutItemRequest {
-                name: format!("{}/collections/{COLLECTION}/items/{id}", name(&id)),
+                name: format!("{}/collections/{COLLECTION}/items/{id}", account_name(&id)),
                 value: Some(v1::put_item_request::Value::Json("1".into())),
-                ttl: Some(duration(IDLE_MS)),
+                ttl: Some(duration(IDLE_TIMEOUT_MS)),
                 session_stamp: record.clone().unwrap_or_default().session_stamp
             }
         );
         self.check_and_slide(&id).await.map(|_| id)
     }
 
-    async fn check_and_slide(&self, key: &str) -> Judged<v1::LookupItemResponse> {
+    async fn check_and_slide(&self, key: &str) -> JudgeResult<v1::LookupItemResponse> {
         let found = call!(
             self,
             lookup_item,
@@ -73,33 +80,34 @@ impl World<'_> {
     }
 
     /// Judges a session that began and slid while the clocks were wrong.
-    pub(super) async fn judge_slid_in_wrong_time(&self, key: &str) -> Judged {
+    pub(super) async fn judge_corrected_session(&self, key: &str) -> JudgeResult {
         let found = self.check_and_slide(key).await?;
         let (item, latest) = (
             found.item.unwrap_or_default(),
-            millis(found.check_time) + ERROR_MS,
+            millis(found.check_time) + CLOCK_ERROR_MS_MAX,
         );
         let start = millis(item.session.unwrap_or_default().start_time);
-        if start.max(millis(item.update_time)) > latest || millis(item.expire_time) > latest + IDLE_MS {
+        if start.max(millis(item.update_time)) > latest || millis(item.expire_time) > latest + IDLE_TIMEOUT_MS
+        {
             return violation("a session keeps a time from the wrong clocks");
         }
         Ok(())
     }
 
     /// The chapter in which nothing but timeouts and evictions ends a session.
-    pub(super) async fn slide_in_peace(&self) -> Judged {
+    pub(super) async fn slide_undisturbed(&self) -> JudgeResult {
         let id = format!("devices-{}", self.request_id());
         self.create_with_password(&id).await?;
-        let mut service = self.service(self.below(usize::MAX) as u64);
-        let devices = Box::pin(service.use_devices_in_peace(&id));
-        futures::join!(devices, Box::pin(self.slide_beside_retention())).1?;
-        self.read_sessions().await
+        let mut service = self.session_client(self.random_below(usize::MAX) as u64);
+        let devices = Box::pin(service.use_devices_undisturbed(&id));
+        futures::join!(devices, Box::pin(self.check_retention_of_active())).1?;
+        self.reread_sessions().await
     }
 
-    async fn slide_beside_retention(&self) -> Judged {
-        let (id, began) = (self.begin_sliding().await?, Instant::now());
+    async fn check_retention_of_active(&self) -> JudgeResult {
+        let (id, began) = (self.create_sliding_session().await?, Instant::now());
         while began.elapsed() < Duration::from_millis(INACTIVE_MS_MIN + 2_000) {
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
             self.check_and_slide(&id).await?;
         }
         let retention = v1::Retention {
@@ -115,8 +123,8 @@ impl World<'_> {
             }
         );
         let effects = unused.unwrap_or_default().effects;
-        let is_unused = |id: &str| effects.iter().any(|effect| effect.name == name(id));
-        match (is_unused(&id), is_unused(WITNESS)) {
+        let is_unused = |id: &str| effects.iter().any(|effect| effect.name == account_name(id));
+        match (is_unused(&id), is_unused(PROBE_ACCOUNT)) {
             (true, _) => violation("retention would delete a person whose session is in use"),
             (_, false) => violation("retention would keep an account that nobody has used"),
             _ => Ok(()),

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use holdfast_consensus::LogPosition;
 use holdfast_storage::engine::{Direction, View};
-use holdfast_storage::faulty::FaultyDisk;
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::Family;
 
 use crate::cluster::{Cluster, machine_of};
@@ -23,7 +23,7 @@ pub(super) fn holds_durably(cluster: &Cluster, node: Node, entry: LogPosition) -
     // Disks that the node has lost count too, because they counted when the entry was committed.
     let holds = |disk: FaultyDisk| {
         let disk = disk.durable();
-        match entries(&*disk, entry.index, entry.index).first() {
+        match read_log_entries(&*disk, entry.index, entry.index).first() {
             Some((_, found)) => found.term == entry.term,
             None => durably_applied(&*disk) >= entry.index,
         }
@@ -33,7 +33,7 @@ pub(super) fn holds_durably(cluster: &Cluster, node: Node, entry: LogPosition) -
 
 /// The shard's log entries on a disk. A key is the shard and the index. A value begins with the
 /// format, the checksum and the term. `holdfast_consensus` documents both.
-pub(super) fn entries(disk: &dyn View, from: u64, to: u64) -> Vec<(u64, EntryId)> {
+pub(super) fn read_log_entries(disk: &dyn View, from: u64, to: u64) -> Vec<(u64, EntryId)> {
     let (from, to) = (log_key(from), log_key(to));
     disk.scan(
         Family::RaftLog,
@@ -61,7 +61,8 @@ pub(super) fn durably_purged(disk: &dyn View) -> u64 {
     stored_index(disk, Family::RaftMeta, b'p')
 }
 
-/// Whether a snapshot is replacing the state. After a restart, the node begins with that.
+/// Whether a snapshot is replacing the state. After a restart, the node first finishes that
+/// install.
 pub(super) fn is_installing(disk: &dyn View) -> bool {
     matches!(disk.get(Family::RaftMeta, &[0, 0, 0, 0, b'i']), Ok(Some(_)))
 }
@@ -71,20 +72,20 @@ fn stored_index(disk: &dyn View, family: Family, tag: u8) -> u64 {
     let stored = disk.get(family, &[0, 0, 0, 0, tag]).ok().flatten();
     stored
         .as_ref()
-        .and_then(|stored| number(number(stored.get(1..)?)?.1))
+        .and_then(|stored| decode_varint(decode_varint(stored.get(1..)?)?.1))
         .map_or(0, |(index, _)| index)
 }
 
 /// Decodes a vote: the term, the candidate, and whether it was elected.
-pub(super) fn vote_in(stored: &[u8]) -> Option<(u64, Node, bool)> {
+pub(super) fn decode_vote(stored: &[u8]) -> Option<(u64, Node, bool)> {
     let (_format, rest) = stored.split_first()?;
-    let (term, rest) = number(rest)?;
-    let (candidate, rest) = number(rest)?;
+    let (term, rest) = decode_varint(rest)?;
+    let (candidate, rest) = decode_varint(rest)?;
     Some((term, candidate, *rest.first()? == 1))
 }
 
 /// Decodes a number in bincode's standard configuration. Returns it with the remaining bytes.
-fn number(bytes: &[u8]) -> Option<(u64, &[u8])> {
+fn decode_varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let (first, rest) = bytes.split_first()?;
     let length = match first {
         251 => 2,

@@ -8,7 +8,7 @@ use holdfast_types::NodeId;
 use madsim::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
-use super::{PATIENCE, violation};
+use super::{RECOVERY_TIMEOUT, violation};
 use crate::cluster::Cluster;
 use crate::history::{EndState, History, Input, Outcome, Output};
 use crate::judges::Violation;
@@ -17,11 +17,11 @@ use crate::{end_state, index_rows, item_rows};
 /// Waits until all members, except those of one of the sets in `behind`, have applied the same
 /// index. Then compares their digests.
 pub(crate) async fn converge(cluster: &Cluster, behind: &[BTreeSet<NodeId>]) -> Result<(), String> {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + RECOVERY_TIMEOUT;
     let mut last = String::from("there is no leader, or a membership change is in progress");
     while Instant::now() < until {
         sleep(Duration::from_millis(200)).await;
-        if cluster.leader().is_none() || !cluster.settled() {
+        if cluster.leader().is_none() || !cluster.is_membership_stable() {
             continue;
         }
         let voters = [cluster.voters(), cluster.replicas()].concat();
@@ -62,7 +62,7 @@ pub(crate) async fn converge(cluster: &Cluster, behind: &[BTreeSet<NodeId>]) -> 
 
 /// Checks that all nodes at the same index know the same members. This covers the membership in
 /// snapshots and the one restored at start.
-pub(super) fn one_membership(cluster: &Cluster) -> Result<(), String> {
+pub(super) fn check_same_membership(cluster: &Cluster) -> Result<(), String> {
     let known: BTreeMap<_, _> = cluster
         .voters()
         .into_iter()
@@ -84,13 +84,17 @@ pub(super) fn one_membership(cluster: &Cluster) -> Result<(), String> {
 }
 
 /// The state on every member's disk.
-pub(super) fn end_states(cluster: &Cluster, history: &History, wrong: &mut Vec<Violation>) -> Vec<EndState> {
-    let identifiers = identifiers(history);
+pub(super) fn read_end_states(
+    cluster: &Cluster,
+    history: &History,
+    wrong: &mut Vec<Violation>,
+) -> Vec<EndState> {
+    let identifiers = all_identifiers(history);
     let mut states: Vec<EndState> = Vec::new();
     for id in [cluster.voters(), cluster.replicas()].concat() {
         let Some(node) = cluster.node(id) else { continue };
         let (applied, state) = node.group().applied();
-        // The final reads have not waited for a read replica, so it may be a moment behind.
+        // The final reads have not waited for a read replica, so it may lag slightly.
         if cluster.is_replica(id) && states.iter().all(|voter| voter.applied != applied) {
             continue;
         }
@@ -119,7 +123,7 @@ pub(super) fn end_states(cluster: &Cluster, history: &History, wrong: &mut Vec<V
 }
 
 /// Every identifier that occurs in the run.
-fn identifiers(history: &History) -> BTreeSet<String> {
+fn all_identifiers(history: &History) -> BTreeSet<String> {
     let mut all = BTreeSet::new();
     for operation in &history.operations {
         match &operation.input {
@@ -143,8 +147,8 @@ fn identifiers(history: &History) -> BTreeSet<String> {
     all
 }
 
-/// The number of tasks, by the place in the code that started them.
-pub(super) fn tasks() -> BTreeMap<String, usize> {
+/// The number of tasks, by the source location that spawned them.
+pub(super) fn task_counts() -> BTreeMap<String, usize> {
     let text = Handle::current().metrics().num_tasks_by_node_by_spawn();
     let mut tasks = BTreeMap::new();
     for line in text.lines() {
@@ -157,8 +161,11 @@ pub(super) fn tasks() -> BTreeMap<String, usize> {
     tasks
 }
 
-/// The places with more tasks than in `later`, highest surplus first.
-pub(super) fn more(tasks: &BTreeMap<String, usize>, later: &BTreeMap<String, usize>) -> Vec<(usize, String)> {
+/// The source locations with more tasks than in `later`, highest surplus first.
+pub(super) fn extra_tasks(
+    tasks: &BTreeMap<String, usize>,
+    later: &BTreeMap<String, usize>,
+) -> Vec<(usize, String)> {
     let surplus = |(place, count): (&String, &usize)| {
         // Tasks of the simulated network are ignored. An unused connection to a member stays open,
         // as it does between real machines.

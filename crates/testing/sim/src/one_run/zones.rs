@@ -10,14 +10,15 @@ use tokio::time::{Instant, sleep};
 use crate::cluster::{Cluster, zone_of};
 use crate::config::Configuration;
 
-/// How often the judge looks for the leader.
-const LOOK: Duration = Duration::from_millis(20);
+/// How often the judge polls for the leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Elections in this time after the restart may have any winner.
-const FIRST_ELECTIONS: Duration = Duration::from_secs(5);
+const ELECTION_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// How long the judge watches at least. Nodes hand over after 15 seconds.
-const WATCH_MIN: Duration = Duration::from_secs(22);
-/// How long leadership may take to arrive. This includes the pause after one failed transfer.
-const WATCH_MAX: Duration = Duration::from_secs(120);
+const WATCH_TIME_MIN: Duration = Duration::from_secs(22);
+/// How long leadership may take to reach the preferred zone. This includes the pause after one
+/// failed transfer.
+const WATCH_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// Leadership must reach the best zone with a voter that has not led yet. On a network that loses
 /// nothing, it must move only to better zones.
@@ -30,14 +31,14 @@ pub(super) async fn judge(cluster: Arc<Cluster>, configuration: Configuration) -
         position.unwrap_or(usize::MAX)
     };
     let (began, mut have_led, mut last) = (Instant::now(), BTreeSet::new(), None);
-    while began.elapsed() < WATCH_MAX {
-        sleep(LOOK).await;
+    while began.elapsed() < WATCH_TIME_MAX {
+        sleep(POLL_INTERVAL).await;
         let Some(leader) = cluster.leader() else { continue };
         have_led.insert(leader);
         if let Some(before) = last.replace(leader)
             && before != leader
             && rank(leader) >= rank(before)
-            && began.elapsed() > FIRST_ELECTIONS
+            && began.elapsed() > ELECTION_GRACE_PERIOD
             && configuration.network.loss == 0.0
         {
             return Err(format!(
@@ -45,7 +46,7 @@ pub(super) async fn judge(cluster: Arc<Cluster>, configuration: Configuration) -
             ));
         }
         let is_better = |id| rank(id) < rank(leader) && !have_led.contains(&id) && cluster.node(id).is_some();
-        if began.elapsed() >= WATCH_MIN && !cluster.voters().into_iter().any(is_better) {
+        if began.elapsed() >= WATCH_TIME_MIN && !cluster.voters().into_iter().any(is_better) {
             return Ok(());
         }
     }

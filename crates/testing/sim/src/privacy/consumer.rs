@@ -8,24 +8,24 @@ use holdfast_client::v1::watch_accounts_request::Start;
 use holdfast_client::{ClientError, v1};
 use tokio::time::timeout;
 
-use super::{People, REALM, name};
+use super::{PrivacyWorkload, REALM, account_name};
 
-const NAME: &str = "lake";
-/// It reads until no message has come for this long.
-const SILENCE: Duration = Duration::from_millis(200);
+const CONSUMER_NAME: &str = "lake";
+/// The consumer reads until no message has come for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// What the consumer has stored.
 #[derive(Default)]
 pub(super) struct Consumer {
     cursor: Bytes,
-    /// The names of the accounts whose purge it has stored.
+    /// The names of the accounts whose purge the consumer has stored.
     purged: BTreeSet<String>,
-    /// It has had a cursor since before the first purge.
+    /// Whether the consumer has had a cursor since before the first purge.
     has_all: bool,
 }
 
 impl Consumer {
-    pub(super) async fn catch_up(&mut self, people: &People) -> Result<(), ClientError> {
+    pub(super) async fn catch_up(&mut self, people: &PrivacyWorkload) -> Result<(), ClientError> {
         let is_new = self.cursor.is_empty();
         if is_new {
             self.has_all = people.notes.lock().people.is_empty();
@@ -37,7 +37,7 @@ impl Consumer {
         };
         let (client, options) = (people.cluster.operators_client(), people.options());
         let mut watch = Box::pin(client.watch_accounts(request, &options)).await?;
-        while let Ok(message) = timeout(SILENCE, Box::pin(watch.next())).await {
+        while let Ok(message) = timeout(IDLE_TIMEOUT, Box::pin(watch.next())).await {
             let message = message?;
             let purges = message
                 .changes
@@ -52,21 +52,21 @@ impl Consumer {
         Ok(())
     }
 
-    /// Acknowledges what it has stored, and reads the receipt of a purged account.
-    pub(super) async fn judge_receipt(&self, people: &People, id: &str) -> Result<(), ClientError> {
+    /// Acknowledges the consumer's cursor, and reads the receipt of a purged account.
+    pub(super) async fn judge_receipt(&self, people: &PrivacyWorkload, id: &str) -> Result<(), ClientError> {
         let (client, options) = (people.cluster.operators_client(), people.options());
         let request = v1::AcknowledgeChangesRequest {
             parent: REALM.into(),
-            consumer: NAME.into(),
+            consumer: CONSUMER_NAME.into(),
             cursor: self.cursor.clone(),
         };
         Box::pin(client.acknowledge_changes(request, &options)).await?;
         let request = v1::GetErasureReceiptRequest {
-            name: name(id),
+            name: account_name(id),
             consistency: None,
         };
         let receipt = Box::pin(client.get_erasure_receipt(request, &options)).await?;
-        let has_it = self.purged.contains(&name(id));
+        let has_it = self.purged.contains(&account_name(id));
         // A consumer that was registered after the purge is in neither list.
         let wrong = if has_it {
             &receipt.pending_consumers
@@ -75,7 +75,7 @@ impl Consumer {
         };
         if self.has_all && !wrong.is_empty() {
             let has = if has_it { "has" } else { "lacks" };
-            people.wrong(
+            people.report(
                 "receipts",
                 format!(
                     "the consumer {has} the purge of {id}, but the receipt is {}",

@@ -15,28 +15,29 @@ use holdfast_storage::schema::{self, keys::WrappedKey};
 use holdfast_types::NodeId;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{PAUSE, People};
+use super::{POLL_INTERVAL, PrivacyWorkload};
 use crate::trace;
 use crate::workload::dice::Dice;
 
-/// Separates these random choices from those of the clients.
-const CHOICES: u64 = 401;
-const LATE_NODE: NodeId = 1;
-const USUAL: &str = "root";
-const LATE: &str = "late-root";
-/// Has all versions, as backups need them.
-const ARCHIVED: &str = "archived-root";
+/// The number of this module's random stream, which separates its choices from those of other
+/// clients.
+const RNG_STREAM: u64 = 401;
+const LAGGING_NODE: NodeId = 1;
+const MAIN_SOURCE: &str = "root";
+const LAGGING_SOURCE: &str = "late-root";
+/// The key source that has all versions of the root key, as restores need.
+const ARCHIVE_SOURCE: &str = "archived-root";
 
 thread_local! {
-    /// The newest version of the late source.
-    static LATE_VERSION: Cell<u32> = const { Cell::new(1) };
+    /// The newest version of the root key in the lagging node's source.
+    static LAGGING_VERSION: Cell<u32> = const { Cell::new(1) };
 }
 
-/// Gives all sources their first version.
-pub(crate) fn begin() {
-    simulated::set(USUAL, &[1]);
-    simulated::set(LATE, &[1]);
-    simulated::set(ARCHIVED, &Vec::from_iter(1..100));
+/// Gives all key sources their first version of the root key.
+pub(crate) fn init_sources() {
+    simulated::set(MAIN_SOURCE, &[1]);
+    simulated::set(LAGGING_SOURCE, &[1]);
+    simulated::set(ARCHIVE_SOURCE, &Vec::from_iter(1..100));
 }
 
 fn source(name: &str) -> RootKeySource {
@@ -47,19 +48,23 @@ fn source(name: &str) -> RootKeySource {
 }
 
 pub(crate) fn source_of(node: NodeId) -> RootKeySource {
-    source(if node == LATE_NODE { LATE } else { USUAL })
+    source(if node == LAGGING_NODE {
+        LAGGING_SOURCE
+    } else {
+        MAIN_SOURCE
+    })
 }
 
-/// The root keys of all times.
-pub(crate) fn archived() -> RootKeys {
-    RootKeys::new(source(ARCHIVED), None)
+/// All versions of the root key.
+pub(crate) fn all_root_keys() -> RootKeys {
+    RootKeys::new(source(ARCHIVE_SOURCE), None)
 }
 
 /// The data keys of a state, for a judge.
-pub(crate) fn ring_of(view: &dyn View) -> Result<Arc<Keyring>, EngineError> {
+pub(crate) fn read_keyring(view: &dyn View) -> Result<Arc<Keyring>, EngineError> {
     let (stored, ring) = (schema::keys::read(view)?.value.keys, Keyring::default());
     let wrapped: Vec<_> = stored.iter().map(WrappedKey::to_wrapped).collect();
-    let opened = archived().unwrap(&wrapped).now_or_never();
+    let opened = all_root_keys().unwrap(&wrapped).now_or_never();
     let opened = opened
         .and_then(Result::ok)
         .expect("this source has all versions, and never waits");
@@ -70,26 +75,27 @@ pub(crate) fn ring_of(view: &dyn View) -> Result<Arc<Keyring>, EngineError> {
 }
 
 /// The version of the root key that wraps the keys in effect.
-fn version_in(status: &v1::GetPrivacyStatusResponse) -> Option<u32> {
+fn root_key_version(status: &v1::GetPrivacyStatusResponse) -> Option<u32> {
     let text = &status.keys.as_ref()?.data_keys.last()?.root_key;
     text.split(' ').nth(1)?.parse().ok()
 }
 
-impl People {
+impl PrivacyWorkload {
     pub(super) fn judge_keys(&self, status: &v1::GetPrivacyStatusResponse) {
-        let is_member = status.members.iter().any(|member| member.node_id == LATE_NODE);
-        if let Some(version) = version_in(status).filter(|version| is_member && *version > LATE_VERSION.get())
+        let is_member = status.members.iter().any(|member| member.node_id == LAGGING_NODE);
+        if let Some(version) =
+            root_key_version(status).filter(|version| is_member && *version > LAGGING_VERSION.get())
         {
-            self.wrong(
+            self.report(
                 "keys",
-                format!("version {version} of the root key is in use, but node {LATE_NODE} lacks it"),
+                format!("version {version} of the root key is in use, but node {LAGGING_NODE} lacks it"),
             );
         }
     }
 
     /// Rotates the keys again and again. In the end, all sources work and have the same versions.
-    pub(super) async fn rotate(&self, until: Instant) {
-        let mut dice = Dice::new(self.configuration.seed, CHOICES);
+    pub(super) async fn rotate_keys_until(&self, until: Instant) {
+        let mut dice = Dice::new(self.configuration.seed, RNG_STREAM);
         let wait = |ms| sleep_until(until.min(Instant::now() + Duration::from_millis(ms)));
         let mut versions = vec![1];
         for version in 2.. {
@@ -98,7 +104,7 @@ impl People {
                 return;
             }
             versions.push(version);
-            simulated::set(USUAL, &versions);
+            simulated::set(MAIN_SOURCE, &versions);
             let request = v1::RotateKeysRequest {
                 root_only: dice.percent(20),
                 ..Default::default()
@@ -106,22 +112,22 @@ impl People {
             let client = self.cluster.operators_client();
             let rotated = Box::pin(client.rotate_keys(request, &self.options())).await;
             trace::event("keys", &format!("version={version} rotated={}", rotated.is_ok()));
-            simulated::set_down(USUAL, dice.percent(30));
+            simulated::set_down(MAIN_SOURCE, dice.percent(30));
             wait(dice.between(0, 4_000)).await;
-            simulated::set_down(USUAL, false);
-            simulated::set(LATE, &versions);
-            LATE_VERSION.set(version);
+            simulated::set_down(MAIN_SOURCE, false);
+            simulated::set(LAGGING_SOURCE, &versions);
+            LAGGING_VERSION.set(version);
             while rotated.is_ok() && Instant::now() < until {
-                if Box::pin(self.look())
+                if Box::pin(self.check_status())
                     .await
-                    .is_ok_and(|status| version_in(&status) == Some(version))
+                    .is_ok_and(|status| root_key_version(&status) == Some(version))
                 {
                     versions = vec![version];
-                    simulated::set(USUAL, &versions);
-                    simulated::set(LATE, &versions);
+                    simulated::set(MAIN_SOURCE, &versions);
+                    simulated::set(LAGGING_SOURCE, &versions);
                     break;
                 }
-                sleep(PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
     }

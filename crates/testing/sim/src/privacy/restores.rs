@@ -1,33 +1,36 @@
-//! Restores moments in the middle of stories, repeats the later erasures, and compares the result
-//! with the notes. Then the ledger loses a file, which a restore must notice.
+//! Restores points in time in the middle of stories, re-applies the later erasures, and compares
+//! the result with the expected state. Then the ledger loses a file, which a restore must notice.
 
 use std::error::Error;
 use std::sync::Arc;
 
 use holdfast_accounts::{View as _, find_person, kind};
-use holdfast_backup::{BackupError, Chosen, Generations, Keys, Later, Ledger, Lineage, Manifest, Place};
-use holdfast_consensus::{Moment, NewCluster, PeerAddresses};
-use holdfast_restore::{Asked, Order, Origin, Report, Scratch, Surroundings};
+use holdfast_backup::{
+    BackupError, ChosenBackup, Generations, Keys, LaterErasures, Ledger, Lineage, Manifest, Place,
+};
+use holdfast_consensus::{NewCluster, PeerAddresses, PointInTime};
+use holdfast_restore::{Origin, Preflight, Report, RestoreHost, RestoreOptions, Scratch};
 use holdfast_storage::engine::{Engine, View};
-use holdfast_storage::faulty::FaultyDisk;
 use holdfast_storage::schema::{self, RowView};
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::{AccountId, AccountState, Clock, ClusterId, Millis};
 use uuid::Uuid;
 
-use super::{People, REALM, Subject, keys};
-use crate::backups::PLACE;
+use super::{DataSubject, PrivacyWorkload, REALM, keys};
+use crate::backups::BACKUP_LOCATION;
 use crate::cluster::SkewedClock;
 use crate::workload::dice::Dice;
 
-/// Separates these random choices from those of the clients.
-const CHOICES: u64 = 402;
+/// The number of this module's random stream, which separates its choices from those of other
+/// clients.
+const RNG_STREAM: u64 = 402;
 
-pub(crate) type Failed = Box<dyn Error + Send + Sync>;
+pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
 
 /// The machine on which an operator runs a restore.
-struct Operator;
+struct OperatorMachine;
 
-impl Surroundings for Operator {
+impl RestoreHost for OperatorMachine {
     fn now(&self) -> Millis {
         SkewedClock::default().now()
     }
@@ -40,70 +43,79 @@ impl Surroundings for Operator {
     }
 }
 
-/// An order without a purpose, with all root keys.
-pub(crate) fn order(new: NewCluster) -> Order {
-    let mut order = Order::new(new);
-    order.root.keys = Some(keys::archived());
-    order
+/// Restore options without a purpose, with all root keys.
+pub(crate) fn restore_options(new: NewCluster) -> RestoreOptions {
+    let mut options = RestoreOptions::new(new);
+    options.root.keys = Some(keys::all_root_keys());
+    options
 }
 
-/// An order for a cluster that never runs.
-pub(crate) fn order_for_trial(number: u64) -> Order {
-    order(NewCluster {
+/// Restore options for a cluster that is only inspected, and never started.
+pub(crate) fn test_restore_options(number: u64) -> RestoreOptions {
+    restore_options(NewCluster {
         cluster_id: ClusterId(Uuid::from_u64_pair(1, number)),
         node_id: 1,
         addresses: PeerAddresses::default(),
     })
 }
 
-/// This backup, continued up to a log entry.
-pub(crate) fn origin(manifest: Manifest, index: u64) -> Result<Origin, Failed> {
-    Ok(Origin::Backup(Box::new(Chosen {
-        place: Place::open(PLACE)?,
+/// The origin for a restore of this backup, with the log replayed up to `index`.
+pub(crate) fn backup_origin(manifest: Manifest, index: u64) -> Result<Origin, BoxError> {
+    Ok(Origin::Backup(Box::new(ChosenBackup {
+        place: Place::open(BACKUP_LOCATION)?,
         manifest,
-        until: Some(Moment::Index(index)),
+        until: Some(PointInTime::Index(index)),
     })))
 }
 
 /// Does what `holdfast backup restore` and `holdfast recover` do.
-pub(crate) async fn make_cluster(
-    order: &Order,
+pub(crate) async fn restore_cluster(
+    options: &RestoreOptions,
     origin: Origin,
     engine: Arc<dyn Engine>,
-) -> Result<Report, Failed> {
-    let (places, new_id) = (vec![Place::open(PLACE)?], order.new.cluster_id.to_string());
+) -> Result<Report, BoxError> {
+    let (places, new_id) = (
+        vec![Place::open(BACKUP_LOCATION)?],
+        options.new.cluster_id.to_string(),
+    );
     let generations = Generations::read(places, Keys::default(), Some(new_id)).await?;
-    let asked = Box::pin(Asked::ask(order, origin, generations, &mut Operator)).await?;
-    let prepared = Box::pin(asked.prepare(&mut Operator)).await?;
-    Ok(Box::pin(prepared.carry_out(engine, &mut Operator)).await?)
+    let asked = Box::pin(Preflight::check(
+        options,
+        origin,
+        generations,
+        &mut OperatorMachine,
+    ))
+    .await?;
+    let prepared = Box::pin(asked.prepare(&mut OperatorMachine)).await?;
+    Ok(Box::pin(prepared.carry_out(engine, &mut OperatorMachine)).await?)
 }
 
 /// The rows of the people's realm in a state.
-pub(crate) fn rows_in(view: &Arc<dyn View>) -> Result<RowView, Failed> {
+pub(crate) fn realm_rows(view: &Arc<dyn View>) -> Result<RowView, BoxError> {
     let realms: Vec<_> = schema::realm::all(&**view).collect::<Result<_, _>>()?;
     let realm = realms
         .into_iter()
         .find(|realm| REALM.ends_with(realm.value.id.as_str()));
     let rows = RowView::new(view.clone(), Arc::new(realm.ok_or("the realm is missing")?));
-    Ok(rows.opening(&keys::ring_of(&**view)?))
+    Ok(rows.opening(&keys::read_keyring(&**view)?))
 }
 
-impl People {
+impl PrivacyWorkload {
     pub(super) async fn judge_restores(&self) -> Result<(), String> {
         self.try_restores()
             .await
             .map_err(|error| format!("a restore has failed: {error}"))
     }
 
-    async fn try_restores(&self) -> Result<(), Failed> {
-        let place = Place::open(PLACE)?;
+    async fn try_restores(&self) -> Result<(), BoxError> {
+        let place = Place::open(BACKUP_LOCATION)?;
         // There may be no full backup, because every attempt to make one may have been interrupted.
         let Some(manifest) = place.list().await?.into_iter().find_map(|backup| backup.manifest) else {
             return Ok(());
         };
         let first = manifest.shard()?.position().index;
         let mut moments = self.notes.lock().moments.clone();
-        Dice::new(self.configuration.seed, CHOICES).shuffle(&mut moments);
+        Dice::new(self.configuration.seed, RNG_STREAM).shuffle(&mut moments);
         moments.splice(..0, self.notes.lock().before_a_merge);
         moments.retain(|moment| *moment >= first);
         let lineage = Lineage {
@@ -111,21 +123,21 @@ impl People {
             ..Lineage::default()
         };
         for moment in moments.into_iter().take(2) {
-            Box::pin(self.restore(&manifest, moment)).await?;
+            Box::pin(self.check_restore_at(&manifest, moment)).await?;
         }
         let (places, keys) = ([place.clone()], Keys::default());
         let empty = FaultyDisk::new(0).written();
-        let before = Later::read(&places, &lineage, &*empty, &keys).await?;
+        let before = LaterErasures::read(&places, &lineage, &*empty, &keys).await?;
         Ledger::new(&place, &lineage.cluster_id)
             .lose_first_entry()
             .await?;
         if !before.entries.is_empty()
-            && Later::read(&places, &lineage, &*empty, &keys)
+            && LaterErasures::read(&places, &lineage, &*empty, &keys)
                 .await?
                 .gaps
                 .is_empty()
         {
-            self.wrong(
+            self.report(
                 "restores",
                 "the ledger has lost an entry, but shows no gap".into(),
             );
@@ -133,16 +145,16 @@ impl People {
         Ok(())
     }
 
-    async fn restore(&self, manifest: &Manifest, moment: u64) -> Result<(), Failed> {
+    async fn check_restore_at(&self, manifest: &Manifest, moment: u64) -> Result<(), BoxError> {
         let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(moment).open()?);
-        let origin = origin(manifest.clone(), moment)?;
-        make_cluster(&order_for_trial(moment), origin, engine.clone()).await?;
-        self.compare(&rows_in(&engine.view().into())?, moment)
+        let origin = backup_origin(manifest.clone(), moment)?;
+        restore_cluster(&test_restore_options(moment), origin, engine.clone()).await?;
+        self.check_restored_people(&realm_rows(&engine.view().into())?, moment)
     }
 
-    fn compare(&self, rows: &RowView, moment: u64) -> Result<(), Failed> {
+    fn check_restored_people(&self, rows: &RowView, moment: u64) -> Result<(), BoxError> {
         let people = self.notes.lock().people.clone();
-        for (subject, side) in people.values().flat_map(Subject::accounts) {
+        for (subject, side) in people.values().flat_map(DataSubject::accounts) {
             if subject.progress[side].complete_at > moment {
                 continue;
             }
@@ -155,7 +167,7 @@ impl People {
             let key_ids: Vec<_> = consents.keys.iter().map(|key| &key.id[..]).collect();
             let is_gone = found.state() == AccountState::Deleted;
             if let Err(why) = subject.judge_erasure(side, is_gone, &key_ids) {
-                self.wrong(
+                self.report(
                     "restores",
                     format!("after a restore of entry {moment}, {id} {why}"),
                 );

@@ -1,4 +1,4 @@
-//! One story after the other, each about two new accounts. A request is repeated until it has an
+//! One story after the other, each about two new accounts. A request is retried until it has an
 //! answer, so only the last one of a run can have an unknown outcome.
 
 use std::time::Duration;
@@ -8,20 +8,22 @@ use tokio::time::{Instant, sleep};
 
 use super::consumer::Consumer;
 use super::{
-    EXPIRING, PURPOSE, People, Progress, REALM, Subject, insist, marker, name, purpose_keys, retain,
+    DataSubject, EXPIRING_ATTRIBUTE, ErasureProgress, PURPOSE, PrivacyWorkload, REALM, account_name, marker,
+    purpose_keys, retry_until, set_retention,
 };
-use crate::history::PEOPLE_ACCOUNTS;
-use crate::judges::person::{Deed, FIRST, Person, SECOND, Thing};
+use crate::history::PERSON_ID_PREFIX;
+use crate::judges::person::{Effect, FIRST, Person, Possession, SECOND};
 use crate::trace;
-use crate::workload::convert::position;
+use crate::workload::convert::token_index;
 use crate::workload::dice::Dice;
 use crate::workload::request::request_id;
 
-/// Separates the random choices of these stories from those of the clients.
-const CHOICES: u64 = 400;
+/// The number of this module's random stream, which separates its choices from those of other
+/// clients.
+const RNG_STREAM: u64 = 400;
 
 struct Story<'s> {
-    people: &'s People,
+    people: &'s PrivacyWorkload,
     dice: Dice,
     until: Instant,
 }
@@ -35,15 +37,18 @@ macro_rules! change {
             context: Some(v1::RequestContext { reason: marker($id), ..Default::default() }),
             ..Default::default()
         };
-        let answer = insist!($story.people, $story.until, |client, options| client.$method(request.clone(), options))?;
+        let answer = retry_until!($story.people, $story.until, |client, options| client.$method(request.clone(), options))?;
         trace::event("person", &format!("account={} done={}", $id, stringify!($method)));
-        position(&answer.consistency_token).unwrap_or_default()
+        token_index(&answer.consistency_token).unwrap_or_default()
     }};
 }
 
-impl People {
-    pub(super) async fn tell_stories(&self, until: Instant) {
-        let (dice, mut consumer) = (Dice::new(self.configuration.seed, CHOICES), Consumer::default());
+impl PrivacyWorkload {
+    pub(super) async fn run_stories(&self, until: Instant) {
+        let (dice, mut consumer) = (
+            Dice::new(self.configuration.seed, RNG_STREAM),
+            Consumer::default(),
+        );
         let mut story = Story {
             people: self,
             dice,
@@ -51,8 +56,8 @@ impl People {
         };
         for number in 1.. {
             drop(Box::pin(consumer.catch_up(self)).await);
-            let person = Person::new(&format!("{PEOPLE_ACCOUNTS}{number}"));
-            if Box::pin(story.tell(&person, &mut consumer)).await.is_err() || Instant::now() >= until {
+            let person = Person::new(&format!("{PERSON_ID_PREFIX}{number}"));
+            if Box::pin(story.run_story(&person, &mut consumer)).await.is_err() || Instant::now() >= until {
                 return;
             }
             sleep(Duration::from_millis(story.dice.between(100, 1_500))).await;
@@ -61,10 +66,10 @@ impl People {
 }
 
 impl Story<'_> {
-    async fn tell(&mut self, person: &Person, consumer: &mut Consumer) -> Result<(), ClientError> {
+    async fn run_story(&mut self, person: &Person, consumer: &mut Consumer) -> Result<(), ClientError> {
         let [id, other] = &person.ids;
-        Box::pin(self.create(person, FIRST)).await?;
-        let mut moments = vec![Box::pin(self.create(person, SECOND)).await?];
+        Box::pin(self.create_account(person, FIRST)).await?;
+        let mut moments = vec![Box::pin(self.create_account(person, SECOND)).await?];
         let is_undone = self.dice.percent(40);
         let merges = self.dice.percent(70);
         if merges {
@@ -76,27 +81,41 @@ impl Story<'_> {
                 about,
                 merge_accounts,
                 MergeAccountsRequest {
-                    name: name(id),
-                    merged_account: name(other)
+                    name: account_name(id),
+                    merged_account: account_name(other)
                 }
             ));
-            self.note(id, Deed::Merged(true));
+            self.record_effect(id, Effect::Merged(true));
         }
         if self.dice.percent(40) {
-            self.note_pending(id, Deed::Withdrew);
-            Box::pin(self.decide(id, v1::ConsentDecision::Withdrawn)).await?;
-            self.note(id, Deed::Withdrew);
+            self.record_pending(id, Effect::Withdrew);
+            Box::pin(self.record_consent(id, v1::ConsentDecision::Withdrawn)).await?;
+            self.record_effect(id, Effect::Withdrew);
         }
         if merges && is_undone {
-            change!(self, other, undo_merge, UndoMergeRequest { name: name(other) });
-            self.note(id, Deed::Merged(false));
+            change!(
+                self,
+                other,
+                undo_merge,
+                UndoMergeRequest {
+                    name: account_name(other)
+                }
+            );
+            self.record_effect(id, Effect::Merged(false));
         }
         self.people.notes.lock().moments.extend(&moments);
         let (client, options) = (self.people.cluster.operators_client(), self.people.options());
         if self.dice.percent(60) {
-            self.note_pending(id, Deed::Purged);
-            change!(self, id, purge_account, PurgeAccountRequest { name: name(id) });
-            self.note(id, Deed::Purged);
+            self.record_pending(id, Effect::Purged);
+            change!(
+                self,
+                id,
+                purge_account,
+                PurgeAccountRequest {
+                    name: account_name(id)
+                }
+            );
+            self.record_effect(id, Effect::Purged);
             if merges && !is_undone {
                 self.people.notes.lock().before_a_merge = Some(moments[0]);
             }
@@ -104,40 +123,41 @@ impl Story<'_> {
                 drop(Box::pin(consumer.catch_up(self.people)).await);
             }
             drop(Box::pin(consumer.judge_receipt(self.people, id)).await);
-            drop(Box::pin(self.people.forget(&client, &options)).await);
+            drop(Box::pin(self.people.request_compaction(&client, &options)).await);
         } else {
-            drop(Box::pin(retain(&client, self.dice.between(1, 30), &options)).await);
+            drop(Box::pin(set_retention(&client, self.dice.between(1, 30), &options)).await);
         }
         Ok(())
     }
 
-    /// Notes that a request about the first account, `id`, may take effect from now on.
-    fn note_pending(&self, id: &str, deed: Deed) {
+    /// Records that a request about the first account, `id`, may take effect from now on.
+    fn record_pending(&self, id: &str, deed: Effect) {
         if let Some(subject) = self.people.notes.lock().people.get_mut(id) {
             subject.pending = Some(deed);
         }
     }
 
-    /// Notes that a request about the first account, `id`, has succeeded.
-    fn note(&self, id: &str, deed: Deed) {
+    /// Records that a request about the first account, `id`, has succeeded.
+    fn record_effect(&self, id: &str, deed: Effect) {
         if let Some(subject) = self.people.notes.lock().people.get_mut(id) {
             subject.pending = None;
-            subject.person.note(FIRST, deed);
+            subject.person.apply(FIRST, deed);
         }
     }
 
-    /// Notes that an account is complete. The first account must be noted before the second.
-    fn note_complete(&self, person: &Person, side: usize, key: Vec<u8>, complete_at: u64) {
+    /// Records that an account is fully created. The first account must be recorded before the
+    /// second.
+    fn record_created(&self, person: &Person, side: usize, key: Vec<u8>, complete_at: u64) {
         let mut notes = self.people.notes.lock();
         let entry = notes.people.entry(person.ids[FIRST].clone());
-        let subject = entry.or_insert_with(|| Subject {
+        let subject = entry.or_insert_with(|| DataSubject {
             person: person.clone(),
             pending: None,
             progress: Vec::new(),
         });
-        subject.person.note(side, Deed::Activated);
-        subject.person.note(side, Deed::Added(Thing::Key(key)));
-        subject.progress.push(Progress {
+        subject.person.apply(side, Effect::Activated);
+        subject.person.apply(side, Effect::Added(Possession::Key(key)));
+        subject.progress.push(ErasureProgress {
             complete_at,
             number: None,
             is_checked: false,
@@ -145,7 +165,7 @@ impl Story<'_> {
     }
 
     /// Creates an account with an item and a purpose key. Returns the log index after that.
-    async fn create(&mut self, person: &Person, side: usize) -> Result<u64, ClientError> {
+    async fn create_account(&mut self, person: &Person, side: usize) -> Result<u64, ClientError> {
         let id = person.ids[side].as_str();
         let attribute = v1::Attribute {
             value: Some(v1::attribute::Value::StringValue("192.0.2.1".into())),
@@ -153,7 +173,7 @@ impl Story<'_> {
         };
         let account = v1::Account {
             display_name: marker(id),
-            attributes: [(EXPIRING.into(), attribute)].into(),
+            attributes: [(EXPIRING_ATTRIBUTE.into(), attribute)].into(),
             ..Default::default()
         };
         change!(
@@ -166,8 +186,8 @@ impl Story<'_> {
                 account: Some(account)
             }
         );
-        // Values of items are sealed, but their keys are not.
-        let item = format!("{}/collections/notes/items/{}", name(id), marker(id));
+        // Values of items are encrypted, but their keys are not.
+        let item = format!("{}/collections/notes/items/{}", account_name(id), marker(id));
         let one = Some(v1::put_item_request::Value::Json("1".into()));
         change!(
             self,
@@ -178,22 +198,22 @@ impl Story<'_> {
                 value: one
             }
         );
-        let complete_at = Box::pin(self.decide(id, v1::ConsentDecision::Granted)).await?;
-        let keys = insist!(self.people, self.until, |client, options| purpose_keys(
+        let complete_at = Box::pin(self.record_consent(id, v1::ConsentDecision::Granted)).await?;
+        let keys = retry_until!(self.people, self.until, |client, options| purpose_keys(
             client, id, options
         ))?;
         let key = keys.first().map(|key| key.id.to_vec()).unwrap_or_default();
-        self.note_complete(person, side, key, complete_at);
+        self.record_created(person, side, key, complete_at);
         Ok(complete_at)
     }
 
-    async fn decide(&mut self, id: &str, decision: v1::ConsentDecision) -> Result<u64, ClientError> {
+    async fn record_consent(&mut self, id: &str, decision: v1::ConsentDecision) -> Result<u64, ClientError> {
         Ok(change!(
             self,
             id,
             record_consent,
             RecordConsentRequest {
-                name: name(id),
+                name: account_name(id),
                 purpose: PURPOSE.into(),
                 decision: decision.into(),
                 text_version: "1".into()

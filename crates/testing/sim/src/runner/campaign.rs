@@ -20,7 +20,7 @@ pub struct Campaign {
     /// their seeds.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub done: BTreeSet<u64>,
-    /// One entry per session.
+    /// The totals of each session, which is one swarm with this ledger.
     pub sittings: Vec<Totals>,
 }
 
@@ -67,7 +67,7 @@ impl Campaign {
 
     /// This campaign together with another session, which may still be running.
     #[must_use]
-    pub fn with(&self, sitting: &Swarm) -> Self {
+    pub fn with_session(&self, sitting: &Swarm) -> Self {
         let mut campaign = self.clone();
         campaign.next_seed = sitting.next;
         campaign.done.clone_from(&sitting.done);

@@ -12,13 +12,13 @@ use crate::summary::Summary;
 
 /// A run that takes longer than this is considered hung, and reports what it was doing. Normal runs
 /// take seconds. Waiting for a core does not count.
-pub const PATIENCE: Duration = Duration::from_secs(300);
+pub const RUN_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a hung run may take to write its report.
 const REPORT_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The run to execute.
 #[derive(Debug, Clone)]
-pub enum What<'a> {
+pub enum RunSource<'a> {
     /// The configuration that the swarm draws from a seed.
     Seed(u64),
     /// A stored configuration.
@@ -27,18 +27,20 @@ pub enum What<'a> {
     Varied(&'a Path, u64),
 }
 
-impl<'a> What<'a> {
+impl<'a> RunSource<'a> {
     /// The run of a seed: a variation of `scenario`, or else a drawn one.
     pub fn of_seed(scenario: Option<&'a Path>, seed: u64) -> Self {
-        scenario.map_or(What::Seed(seed), |path| What::Varied(path, seed))
+        scenario.map_or(RunSource::Seed(seed), |path| RunSource::Varied(path, seed))
     }
 
-    /// The command that repeats the run.
-    pub fn replay(&self, planted: Option<&str>) -> String {
+    /// The command that replays the run.
+    pub fn replay_command(&self, planted: Option<&str>) -> String {
         let mut replay = match self {
-            What::Seed(seed) => format!("cargo xtask sim --seed {seed}"),
-            What::Varied(path, seed) => format!("{} --seed {seed}", What::Stored(path).replay(None)),
-            What::Stored(path) => match super::regressions::name_of(path) {
+            RunSource::Seed(seed) => format!("cargo xtask sim --seed {seed}"),
+            RunSource::Varied(path, seed) => {
+                format!("{} --seed {seed}", RunSource::Stored(path).replay_command(None))
+            }
+            RunSource::Stored(path) => match super::regressions::name_of(path) {
                 Some(name) => format!("cargo xtask sim --scenario {name}"),
                 None => format!("cargo xtask sim --configuration {}", path.display()),
             },
@@ -53,7 +55,7 @@ impl<'a> What<'a> {
 
 /// How to execute a run.
 #[derive(Debug, Clone, Default)]
-pub struct How<'a> {
+pub struct RunOptions<'a> {
     /// The bug to plant.
     pub planted: Option<&'a str>,
     /// The directory for the report of a failed run.
@@ -64,14 +66,14 @@ pub struct How<'a> {
 ///
 /// # Errors
 /// If the path of this program is unknown.
-pub fn command(what: &What<'_>, how: &How<'_>) -> Result<Command, Failure> {
+pub fn command(what: &RunSource<'_>, how: &RunOptions<'_>) -> Result<Command, Failure> {
     let program = std::env::current_exe().map_err(|why| format!("cannot find this program: {why}"))?;
     let mut command = Command::new(program);
     command.arg("run");
     match what {
-        What::Seed(seed) => command.args(["--seed", &seed.to_string()]),
-        What::Stored(path) => command.arg("--configuration").arg(path),
-        What::Varied(path, seed) => command
+        RunSource::Seed(seed) => command.args(["--seed", &seed.to_string()]),
+        RunSource::Stored(path) => command.arg("--configuration").arg(path),
+        RunSource::Varied(path, seed) => command
             .arg("--configuration")
             .arg(path)
             .args(["--seed", &seed.to_string()]),
@@ -90,7 +92,7 @@ pub fn command(what: &What<'_>, how: &How<'_>) -> Result<Command, Failure> {
 ///
 /// # Errors
 /// If the process cannot be started.
-pub fn run(what: &What<'_>, how: &How<'_>) -> Result<Summary, Failure> {
+pub fn run(what: &RunSource<'_>, how: &RunOptions<'_>) -> Result<Summary, Failure> {
     let mut child = command(what, how)?
         .arg("--quiet")
         .stdin(Stdio::null())
@@ -103,14 +105,14 @@ pub fn run(what: &What<'_>, how: &How<'_>) -> Result<Summary, Failure> {
     let mut stopwatch = Stopwatch::start(child.id());
     let mut ended = None;
     let mut memory_mib = 0;
-    while stopwatch.read() < PATIENCE + REPORT_TIME_MAX && ended.is_none() {
+    while stopwatch.read() < RUN_TIMEOUT + REPORT_TIME_MAX && ended.is_none() {
         ended = child
             .try_wait()
             .map_err(|why| format!("cannot wait for a run: {why}"))?;
         if ended.is_none() {
             // The memory use is read during the run, because it is not available after the process
             // has ended.
-            memory_mib = most_memory_mib(&child.id().to_string()).unwrap_or(memory_mib);
+            memory_mib = peak_memory_mib(&child.id().to_string()).unwrap_or(memory_mib);
             std::thread::sleep(Duration::from_millis(50));
         }
     }
@@ -125,18 +127,23 @@ pub fn run(what: &What<'_>, how: &How<'_>) -> Result<Summary, Failure> {
     let (out, err) = (text(out), text(err));
     let mut summary = Summary::find(&out).unwrap_or_else(|| {
         let how_it_ended = ended.map_or_else(
-            || format!("did not end within {} s", (PATIENCE + REPORT_TIME_MAX).as_secs()),
+            || {
+                format!(
+                    "did not end within {} s",
+                    (RUN_TIMEOUT + REPORT_TIME_MAX).as_secs()
+                )
+            },
             |status| format!("ended with {status} and no result"),
         );
         let last_messages: Vec<&str> = err.lines().rev().take(12).collect();
         let last_messages: Vec<&str> = last_messages.into_iter().rev().collect();
         let seed = match what {
-            What::Seed(seed) | What::Varied(_, seed) => *seed,
-            What::Stored(_) => 0,
+            RunSource::Seed(seed) | RunSource::Varied(_, seed) => *seed,
+            RunSource::Stored(_) => 0,
         };
         Summary {
             seed,
-            replay: what.replay(how.planted),
+            replay: what.replay_command(how.planted),
             violations: vec![Violation::new(
                 "process",
                 format!(
@@ -152,7 +159,7 @@ pub fn run(what: &What<'_>, how: &How<'_>) -> Result<Summary, Failure> {
 }
 
 /// The peak memory use of a process in MiB, or `None` if the system does not report it.
-pub fn most_memory_mib(process: &str) -> Option<u64> {
+pub fn peak_memory_mib(process: &str) -> Option<u64> {
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
     let kib: u64 = line.split_whitespace().next()?.parse().ok()?;

@@ -7,7 +7,7 @@ use std::path::Path;
 use super::{Failure, Totals};
 
 /// Marks that runs are not expected to reach: the mark, the reason, and where it is tested instead.
-const NOT_HERE: &[(&str, &str, &str)] = &[
+const UNREACHABLE_MARKS: &[(&str, &str, &str)] = &[
     (
         "barrier.index-never-committed",
         "a leader must give a follower's reader the index of an uncommitted entry, and fail before any other node has that entry; one run in thousands",
@@ -38,7 +38,7 @@ const NOT_HERE: &[(&str, &str, &str)] = &[
     ),
     (
         "peer.stranger-refused",
-        "the founders tell a node of another cluster that it does not belong to them, so it stops before it sends Raft \
+        "the initial members tell a node of another cluster that it does not belong to them, so it stops before it sends Raft \
          messages",
         "crates/consensus/tests/cluster.rs: directories_and_peers_of_other_clusters_are_refused",
     ),
@@ -79,12 +79,12 @@ const NOT_HERE: &[(&str, &str, &str)] = &[
     ),
     (
         "roster.waits-for-who-voted",
-        "a founder must ask between another one's vote and its first entry",
+        "an initial member must ask between another one's vote and its first entry",
         "nowhere: it only chooses a message",
     ),
     (
         "start.others-founded-first",
-        "another founder must create the cluster between this one's last check and its own attempt; one run in a thousand",
+        "another initial member must create the cluster between this one's last check and its own attempt; one run in a thousand",
         "crates/consensus/tests/one_node.rs: a_group_is_initialized_only_once",
     ),
     (
@@ -172,12 +172,12 @@ fn marks_in(text: &str) -> impl Iterator<Item = &str> {
 ///
 /// # Errors
 /// If the sources cannot be read.
-pub fn missing(totals: &Totals, varieties: &BTreeSet<String>) -> Result<Vec<String>, Failure> {
+pub fn coverage_gaps(totals: &Totals, varieties: &BTreeSet<String>) -> Result<Vec<String>, Failure> {
     let mut lines: Vec<String> = marks()?
         .into_iter()
         .filter(|(mark, _)| !totals.reached.contains_key(mark))
         .map(
-            |(mark, file)| match NOT_HERE.iter().find(|(name, ..)| *name == mark) {
+            |(mark, file)| match UNREACHABLE_MARKS.iter().find(|(name, ..)| *name == mark) {
                 Some((_, why, tested)) => {
                     format!("not expected here: {mark} ({file}): {why}; tested in {tested}")
                 }
@@ -208,7 +208,7 @@ mod tests {
     fn the_sources_have_marks() {
         let marks = marks().unwrap();
         assert!(marks.len() > 50);
-        for (mark, ..) in NOT_HERE {
+        for (mark, ..) in UNREACHABLE_MARKS {
             assert!(marks.contains_key(*mark), "there is no mark {mark}");
         }
     }

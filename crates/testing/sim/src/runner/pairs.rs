@@ -35,7 +35,7 @@ pub fn check(seed: u64) -> Result<(), Failure> {
 }
 
 fn run(seed: u64, directory: &Path, surroundings: &str) -> Result<Output, Failure> {
-    child::command(&child::What::Seed(seed), &child::How::default())?
+    child::command(&child::RunSource::Seed(seed), &child::RunOptions::default())?
         .args(["--logs", "info"])
         .current_dir(directory)
         .env("HOLDFAST_SIM_SURROUNDINGS", surroundings)

@@ -3,35 +3,36 @@
 use std::fmt::Write as _;
 
 use super::{Failure, child, regressions, swarm};
-use crate::planted::{PLANTED, Planted};
+use crate::planted::{PLANTED, PlantedBug};
 use crate::summary::Summary;
 
-/// Number of bugs that [`pick`] chooses, and the most seeds that each may need. A rarer bug can
-/// take longer than all other checks together.
-const PICKED: usize = 3;
-const PICKED_WITHIN_MAX: u64 = 100;
+/// Number of bugs that [`pick_bugs`] chooses, and the most seeds that each may need. A rarer bug
+/// can take longer than all other checks together.
+const PICKED_BUGS: usize = 3;
+const PICKED_SEEDS_MAX: u64 = 100;
 
 /// The result for one planted bug.
 #[derive(Debug, Clone)]
-pub struct Catch {
-    /// Its name.
+pub struct Detection {
+    /// The bug's name.
     pub name: &'static str,
-    /// The maximum number of seeds until it must be caught.
+    /// The maximum number of seeds until the bug must be caught.
     pub within: u64,
-    /// The number of seeds it took. `None` if the bug escaped.
+    /// The number of seeds until the bug was caught. `None` if the bug escaped.
     pub seeds: Option<u64>,
     /// The judges that noticed the bug in the first run that failed because of it.
     pub by: String,
 }
 
-/// The names of a few bugs that are caught soon. Different numbers choose different ones.
-pub fn pick(number: u64) -> Vec<String> {
+/// The names of a few bugs that are caught within few seeds. Different numbers choose different
+/// bugs.
+pub fn pick_bugs(number: u64) -> Vec<String> {
     let quick: Vec<_> = PLANTED
         .iter()
-        .filter(|bug| bug.within <= PICKED_WITHIN_MAX)
+        .filter(|bug| bug.within <= PICKED_SEEDS_MAX)
         .collect();
     let first = (number % quick.len() as u64) as usize;
-    let picked = quick.iter().cycle().skip(first).take(PICKED);
+    let picked = quick.iter().cycle().skip(first).take(PICKED_BUGS);
     picked.map(|bug| bug.name.to_owned()).collect()
 }
 
@@ -39,7 +40,7 @@ pub fn pick(number: u64) -> Vec<String> {
 ///
 /// # Errors
 /// If a name is unknown, or runs cannot be started.
-pub fn hunt(names: &[String], first: u64) -> Result<Vec<Catch>, Failure> {
+pub fn detect_bugs(names: &[String], first: u64) -> Result<Vec<Detection>, Failure> {
     if let Some(unknown) = names
         .iter()
         .find(|name| PLANTED.iter().all(|bug| bug.name != **name))
@@ -49,13 +50,13 @@ pub fn hunt(names: &[String], first: u64) -> Result<Vec<Catch>, Failure> {
     PLANTED
         .iter()
         .filter(|bug| names.is_empty() || names.iter().any(|name| name == bug.name))
-        .map(|bug| hunt_one(bug, first))
+        .map(|bug| detect_bug(bug, first))
         .collect()
 }
 
-fn hunt_one(bug: &Planted, first: u64) -> Result<Catch, Failure> {
+fn detect_bug(bug: &PlantedBug, first: u64) -> Result<Detection, Failure> {
     let end = first.saturating_add(bug.within);
-    let scenario = bug.scenario.map(regressions::named);
+    let scenario = bug.scenario.map(regressions::path_of);
     let mut from = first;
     let mut found = None;
     while found.is_none() && from < end {
@@ -71,8 +72,8 @@ fn hunt_one(bug: &Planted, first: u64) -> Result<Catch, Failure> {
         from = swarm.next;
         for run in swarm.failures {
             // A seed that also fails without the bug proves nothing.
-            let what = child::What::of_seed(scenario.as_deref(), run.seed);
-            let healthy = child::run(&what, &child::How::default())?;
+            let what = child::RunSource::of_seed(scenario.as_deref(), run.seed);
+            let healthy = child::run(&what, &child::RunOptions::default())?;
             if healthy.violations.is_empty() {
                 found = Some(run);
                 break;
@@ -83,18 +84,18 @@ fn hunt_one(bug: &Planted, first: u64) -> Result<Catch, Failure> {
             );
         }
     }
-    let catch = Catch {
+    let catch = Detection {
         name: bug.name,
         within: bug.within,
         seeds: found.as_ref().map(|run| run.seed - first + 1),
-        by: found.map_or_else(String::new, |run| judges(&run)),
+        by: found.map_or_else(String::new, |run| reporting_judges(&run)),
     };
-    println!("{}", catch.line());
+    println!("{}", catch.table_row());
     Ok(catch)
 }
 
 /// The judges that reported violations, each once, in the order of their reports.
-fn judges(run: &Summary) -> String {
+fn reporting_judges(run: &Summary) -> String {
     let mut names: Vec<&str> = Vec::new();
     for violation in &run.violations {
         if !names.contains(&violation.judge.as_str()) {
@@ -104,9 +105,9 @@ fn judges(run: &Summary) -> String {
     names.join(", ")
 }
 
-impl Catch {
+impl Detection {
     /// A line of the table.
-    pub fn line(&self) -> String {
+    pub fn table_row(&self) -> String {
         let seeds = self
             .seeds
             .map_or_else(|| "ESCAPED".to_owned(), |seeds| seeds.to_string());
@@ -115,11 +116,11 @@ impl Catch {
 }
 
 /// The table for the README of this crate.
-pub fn table(catches: &[Catch]) -> String {
+pub fn table(catches: &[Detection]) -> String {
     let mut table = "| planted bug | noticed by | seeds to catch | limit |\n|---|---|---|---|\n".to_owned();
     for catch in catches {
         // Writing to a string does not fail.
-        let _ = writeln!(table, "{}", catch.line());
+        let _ = writeln!(table, "{}", catch.table_row());
     }
     table
 }

@@ -11,14 +11,14 @@ use crate::config::Configuration;
 
 /// A stored run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Stored {
+pub struct StoredRun {
     /// What was wrong, how it was found, and what fixed it.
     pub story: String,
     /// The configuration of the run.
     pub configuration: Configuration,
 }
 
-impl Stored {
+impl StoredRun {
     /// Reads a stored run from a file.
     ///
     /// # Errors
@@ -55,7 +55,7 @@ pub fn all() -> Result<Vec<PathBuf>, Failure> {
 }
 
 /// The file of the stored run with this name.
-pub fn named(name: &str) -> PathBuf {
+pub fn path_of(name: &str) -> PathBuf {
     directory().join(format!("{name}.toml"))
 }
 

@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::regressions::Stored;
+use super::regressions::StoredRun;
 use super::{Failure, child};
 use crate::config::{Configuration, Ending};
 
@@ -24,7 +24,7 @@ pub fn shrink(configuration: Configuration, path: &Path) -> Result<Configuration
         judge: String::new(),
         runs: 0,
     };
-    let Some(judge) = work.first_judge(&configuration)? else {
+    let Some(judge) = work.first_failing_judge(&configuration)? else {
         return Err("the run does not fail, so there is nothing to shrink".to_owned());
     };
     println!("the judge `{judge}` reports a violation; removing parts as long as it still does");
@@ -32,10 +32,10 @@ pub fn shrink(configuration: Configuration, path: &Path) -> Result<Configuration
     let mut smallest = configuration;
     loop {
         let before = smallest.clone();
-        smallest = work.fewer_faults(smallest)?;
+        smallest = work.shrink_faults(smallest)?;
         smallest = match smallest.life {
-            Some(_) => work.fewer_chapters(smallest)?,
-            None => work.less_work(smallest)?,
+            Some(_) => work.shrink_chapters(smallest)?,
+            None => work.shrink_workload(smallest)?,
         };
         if smallest == before {
             work.store(&smallest, path)?;
@@ -65,7 +65,7 @@ struct Shrinker<'a> {
 
 impl Shrinker<'_> {
     /// Removes half of the faults at a time, then a quarter, down to single ones.
-    fn fewer_faults(&mut self, mut smallest: Configuration) -> Result<Configuration, Failure> {
+    fn shrink_faults(&mut self, mut smallest: Configuration) -> Result<Configuration, Failure> {
         let mut chunk = smallest.faults.len().div_ceil(2);
         while chunk > 0 && !smallest.faults.is_empty() {
             let mut from = 0;
@@ -86,7 +86,7 @@ impl Shrinker<'_> {
     }
 
     /// Removes the chapters of a long life one by one, from the last.
-    fn fewer_chapters(&mut self, mut smallest: Configuration) -> Result<Configuration, Failure> {
+    fn shrink_chapters(&mut self, mut smallest: Configuration) -> Result<Configuration, Failure> {
         for at in (0..smallest.life.as_ref().map_or(0, |life| life.chapters.len())).rev() {
             let mut smaller = smallest.clone();
             if let Some(life) = &mut smaller.life {
@@ -99,7 +99,7 @@ impl Shrinker<'_> {
         Ok(smallest)
     }
 
-    fn less_work(&mut self, mut smallest: Configuration) -> Result<Configuration, Failure> {
+    fn shrink_workload(&mut self, mut smallest: Configuration) -> Result<Configuration, Failure> {
         for action in smallest.workload.weights.keys().copied().collect::<Vec<_>>() {
             let mut smaller = smallest.clone();
             smaller.workload.weights.remove(&action);
@@ -129,11 +129,11 @@ impl Shrinker<'_> {
                 smallest = smaller;
             }
         }
-        self.fewer_calls(smallest)
+        self.shrink_calls(smallest)
     }
 
     /// Finds the smallest number of calls with which the run still fails, by binary search.
-    fn fewer_calls(&mut self, mut smallest: Configuration) -> Result<Configuration, Failure> {
+    fn shrink_calls(&mut self, mut smallest: Configuration) -> Result<Configuration, Failure> {
         let (mut least, mut most) = (0, smallest.workload.calls_max.unwrap_or(CALLS_MAX));
         while most - least > 1 + most / 16 {
             let middle = least + (most - least) / 2;
@@ -150,7 +150,7 @@ impl Shrinker<'_> {
 
     fn still_fails(&mut self, configuration: &Configuration) -> Result<bool, Failure> {
         let fails = self
-            .first_judge(configuration)?
+            .first_failing_judge(configuration)?
             .is_some_and(|judge| judge == self.judge);
         if fails {
             self.store(configuration, self.path)?;
@@ -159,10 +159,13 @@ impl Shrinker<'_> {
     }
 
     /// The first judge that reports a violation.
-    fn first_judge(&mut self, configuration: &Configuration) -> Result<Option<String>, Failure> {
+    fn first_failing_judge(&mut self, configuration: &Configuration) -> Result<Option<String>, Failure> {
         self.runs += 1;
         self.store(configuration, &self.trial)?;
-        let summary = child::run(&child::What::Stored(&self.trial), &child::How::default())?;
+        let summary = child::run(
+            &child::RunSource::Stored(&self.trial),
+            &child::RunOptions::default(),
+        )?;
         Ok(summary
             .violations
             .into_iter()
@@ -171,7 +174,7 @@ impl Shrinker<'_> {
     }
 
     fn store(&self, configuration: &Configuration, path: &Path) -> Result<(), Failure> {
-        Stored {
+        StoredRun {
             story: "Not described yet.".to_owned(),
             configuration: configuration.clone(),
         }

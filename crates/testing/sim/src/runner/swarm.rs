@@ -12,9 +12,9 @@ use crate::config::Life;
 use crate::summary::Summary;
 
 /// How often results are saved during a swarm.
-const SAVE_PERIOD: Duration = Duration::from_secs(30);
+const SAVE_INTERVAL: Duration = Duration::from_secs(30);
 /// How often progress is reported.
-const PROGRESS: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Which seeds to run, and for how long.
 #[derive(Debug, Clone)]
@@ -79,7 +79,7 @@ pub struct Swarm {
 /// # Errors
 /// If runs cannot be started. A failed run is not an error here.
 pub fn run(plan: &Plan) -> Result<Swarm, Failure> {
-    run_and_keep(plan, |_| Ok(()))
+    run_and_save(plan, |_| Ok(()))
 }
 
 /// Like [`run`], but also passes the results so far to `keep` twice a minute. If the process is
@@ -87,21 +87,21 @@ pub fn run(plan: &Plan) -> Result<Swarm, Failure> {
 ///
 /// # Errors
 /// The errors of [`run`], and the first error of `keep`, which ends the swarm.
-pub fn run_and_keep(
+pub fn run_and_save(
     plan: &Plan,
     mut keep: impl FnMut(&Swarm) -> Result<(), Failure>,
 ) -> Result<Swarm, Failure> {
     let next = AtomicU64::new(plan.first);
     let began = Instant::now();
-    let shared = Mutex::new(Shared::default());
+    let shared = Mutex::new(SharedState::default());
     std::thread::scope(|scope| {
         let workers: Vec<_> = (0..plan.jobs.max(1))
-            .map(|_| scope.spawn(|| work(plan, &next, began, &shared)))
+            .map(|_| scope.spawn(|| run_worker(plan, &next, began, &shared)))
             .collect();
         let mut saved = Instant::now();
         while workers.iter().any(|worker| !worker.is_finished()) {
             std::thread::sleep(Duration::from_millis(20));
-            if saved.elapsed() < SAVE_PERIOD {
+            if saved.elapsed() < SAVE_INTERVAL {
                 continue;
             }
             saved = Instant::now();
@@ -116,7 +116,7 @@ pub fn run_and_keep(
     });
     let mut shared = shared.into_inner();
     shared.set_next(next.load(Ordering::SeqCst));
-    let Shared {
+    let SharedState {
         mut swarm, failure, ..
     } = shared;
     swarm.totals.wall_ms = milliseconds(began.elapsed());
@@ -127,7 +127,7 @@ pub fn run_and_keep(
 
 /// State shared by the worker threads.
 #[derive(Default)]
-struct Shared {
+struct SharedState {
     swarm: Swarm,
     /// Why runs cannot be started, or results cannot be saved.
     failure: Option<Failure>,
@@ -137,7 +137,7 @@ struct Shared {
     running: BTreeSet<u64>,
 }
 
-impl Shared {
+impl SharedState {
     /// Records that all seeds below `next` have been run.
     fn set_next(&mut self, next: u64) {
         self.swarm.next = next;
@@ -146,7 +146,7 @@ impl Shared {
 }
 
 /// Runs one seed after another.
-fn work(plan: &Plan, next: &AtomicU64, began: Instant, shared: &Mutex<Shared>) {
+fn run_worker(plan: &Plan, next: &AtomicU64, began: Instant, shared: &Mutex<SharedState>) {
     loop {
         let seed = {
             let mut shared = lock(shared);
@@ -164,11 +164,11 @@ fn work(plan: &Plan, next: &AtomicU64, began: Instant, shared: &Mutex<Shared>) {
             shared.running.insert(seed);
             seed
         };
-        let how = child::How {
+        let how = child::RunOptions {
             planted: plan.planted.as_deref(),
             reports: plan.reports.as_deref(),
         };
-        let result = child::run(&child::What::of_seed(plan.scenario.as_deref(), seed), &how);
+        let result = child::run(&child::RunSource::of_seed(plan.scenario.as_deref(), seed), &how);
         let mut shared = lock(shared);
         shared.running.remove(&seed);
         shared.swarm.done.insert(seed);
@@ -181,12 +181,12 @@ fn work(plan: &Plan, next: &AtomicU64, began: Instant, shared: &Mutex<Shared>) {
                 shared.swarm.totals.add(&run);
                 if !run.violations.is_empty() {
                     if plan.planted.is_none() {
-                        announce(&run);
+                        print_failure(&run);
                     }
                     shared.swarm.failures.push(run);
                 }
                 let since = shared.progress_reported.get_or_insert(began);
-                if plan.progress && since.elapsed() >= PROGRESS {
+                if plan.progress && since.elapsed() >= PROGRESS_INTERVAL {
                     shared.progress_reported = Some(Instant::now());
                     let totals = &shared.swarm.totals;
                     println!(
@@ -202,8 +202,8 @@ fn work(plan: &Plan, next: &AtomicU64, began: Instant, shared: &Mutex<Shared>) {
     }
 }
 
-/// Prints the command that repeats a failed run, and its first violations.
-pub fn announce(run: &Summary) {
+/// Prints the command that replays a failed run, and its first violations.
+pub fn print_failure(run: &Summary) {
     println!("FAILED seed {}: replay it with `{}`", run.seed, run.replay);
     for violation in run.violations.iter().take(3) {
         println!("       {}: {}", violation.judge, violation.message);

@@ -109,7 +109,7 @@ impl Totals {
         per_second(self.safety_operations, self.safety_ms)
     }
 
-    /// The share of the judges' checks that stayed undecided.
+    /// The fraction of the judges' checks that stayed undecided.
     pub fn undecided_share(&self) -> f64 {
         self.undecided as f64 / (self.checked + self.undecided).max(1) as f64
     }

@@ -17,10 +17,10 @@ impl Worker {
         if changes.is_empty() {
             return false;
         }
-        let via = self.via();
+        let via = self.choose_route();
         let done = self.caller.batch_change(&changes, &via).await;
         if self.dice.percent(30) && changes.len() > 1 {
-            let via = self.somewhere();
+            let via = self.any_node_route();
             self.caller.batch_change(&changes[1..], &via).await;
         }
         done

@@ -3,11 +3,12 @@
 //!
 //! The production client retries, tries other nodes and follows leaders by itself, and returns the
 //! combined outcome of all its attempts. The workload also does things that this client never does:
-//! it asks a certain node, sends one request to several nodes at once, or repeats it long after it
+//! it asks a certain node, sends one request to several nodes at once, or retries it long after it
 //! was answered. These calls use a plain stub of the same service, and each attempt is recorded as
 //! its own operation.
 //!
-//! No call may hang: a client that is still busy [`GRACE`] after its deadline is a violation.
+//! No call may hang: a client that is still busy [`HANG_GRACE_PERIOD`] after its deadline is a
+//! violation.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -16,26 +17,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use holdfast_client::v1::account_service_client::AccountServiceClient;
-use holdfast_client::{CallOptions, Client, ClientConfig, ClientError, Near, Outcome as Known, v1};
+use holdfast_client::{CallOptions, Client, ClientConfig, ClientError, Near, Outcome as KnownOutcome, v1};
 use parking_lot::Mutex;
 use tonic::transport::{Channel, Endpoint as Address};
 use tonic::{Code, Request, Response, Status};
 
 use super::Endpoint;
-use super::convert::{self, failed_mutation, position};
-use super::record::{Call, Recorder};
+use super::convert::{self, failed_mutation, token_index};
+use super::pool::{AccountPool, Token};
+use super::record::{CallId, Recorder};
 use super::request::{Message, Mutation};
-use super::world::{Token, World};
 use crate::history::{Consistency, Outcome, Output, Reason};
 
 /// How long after its deadline a call may end.
-pub(super) const GRACE: Duration = Duration::from_secs(5);
+pub(super) const HANG_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-type Service = AccountServiceClient<Channel>;
+type AccountStub = AccountServiceClient<Channel>;
 
 /// How a call is sent.
 #[derive(Debug, Clone)]
-pub(super) enum Via {
+pub(super) enum Route {
     /// Through the production client, with all its retries.
     Client,
     /// As a single attempt at this node.
@@ -48,12 +49,12 @@ pub(super) struct Caller {
     pub(super) number: u32,
     pub(super) client: Client,
     pub(super) recorder: Recorder,
-    pub(super) world: World,
+    pub(super) pool: AccountPool,
     pub(super) deadline: Duration,
     /// See [`was_answered`](Self::was_answered).
     answered: Arc<AtomicBool>,
     /// Stubs by address.
-    services: Arc<Mutex<BTreeMap<String, Service>>>,
+    services: Arc<Mutex<BTreeMap<String, AccountStub>>>,
 }
 
 /// The required freshness of a read, as recorded and as sent.
@@ -105,11 +106,11 @@ fn stale(max_ms: Option<u64>) -> v1::consistency::Mode {
 
 /// Sends one message through the production client. Calls of services other than AccountService are
 /// always sent in this way, because a `Caller` has no stubs for them.
-macro_rules! ask {
+macro_rules! send_via_client {
     ($caller:expr, $method:ident, $message:expr) => {{
         let options = $caller.options();
         $caller
-            .patiently(Box::pin($caller.client.$method($message, &options)))
+            .with_hang_check(Box::pin($caller.client.$method($message, &options)))
             .await
     }};
 }
@@ -119,11 +120,11 @@ macro_rules! ask {
 macro_rules! send {
     ($caller:expr, $via:expr, $method:ident, $message:expr) => {
         match $via {
-            Via::Client => ask!($caller, $method, $message),
-            Via::Node(node) => match $caller.service(node) {
+            Route::Client => send_via_client!($caller, $method, $message),
+            Route::Node(node) => match $caller.stub(node) {
                 Ok(mut service) => {
                     let request = $caller.request($message);
-                    $caller.once(Box::pin(service.$method(request))).await
+                    $caller.attempt_once(Box::pin(service.$method(request))).await
                 }
                 Err(error) => Err(error),
             },
@@ -135,7 +136,7 @@ macro_rules! send {
 mod batches;
 mod reads;
 
-pub(super) use self::reads::Order;
+pub(super) use self::reads::ListOrder;
 
 /// Whether the client with this number sends its calls in batches.
 fn sends_batches(number: u32) -> bool {
@@ -151,7 +152,7 @@ impl Caller {
         near: Near,
         deadline: Duration,
         recorder: Recorder,
-        world: World,
+        pool: AccountPool,
     ) -> Result<Self, String> {
         let config = ClientConfig {
             endpoints,
@@ -169,7 +170,7 @@ impl Caller {
                 client.without_gathering()
             },
             recorder,
-            world,
+            pool,
             deadline,
             answered: Arc::new(AtomicBool::new(true)),
             services: Arc::default(),
@@ -177,32 +178,40 @@ impl Caller {
     }
 
     /// Makes and records one call with a mutation.
-    pub(super) async fn mutate(&self, mutation: &Mutation, via: &Via) -> Outcome {
+    pub(super) async fn mutate(&self, mutation: &Mutation, via: &Route) -> Outcome {
         let call = self
             .recorder
-            .invoked(self.number, Some(mutation.request_id), mutation.input.clone());
+            .begin_call(self.number, Some(mutation.request_id), mutation.input.clone());
         let answer = match &mutation.message {
-            Message::Create(m) => send!(self, via, create_account, m.clone()).map(Changed::from),
-            Message::Update(m) => send!(self, via, update_account, m.clone()).map(Changed::from),
-            Message::Change(m) => send!(self, via, change_identifiers, m.clone()).map(Changed::from),
-            Message::Delete(m) => send!(self, via, delete_account, m.clone()).map(Changed::from),
-            Message::Undelete(m) => send!(self, via, undelete_account, m.clone()).map(Changed::from),
-            Message::Restrict(m) => ask!(self, add_restriction, m.clone()).map(Changed::from),
-            Message::Unrestrict(m) => ask!(self, remove_restriction, m.clone()).map(Changed::from),
-            Message::Hold(m) => ask!(self, place_legal_hold, m.clone()).map(Changed::from),
-            Message::Lift(m) => ask!(self, lift_legal_hold, m.clone()).map(Changed::from),
-            Message::Purge(m) => ask!(self, purge_account, m.clone()).map(Changed::from),
+            Message::Create(m) => send!(self, via, create_account, m.clone()).map(MutationResponse::from),
+            Message::Update(m) => send!(self, via, update_account, m.clone()).map(MutationResponse::from),
+            Message::Change(m) => send!(self, via, change_identifiers, m.clone()).map(MutationResponse::from),
+            Message::Delete(m) => send!(self, via, delete_account, m.clone()).map(MutationResponse::from),
+            Message::Undelete(m) => send!(self, via, undelete_account, m.clone()).map(MutationResponse::from),
+            Message::Restrict(m) => {
+                send_via_client!(self, add_restriction, m.clone()).map(MutationResponse::from)
+            }
+            Message::Unrestrict(m) => {
+                send_via_client!(self, remove_restriction, m.clone()).map(MutationResponse::from)
+            }
+            Message::Hold(m) => {
+                send_via_client!(self, place_legal_hold, m.clone()).map(MutationResponse::from)
+            }
+            Message::Lift(m) => {
+                send_via_client!(self, lift_legal_hold, m.clone()).map(MutationResponse::from)
+            }
+            Message::Purge(m) => send_via_client!(self, purge_account, m.clone()).map(MutationResponse::from),
         };
         let outcome = match answer {
-            Ok(answer) => self.changed(call, answer.account, answer.revision, &answer.token),
-            Err(error) => failed_mutation(&error, &mutation.places),
+            Ok(answer) => self.change_outcome(call, answer.account, answer.revision, &answer.token),
+            Err(error) => failed_mutation(&error, &mutation.edits),
         };
-        self.finish(call, Some(&mutation.account), outcome)
+        self.finish_call(call, Some(&mutation.account), outcome)
     }
 
-    /// Repeats the id of a successful request with different content, which must not succeed. The
+    /// Reuses the id of a successful request with different content, which must not succeed. The
     /// call must have no effect, so it is not recorded in the history.
-    pub(super) async fn reuse(&self, mutation: &Mutation, via: &Via) {
+    pub(super) async fn reuse_request_id(&self, mutation: &Mutation, via: &Route) {
         let (id, account) = (mutation.request_id, mutation.account.clone());
         let other = Mutation::update(id, account, format!("reused-{id}"), None);
         let Message::Update(message) = other.message else {
@@ -217,14 +226,14 @@ impl Caller {
     }
 
     /// Records a success, and keeps the consistency token.
-    pub(super) fn ok(&self, call: Call, output: Output, token: &[u8]) -> Outcome {
-        let position = position(token);
+    pub(super) fn record_success(&self, call: CallId, output: Output, token: &[u8]) -> Outcome {
+        let position = token_index(token);
         if let Some(position) = position {
             let account = match &output {
                 Output::Changed { account, .. } | Output::Account(account) => Some(account.account.clone()),
                 _ => None,
             };
-            self.world.keep(Token {
+            self.pool.keep_token(Token {
                 operation: call.0,
                 position,
                 account,
@@ -239,7 +248,7 @@ impl Caller {
         Outcome::Ok { output, position }
     }
 
-    pub(super) fn invalid_answer(&self, call: Call) -> Outcome {
+    pub(super) fn invalid_answer(&self, call: CallId) -> Outcome {
         self.recorder.violation(format!(
             "operation {} was answered with an invalid account",
             call.0
@@ -247,10 +256,10 @@ impl Caller {
         Outcome::Unknown
     }
 
-    pub(super) fn finish(&self, call: Call, account: Option<&str>, outcome: Outcome) -> Outcome {
+    pub(super) fn finish_call(&self, call: CallId, account: Option<&str>, outcome: Outcome) -> Outcome {
         match (&outcome, account) {
-            (Outcome::Ok { output, .. }, account) => self.world.answered(account, output),
-            (Outcome::DefinitelyNot(reason), Some(account)) => self.world.refused(account, reason),
+            (Outcome::Ok { output, .. }, account) => self.pool.record_answer(account, output),
+            (Outcome::DefinitelyNot(reason), Some(account)) => self.pool.record_refusal(account, reason),
             _ => {}
         }
         let silence = matches!(
@@ -258,7 +267,7 @@ impl Caller {
             Outcome::Unknown | Outcome::DefinitelyNot(Reason::Other(_))
         );
         self.answered.store(!silence, Ordering::Relaxed);
-        self.recorder.returned(call, outcome.clone());
+        self.recorder.end_call(call, outcome.clone());
         outcome
     }
 
@@ -273,42 +282,45 @@ impl Caller {
     }
 
     /// Makes a call with the production client, which enforces its deadline itself.
-    pub(super) async fn patiently<R>(
+    pub(super) async fn with_hang_check<R>(
         &self,
         call: impl Future<Output = Result<R, ClientError>>,
     ) -> Result<R, ClientError> {
-        let limit = self.deadline + GRACE;
+        let limit = self.deadline + HANG_GRACE_PERIOD;
         match tokio::time::timeout(limit, call).await {
             Ok(answer) => answer,
             Err(_) => {
-                self.hung(limit);
-                Err(given_up(limit))
+                self.report_hang(limit);
+                Err(timeout_error(limit))
             }
         }
     }
 
     /// Runs work that has no deadline of its own, and cancels it at the client's deadline.
-    async fn within<R>(&self, work: impl Future<Output = Result<R, ClientError>>) -> Result<R, ClientError> {
+    async fn with_deadline<R>(
+        &self,
+        work: impl Future<Output = Result<R, ClientError>>,
+    ) -> Result<R, ClientError> {
         match tokio::time::timeout(self.deadline, work).await {
             Ok(answer) => answer,
-            Err(_) => Err(given_up(self.deadline)),
+            Err(_) => Err(timeout_error(self.deadline)),
         }
     }
 
     /// Makes a single attempt.
-    async fn once<R>(
+    async fn attempt_once<R>(
         &self,
         call: impl Future<Output = Result<Response<R>, Status>>,
     ) -> Result<R, ClientError> {
         match tokio::time::timeout(self.deadline, call).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(ClientError::from_status(&status)),
-            Err(_) => Err(given_up(self.deadline)),
+            Err(_) => Err(timeout_error(self.deadline)),
         }
     }
 
     /// Reports a client that did not return in time.
-    pub(super) fn hung(&self, limit: Duration) {
+    pub(super) fn report_hang(&self, limit: Duration) {
         self.recorder.violation(format!(
             "client {} was still busy after {} ms with a deadline of {} ms",
             self.number,
@@ -326,15 +338,15 @@ impl Caller {
         request
     }
 
-    fn service(&self, node: &Endpoint) -> Result<Service, ClientError> {
+    fn stub(&self, node: &Endpoint) -> Result<AccountStub, ClientError> {
         let mut services = self.services.lock();
         if let Some(service) = services.get(&node.client) {
             return Ok(service.clone());
         }
         let address = Address::from_shared(format!("http://{}", node.client)).map_err(|error| {
-            ClientError::local(Code::InvalidArgument, error.to_string(), Known::NotApplied)
+            ClientError::local(Code::InvalidArgument, error.to_string(), KnownOutcome::NotApplied)
         })?;
-        let service = Service::new(address.connect_lazy());
+        let service = AccountStub::new(address.connect_lazy());
         services.insert(node.client.clone(), service.clone());
         Ok(service)
     }
@@ -345,13 +357,13 @@ pub(super) fn caller_name(number: u32) -> String {
     format!("client-{number}")
 }
 
-fn given_up(after: Duration) -> ClientError {
+fn timeout_error(after: Duration) -> ClientError {
     let message = format!("no answer within {} ms", after.as_millis());
-    ClientError::local(Code::DeadlineExceeded, message, Known::Unknown)
+    ClientError::local(Code::DeadlineExceeded, message, KnownOutcome::Unknown)
 }
 
 /// The common part of all answers to mutations.
-struct Changed {
+struct MutationResponse {
     account: Option<v1::Account>,
     revision: u64,
     token: bytes::Bytes,
@@ -360,9 +372,9 @@ struct Changed {
 macro_rules! changed {
     ($($response:ident),*) => {
         $(
-            impl From<v1::$response> for Changed {
+            impl From<v1::$response> for MutationResponse {
                 fn from(answer: v1::$response) -> Self {
-                    Changed {
+                    MutationResponse {
                         account: answer.account,
                         revision: answer.revision,
                         token: answer.consistency_token,

@@ -16,20 +16,21 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 
 use super::dice::Dice;
-use super::repeats::Late;
 use super::request::REALM;
-use super::{Recorder, convert, nodes, probe};
+use super::retries::DeferredRetry;
+use super::{Recorder, convert, endpoints_of, probe};
 use crate::cluster::Cluster;
 use crate::config::Configuration;
-use crate::history::{FeedMessage, FeedStart, is_set_apart};
+use crate::history::{FeedMessage, FeedStart, has_own_judge};
 use crate::trace;
 
-/// Separates the random choices of consumers from those of the other clients.
-const CHOICES: u64 = 900;
+/// The number of this module's random stream, which separates its choices from those of other
+/// clients.
+const RNG_STREAM: u64 = 900;
 /// The pause after an error.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Most restarts continue after one of this many last messages.
-const RECENT: usize = 5;
+const RECENT_MESSAGES: usize = 5;
 
 /// A consumer. Everything that it has stored is in the recorder.
 pub(super) struct Consumer {
@@ -49,12 +50,12 @@ pub async fn catch_up(
     cluster: &Arc<Cluster>,
     configuration: &Configuration,
     recorder: &Recorder,
-    patience: Duration,
+    limit: Duration,
 ) -> Result<(), String> {
     if configuration.workload.consumers == 0 {
         return Ok(());
     }
-    let newest = probe(cluster, recorder, patience).await?;
+    let newest = probe(cluster, recorder, limit).await?;
     let consumers: Vec<Consumer> = (1..=configuration.workload.consumers)
         .map(|number| Consumer::new(number, configuration, cluster, recorder))
         .collect();
@@ -63,12 +64,12 @@ pub async fn catch_up(
             let stored = consumer.recorder.messages_of(consumer.number);
             for start in [stored.last(), stored.first()] {
                 let start = start.map_or(FeedStart::Snapshot, |message| FeedStart::After(*message));
-                let following = Box::pin(consumer.follow(start, Some(newest.as_str())));
-                if timeout(patience, following).await.is_err() {
+                let following = Box::pin(consumer.follow_feed(start, Some(newest.as_str())));
+                if timeout(limit, following).await.is_err() {
                     return Err(format!(
                         "consumer {} did not receive the newest change within {} ms",
                         consumer.number,
-                        patience.as_millis()
+                        limit.as_millis()
                     ));
                 }
             }
@@ -90,13 +91,13 @@ impl Consumer {
             deadline: Duration::from_millis(configuration.workload.deadline_ms),
             cluster: Arc::clone(cluster),
             recorder: recorder.clone(),
-            dice: Dice::new(configuration.seed, CHOICES + u64::from(number)),
+            dice: Dice::new(configuration.seed, RNG_STREAM + u64::from(number)),
         }
     }
 
-    /// Follows the changes until the given time. Returns no requests, because it has none to repeat
-    /// at the end of the run.
-    pub(super) async fn run(mut self, until: Instant) -> Vec<Late> {
+    /// Follows the changes until the given time. Returns an empty list, because it defers no
+    /// retries to the end of the run.
+    pub(super) async fn run(mut self, until: Instant) -> Vec<DeferredRetry> {
         loop {
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
@@ -104,8 +105,8 @@ impl Consumer {
             }
             let start = self.choose_start();
             let life = Duration::from_millis(self.dice.between(100, 8_000)).min(left);
-            // `follow` does not end by itself here. The timeout kills the consumer.
-            let _ = timeout(life, Box::pin(self.follow(start, None))).await;
+            // `follow_feed` does not end by itself here. The timeout kills the consumer.
+            let _ = timeout(life, Box::pin(self.follow_feed(start, None))).await;
             sleep(Duration::from_millis(self.dice.between(1, 500))).await;
         }
     }
@@ -113,7 +114,7 @@ impl Consumer {
     fn choose_start(&mut self) -> FeedStart {
         let stored = self.recorder.messages_of(self.number);
         let recent = if self.dice.percent(80) {
-            RECENT
+            RECENT_MESSAGES
         } else {
             stored.len()
         };
@@ -127,8 +128,8 @@ impl Consumer {
 
     /// Records all messages from `start` on, in as many streams as necessary, until one has a
     /// change of the account `last`.
-    async fn follow(&mut self, mut start: FeedStart, last: Option<&str>) {
-        while let Err(error) = self.read(&mut start, last).await {
+    async fn follow_feed(&mut self, mut start: FeedStart, last: Option<&str>) {
+        while let Err(error) = self.read_stream(&mut start, last).await {
             if !error.is_retryable() {
                 if error.reason != "CURSOR_EXPIRED" {
                     let what = format!("consumer {} cannot continue {start:?}: {error}", self.number);
@@ -136,12 +137,12 @@ impl Consumer {
                 }
                 start = FeedStart::Snapshot;
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
     /// Records the messages of one stream, and advances `start`.
-    async fn read(&mut self, start: &mut FeedStart, last: Option<&str>) -> Result<(), ClientError> {
+    async fn read_stream(&mut self, start: &mut FeedStart, last: Option<&str>) -> Result<(), ClientError> {
         let request = v1::WatchAccountsRequest {
             parent: REALM.into(),
             start: match *start {
@@ -161,9 +162,9 @@ impl Consumer {
                 !change
                     .account
                     .as_ref()
-                    .is_some_and(|account| is_set_apart(&account.account_id))
+                    .is_some_and(|account| has_own_judge(&account.account_id))
             });
-            let changes: Option<Vec<_>> = judged.map(convert::change).collect();
+            let changes: Option<Vec<_>> = judged.map(convert::feed_change).collect();
             let changes = changes.unwrap_or_else(|| {
                 let what = format!("consumer {} received an invalid change", self.number);
                 self.recorder.violation(what);
@@ -172,7 +173,7 @@ impl Consumer {
             let is_last = changes
                 .iter()
                 .any(|change| Some(change.image.account.as_str()) == last);
-            *start = FeedStart::After(self.recorder.received(FeedMessage {
+            *start = FeedStart::After(self.recorder.record_message(FeedMessage {
                 consumer: self.number,
                 received: trace::now(),
                 start: *start,
@@ -187,7 +188,7 @@ impl Consumer {
     }
 
     fn client(&mut self) -> Result<Client, ClientError> {
-        let nodes = nodes(&self.cluster).into_iter();
+        let nodes = endpoints_of(&self.cluster).into_iter();
         let mut endpoints: Vec<String> = nodes.map(|node| node.client).collect();
         self.dice.shuffle(&mut endpoints);
         if self.dice.percent(25) {

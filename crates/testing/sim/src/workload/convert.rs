@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use holdfast_client::{ClientError, v1};
 use holdfast_types::ConsistencyToken;
 
-use super::request::signature;
-use crate::history::{AccountView, ChangeKind, FeedChange, Outcome, Output, Reason, SUPPORT, State};
+use super::request::fingerprint_of;
+use crate::history::{AccountView, ChangeKind, FeedChange, Outcome, Output, Reason, SUPPORT_CODE, State};
 
 /// The identifiers at one position of a request. A refusal contains only the position, so the
 /// identifier is looked up here.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Place {
+pub(super) struct IdentifierEdit {
     /// The identifier to add.
     pub(super) add: Option<String>,
     /// The identifier to remove.
@@ -42,18 +42,18 @@ pub(super) fn view(account: &v1::Account) -> Option<AccountView> {
     Some(AccountView {
         account: account.account_id.clone(),
         revision: account.revision,
-        fingerprint: signature(account)?.to_owned(),
+        fingerprint: fingerprint_of(account)?.to_owned(),
         identifiers,
         state,
         update_time_ms: account.update_time.as_ref().map_or(0, millis),
         purge_time_ms: account.purge_time.as_ref().map(millis),
-        restricted: account.restrictions.iter().any(|one| one.code == SUPPORT),
+        restricted: account.restrictions.iter().any(|one| one.code == SUPPORT_CODE),
         held: !account.legal_holds.is_empty(),
     })
 }
 
 /// Converts a change of a stream. Returns `None` if its kind or its account is invalid.
-pub(super) fn change(change: &v1::AccountChange) -> Option<FeedChange> {
+pub(super) fn feed_change(change: &v1::AccountChange) -> Option<FeedChange> {
     let kind = match change.kind() {
         v1::ChangeKind::Created => Some(ChangeKind::Created),
         v1::ChangeKind::Updated => Some(ChangeKind::Updated),
@@ -94,18 +94,18 @@ pub(crate) fn duration(ms: u64) -> prost_types::Duration {
 }
 
 /// The log index in a token, or `None` if the token is invalid.
-pub(crate) fn position(token: &[u8]) -> Option<u64> {
+pub(crate) fn token_index(token: &[u8]) -> Option<u64> {
     ConsistencyToken::decode(token).ok().map(|token| token.index)
 }
 
 /// The outcome of a mutation that failed. The client has already combined its attempts: it reports
 /// "not applied" only if no attempt can have had an effect.
-pub(super) fn failed_mutation(error: &ClientError, places: &[Place]) -> Outcome {
-    // This is about the present call only, even if an earlier call with the same request id had an
-    // effect. The workload repeats ids on purpose, and the judges combine all calls with the same
-    // id.
+pub(super) fn failed_mutation(error: &ClientError, edits: &[IdentifierEdit]) -> Outcome {
+    // This is about the current call only, even if an earlier call with the same request id had an
+    // effect. The workload reuses request ids on purpose, and the judges combine all calls with the
+    // same id.
     if error.had_no_effect() {
-        Outcome::DefinitelyNot(reason(&named(error), &error.metadata, places))
+        Outcome::DefinitelyNot(reason(&reason_name(error), &error.metadata, edits))
     } else {
         Outcome::Unknown
     }
@@ -116,7 +116,7 @@ pub(super) fn failed_read(error: &ClientError) -> Outcome {
     let output = match error.reason.as_str() {
         "ACCOUNT_NOT_FOUND" | "IDENTIFIER_NOT_FOUND" => Output::NotFound,
         "ACCOUNT_PURGED" => Output::Purged,
-        _ => return Outcome::DefinitelyNot(Reason::Other(named(error))),
+        _ => return Outcome::DefinitelyNot(Reason::Other(reason_name(error))),
     };
     Outcome::Ok {
         output,
@@ -125,7 +125,7 @@ pub(super) fn failed_read(error: &ClientError) -> Outcome {
 }
 
 /// Why a call failed: the API's name for the reason, or the gRPC code if the error has no reason.
-fn named(error: &ClientError) -> String {
+fn reason_name(error: &ClientError) -> String {
     match error.reason.as_str() {
         "" => format!("{:?}", error.code),
         reason => reason.to_owned(),
@@ -133,11 +133,11 @@ fn named(error: &ClientError) -> String {
 }
 
 /// Converts a reason from its name and facts.
-pub(super) fn reason(name: &str, facts: &BTreeMap<String, String>, places: &[Place]) -> Reason {
-    let place = facts
+pub(super) fn reason(name: &str, facts: &BTreeMap<String, String>, edits: &[IdentifierEdit]) -> Reason {
+    let edit = facts
         .get("index")
         .and_then(|index| index.parse::<usize>().ok())
-        .and_then(|index| places.get(index));
+        .and_then(|index| edits.get(index));
     match name {
         "ACCOUNT_EXISTS" => Reason::AccountExists,
         "ACCOUNT_NOT_FOUND" => Reason::AccountNotFound,
@@ -152,10 +152,10 @@ pub(super) fn reason(name: &str, facts: &BTreeMap<String, String>, places: &[Pla
             }),
         },
         "IDENTIFIER_UNAVAILABLE" => Reason::IdentifierUnavailable {
-            identifier: place.and_then(|place| place.add.clone()),
+            identifier: edit.and_then(|edit| edit.add.clone()),
         },
         "IDENTIFIER_NOT_FOUND" => Reason::IdentifierNotFound {
-            identifier: place.and_then(|place| place.remove.clone()),
+            identifier: edit.and_then(|edit| edit.remove.clone()),
         },
         "LIMIT_EXCEEDED" => Reason::LimitExceeded,
         "RESTRICTION_NOT_FOUND" => Reason::RestrictionNotFound,

@@ -31,7 +31,7 @@ impl Dice {
     }
 
     /// True with this probability.
-    pub(crate) fn share(&mut self, share: f64) -> bool {
+    pub(crate) fn chance(&mut self, share: f64) -> bool {
         const STEPS: u64 = 1 << 32;
         (self.0.below(STEPS) as f64) < share * STEPS as f64
     }
@@ -52,7 +52,7 @@ impl Dice {
     }
 
     /// Ten random bytes, for an id.
-    pub(crate) fn entropy(&mut self) -> [u8; 10] {
+    pub(crate) fn id_bytes(&mut self) -> [u8; 10] {
         let (a, b) = (self.0.next_u64().to_be_bytes(), self.0.next_u64().to_be_bytes());
         let mut bytes = [0; 10];
         bytes[..8].copy_from_slice(&a);

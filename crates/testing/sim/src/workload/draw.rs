@@ -16,7 +16,7 @@ const CALLS_PER_SECOND_MIN: u32 = 32;
 const CONSUMERS: u32 = 3;
 
 /// The usual weight and cost of an action, from which a mix is drawn.
-struct Usual {
+struct ActionProfile {
     action: Action,
     /// Its weight in an even mix.
     weight: u32,
@@ -26,8 +26,8 @@ struct Usual {
     ms: u64,
 }
 
-const fn usual(action: Action, weight: u32, calls: u64, ms: u64) -> Usual {
-    Usual {
+const fn profile(action: Action, weight: u32, calls: u64, ms: u64) -> ActionProfile {
+    ActionProfile {
         action,
         weight,
         calls,
@@ -36,28 +36,28 @@ const fn usual(action: Action, weight: u32, calls: u64, ms: u64) -> Usual {
 }
 
 /// All actions. Actions with many calls have a lower weight.
-const USUAL: [Usual; 21] = [
-    usual(Action::Create, 12, 1, 25),
-    usual(Action::Update, 16, 1, 30),
-    usual(Action::UpdateChecked, 12, 2, 60),
-    usual(Action::ChangeIdentifiers, 14, 1, 30),
-    usual(Action::MoveIdentifier, 8, 2, 50),
-    usual(Action::TransferIdentifier, 6, 3, 70),
-    usual(Action::VerifyIdentifier, 3, 7, 160),
-    usual(Action::Delete, 5, 1, 25),
-    usual(Action::Undelete, 5, 2, 40),
-    usual(Action::Get, 16, 1, 20),
-    usual(Action::BatchGet, 5, 1, 20),
-    usual(Action::Lookup, 12, 1, 20),
-    usual(Action::GetStale, 8, 1, 15),
-    usual(Action::GetWithToken, 8, 1, 15),
-    usual(Action::List, 2, 5, 100),
-    usual(Action::Import, 2, 16, 300),
-    usual(Action::RetryStorm, 3, 7, 150),
-    usual(Action::LateDuplicate, 5, 3, 80),
-    usual(Action::Export, 1, 1, 20),
-    usual(Action::Lifecycle, 6, 1, 30),
-    usual(Action::MergeAccounts, 3, 6, 130),
+const ACTION_PROFILES: [ActionProfile; 21] = [
+    profile(Action::Create, 12, 1, 25),
+    profile(Action::Update, 16, 1, 30),
+    profile(Action::UpdateChecked, 12, 2, 60),
+    profile(Action::ChangeIdentifiers, 14, 1, 30),
+    profile(Action::MoveIdentifier, 8, 2, 50),
+    profile(Action::TransferIdentifier, 6, 3, 70),
+    profile(Action::VerifyIdentifier, 3, 7, 160),
+    profile(Action::Delete, 5, 1, 25),
+    profile(Action::Undelete, 5, 2, 40),
+    profile(Action::Get, 16, 1, 20),
+    profile(Action::BatchGet, 5, 1, 20),
+    profile(Action::Lookup, 12, 1, 20),
+    profile(Action::GetStale, 8, 1, 15),
+    profile(Action::GetWithToken, 8, 1, 15),
+    profile(Action::List, 2, 5, 100),
+    profile(Action::Import, 2, 16, 300),
+    profile(Action::RetryStorm, 3, 7, 150),
+    profile(Action::LateDuplicate, 5, 3, 80),
+    profile(Action::Export, 1, 1, 20),
+    profile(Action::Lifecycle, 6, 1, 30),
+    profile(Action::MergeAccounts, 3, 6, 130),
 ];
 
 /// Draws what clients do, and the rules of their realm.
@@ -65,7 +65,7 @@ pub fn draw(choices: &mut SplitMix64) -> (Workload, RealmRules) {
     let clients = between(choices, 12, 20);
     // Well above the minimum, because faults make clients wait.
     let calls_per_second = between(choices, 110, 260);
-    let weights = weights(choices);
+    let weights = draw_weights(choices);
     let workload = Workload {
         clients: clients as u32,
         pause_ms: pause_ms(&weights, clients, calls_per_second),
@@ -98,8 +98,13 @@ pub fn draw(choices: &mut SplitMix64) -> (Workload, RealmRules) {
 
 /// The pause with which the clients reach this number of calls per second without faults.
 fn pause_ms(weights: &BTreeMap<Action, u32>, clients: u64, calls_per_second: u64) -> u64 {
-    let weight = |usual: &Usual| u64::from(weights.get(&usual.action).copied().unwrap_or_default());
-    let sum = |of: fn(&Usual) -> u64| -> u64 { USUAL.iter().map(|usual| weight(usual) * of(usual)).sum() };
+    let weight = |usual: &ActionProfile| u64::from(weights.get(&usual.action).copied().unwrap_or_default());
+    let sum = |of: fn(&ActionProfile) -> u64| -> u64 {
+        ACTION_PROFILES
+            .iter()
+            .map(|usual| weight(usual) * of(usual))
+            .sum()
+    };
     let total = sum(|_| 1).max(1);
     let between_two_ms = clients * 1_000 * sum(|usual| usual.calls) / calls_per_second / total;
     between_two_ms
@@ -108,8 +113,8 @@ fn pause_ms(weights: &BTreeMap<Action, u32>, clients: u64, calls_per_second: u64
 }
 
 /// A random subset with random weights.
-fn weights(choices: &mut SplitMix64) -> BTreeMap<Action, u32> {
-    let mut actions: Vec<&Usual> = USUAL.iter().collect();
+fn draw_weights(choices: &mut SplitMix64) -> BTreeMap<Action, u32> {
+    let mut actions: Vec<&ActionProfile> = ACTION_PROFILES.iter().collect();
     for last in (1..actions.len()).rev() {
         actions.swap(last, choices.below(last as u64 + 1) as usize);
     }
@@ -190,7 +195,7 @@ mod tests {
                 *drawn.entry(*action).or_insert(0) += 1;
             }
         }
-        assert_eq!(drawn.len(), USUAL.len());
+        assert_eq!(drawn.len(), ACTION_PROFILES.len());
         assert!(drawn.values().all(|times| *times > 100), "{drawn:?}");
         assert!(small > 50, "only {small} of the mixes were small");
     }

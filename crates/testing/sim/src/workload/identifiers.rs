@@ -1,27 +1,27 @@
 //! Actions on identifiers: add, remove, replace, and move from one account to another.
 
 use super::call::Freshness;
-use super::request::{Change, Mutation, Typed, request_id};
-use super::worker::{Step, Worker};
+use super::request::{Change, Mutation, TypedIdentifier, request_id};
+use super::worker::{FollowUp, Worker};
 use crate::history::{Outcome, Output};
 
 impl Worker {
     /// Adds, removes or replaces identifiers of an account.
     pub(super) async fn change_identifiers(&mut self) -> bool {
-        let account = self.account().await;
+        let account = self.likely_account().await;
         let held = self
             .caller
-            .world
-            .seen(&account)
+            .pool
+            .last_seen(&account)
             .map_or_else(Vec::new, |seen| seen.identifiers);
-        let wanted = self.caller.world.identifier(&mut self.dice);
+        let wanted = self.caller.pool.identifier(&mut self.dice);
         // Usually an identifier that the account is known to have.
         let given_up = match self.dice.pick(&held) {
             Some(held) if self.dice.percent(85) => held.clone(),
-            _ => self.caller.world.identifier(&mut self.dice),
+            _ => self.caller.pool.identifier(&mut self.dice),
         };
-        let new = Typed::new(&wanted, &mut self.dice);
-        let old = Typed::new(&given_up, &mut self.dice);
+        let new = TypedIdentifier::new(&wanted, &mut self.dice);
+        let old = TypedIdentifier::new(&given_up, &mut self.dice);
         let changes = match self.dice.below(10) {
             0..=3 => vec![Change::Add(new)],
             4..=5 => vec![Change::Remove(old)],
@@ -30,7 +30,7 @@ impl Worker {
             6..=7 if new.kind == old.kind => vec![Change::Replace { old, new }],
             _ => vec![Change::Remove(old), Change::Add(new)],
         };
-        let if_etag = self.perhaps_etag(&account);
+        let if_etag = self.maybe_etag(&account);
         let mutation = Mutation::change(request_id(&mut self.dice, 0), account, &changes, if_etag);
         self.send(&mutation).await
     }
@@ -38,9 +38,9 @@ impl Worker {
     /// Finds the account that has an identifier, removes it, and adds it to another account around
     /// the end of its quarantine.
     pub(super) async fn move_identifier(&mut self) -> bool {
-        let identifier = self.caller.world.identifier(&mut self.dice);
-        let typed = Typed::new(&identifier, &mut self.dice);
-        let via = self.via();
+        let identifier = self.caller.pool.identifier(&mut self.dice);
+        let typed = TypedIdentifier::new(&identifier, &mut self.dice);
+        let via = self.choose_route();
         let holder = self.caller.lookup(&typed, &Freshness::linearizable(), &via).await;
         let Outcome::Ok {
             output: Output::Account(holder),
@@ -48,7 +48,7 @@ impl Worker {
         } = holder
         else {
             // No account has the identifier, so it can be added.
-            let account = self.account().await;
+            let account = self.likely_account().await;
             return self.take_identifier(&identifier, account).await;
         };
         let id = request_id(&mut self.dice, 0);
@@ -68,13 +68,13 @@ impl Worker {
         } else {
             taker
         };
-        self.put_off(after_ms, Step::Take { identifier, account });
+        self.postpone(after_ms, FollowUp::Take { identifier, account });
         removed
     }
 
     /// Adds an identifier to an account.
     pub(super) async fn take_identifier(&mut self, identifier: &str, account: String) -> bool {
-        let typed = Typed::new(identifier, &mut self.dice);
+        let typed = TypedIdentifier::new(identifier, &mut self.dice);
         let id = request_id(&mut self.dice, 0);
         let mutation = Mutation::change(id, account, &[Change::Add(typed)], None);
         self.send(&mutation).await

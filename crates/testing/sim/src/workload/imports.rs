@@ -13,16 +13,16 @@ use holdfast_wire::convert::time;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::call::{Caller, GRACE};
+use super::call::{Caller, HANG_GRACE_PERIOD};
 use super::convert;
-use super::record::Call;
-use super::request::{self, REALM, Typed};
+use super::record::CallId;
+use super::request::{self, REALM, TypedIdentifier};
 use super::worker::Worker;
 use crate::history::{ImportAction, ImportMode, Input, Outcome, Output};
 
-/// An import with its items. They stay the same each time it is resumed.
+/// An import with its items, which stay the same each time it is resumed.
 #[derive(Debug, Clone)]
-pub(super) struct Batch {
+pub(super) struct ImportJob {
     import: RequestId,
     mode: ImportMode,
     restore: bool,
@@ -34,7 +34,7 @@ struct Item {
     index: u64,
     account: String,
     fingerprint: String,
-    identifiers: Vec<Typed>,
+    identifiers: Vec<TypedIdentifier>,
     /// When the deletion was requested and when the purge is due, if the account is restored as
     /// pending deletion.
     deletion: Option<(Millis, Millis)>,
@@ -42,8 +42,8 @@ struct Item {
 
 /// The calls of one stream that have no result yet.
 #[derive(Default)]
-struct Open {
-    calls: BTreeMap<u64, Call>,
+struct OpenCalls {
+    calls: BTreeMap<u64, CallId>,
     /// The client skips items up to this index, because they already have a result.
     resumed_after: u64,
 }
@@ -51,9 +51,9 @@ struct Open {
 impl Worker {
     /// Runs a new import, or resumes an interrupted one.
     pub(super) async fn import(&mut self) -> bool {
-        let batch = match self.broken.take() {
-            Some(broken) if self.dice.percent(70) => broken,
-            _ => self.new_batch(),
+        let batch = match self.import_to_resend.take() {
+            Some(import_to_resend) if self.dice.percent(70) => import_to_resend,
+            _ => self.draw_import(),
         };
         let break_after = self
             .dice
@@ -66,9 +66,9 @@ impl Worker {
         });
         let twin = self.dice.percent(15).then(|| {
             let (caller, batch) = (self.caller.clone(), batch.clone());
-            tokio::spawn(async move { stream(&caller, &batch, window, pace, None).await })
+            tokio::spawn(async move { run_import_stream(&caller, &batch, window, pace, None).await })
         });
-        let complete = stream(&self.caller, &batch, window, pace, break_after).await;
+        let complete = run_import_stream(&self.caller, &batch, window, pace, break_after).await;
         if let Some(twin) = twin {
             // If the task panicked, its calls have no end in the history, so the error can be
             // ignored.
@@ -77,12 +77,12 @@ impl Worker {
         // A complete import is sometimes sent again too. The service must then know the result of
         // every item.
         if !complete || self.dice.percent(20) {
-            self.broken = Some(batch);
+            self.import_to_resend = Some(batch);
         }
         complete
     }
 
-    fn new_batch(&mut self) -> Batch {
+    fn draw_import(&mut self) -> ImportJob {
         let mode = match self.dice.below(5) {
             0 => ImportMode::Create,
             1 => ImportMode::Skip,
@@ -107,11 +107,11 @@ impl Worker {
                 index,
                 identifiers,
                 deletion,
-                fingerprint: self.caller.recorder.fingerprint(self.caller.number),
+                fingerprint: self.caller.recorder.next_fingerprint(self.caller.number),
                 account,
             });
         }
-        Batch {
+        ImportJob {
             import,
             mode,
             restore,
@@ -122,14 +122,14 @@ impl Worker {
 
 /// Runs one stream of an import until its end, or until it has returned `break_after` results.
 /// Returns whether the import was completed.
-async fn stream(
+async fn run_import_stream(
     caller: &Caller,
-    batch: &Batch,
+    batch: &ImportJob,
     window: usize,
     pace: Duration,
     break_after: Option<u64>,
 ) -> bool {
-    let open = Arc::new(Mutex::new(Open::default()));
+    let open = Arc::new(Mutex::new(OpenCalls::default()));
     let mode = match batch.mode {
         ImportMode::Create => v1::ImportMode::Create,
         ImportMode::Upsert => v1::ImportMode::Upsert,
@@ -142,8 +142,8 @@ async fn stream(
     options.patience = caller.deadline;
     // An attempt that begins just before the end of `patience` can last for another
     // `stall_timeout`.
-    let limit = options.patience + options.stall_timeout + GRACE;
-    let source = source(caller.clone(), batch.clone(), Arc::clone(&open), pace);
+    let limit = options.patience + options.stall_timeout + HANG_GRACE_PERIOD;
+    let source = item_stream(caller.clone(), batch.clone(), Arc::clone(&open), pace);
     let mut import = caller.client.import_accounts(options, source);
     if batch.restore {
         import = import.restoring();
@@ -159,7 +159,7 @@ async fn stream(
                 results += 1;
                 let call = lock(&open).calls.remove(&result.index);
                 match call {
-                    Some(call) => caller.recorder.returned(call, outcome(&result)),
+                    Some(call) => caller.recorder.end_call(call, item_outcome(&result)),
                     None => caller.recorder.violation(format!(
                         "import {} returned a result for item {}, which has no open call",
                         batch.import, result.index
@@ -169,7 +169,7 @@ async fn stream(
             Ok(Some(Err(_))) => break false,
             Ok(None) => break true,
             Err(_) => {
-                caller.hung(limit);
+                caller.report_hang(limit);
                 break false;
             }
         }
@@ -178,16 +178,16 @@ async fn stream(
     drop(import);
     let rest = std::mem::take(&mut lock(&open).calls);
     for call in rest.into_values() {
-        caller.recorder.returned(call, Outcome::Unknown);
+        caller.recorder.end_call(call, Outcome::Unknown);
     }
     complete
 }
 
 /// The items as a stream. Each one is recorded as a call when the client takes it from the stream.
-fn source(
+fn item_stream(
     caller: Caller,
-    batch: Batch,
-    open: Arc<Mutex<Open>>,
+    batch: ImportJob,
+    open: Arc<Mutex<OpenCalls>>,
     pace: Duration,
 ) -> impl futures::Stream<Item = v1::ImportItem> + Send + 'static {
     let (import, mode) = (batch.import, batch.mode);
@@ -208,12 +208,12 @@ fn source(
                     identifiers: request::canonical(&item.identifiers),
                     pending: item.deletion.is_some(),
                 };
-                let call = caller.recorder.invoked(caller.number, None, input);
+                let call = caller.recorder.begin_call(caller.number, None, input);
                 open.calls.insert(item.index, call);
             }
             v1::ImportItem {
                 index: item.index,
-                account: Some(account(mode, &item)),
+                account: Some(item_account(mode, &item)),
                 account_id: item.account,
                 ..v1::ImportItem::default()
             }
@@ -222,11 +222,11 @@ fn source(
 }
 
 /// The item's account, pending deletion if the item says so.
-fn account(mode: ImportMode, item: &Item) -> v1::Account {
+fn item_account(mode: ImportMode, item: &Item) -> v1::Account {
     if mode == ImportMode::Patch {
-        return request::patch(&item.fingerprint, &item.identifiers);
+        return request::patch_account(&item.fingerprint, &item.identifiers);
     }
-    let account = request::account(&item.fingerprint, &item.identifiers);
+    let account = request::new_account(&item.fingerprint, &item.identifiers);
     let Some((asked, due)) = item.deletion else {
         return account;
     };
@@ -239,7 +239,7 @@ fn account(mode: ImportMode, item: &Item) -> v1::Account {
 }
 
 /// The outcome of an item. The service reports only final results, so it is never unknown.
-fn outcome(result: &v1::ImportItemResult) -> Outcome {
+fn item_outcome(result: &v1::ImportItemResult) -> Outcome {
     let action = match result.action() {
         v1::ImportAction::Created => ImportAction::Created,
         v1::ImportAction::Updated => ImportAction::Updated,
@@ -259,6 +259,6 @@ fn outcome(result: &v1::ImportItemResult) -> Outcome {
     }
 }
 
-fn lock(open: &Mutex<Open>) -> parking_lot::MutexGuard<'_, Open> {
+fn lock(open: &Mutex<OpenCalls>) -> parking_lot::MutexGuard<'_, OpenCalls> {
     open.lock()
 }

@@ -2,8 +2,8 @@
 //!
 //! In each realm, two clients work on one pair of accounts after the other. They use every method
 //! for items, place legal holds, merge the accounts and separate them again, and purge them in the
-//! end. `judges::items` checks the answers. `realms` declares the collections, and has a third
-//! realm come and go.
+//! end. `judges::items` checks the answers. `realms` declares the collections, and repeatedly
+//! creates and deletes a third realm.
 
 mod calls;
 mod realms;
@@ -15,55 +15,62 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use holdfast_client::CallOptions;
 use tokio::time::{Instant, sleep};
 
-use self::calls::{BRIEF_MS, COLLECTIONS, KEYS, Pair, UNIQUE, all_places, keys, places};
-pub(super) use self::realms::declare;
+use self::calls::{
+    BRIEF_TTL_MS, COLLECTIONS, KEYS, PairClient, UNIQUE_COLLECTIONS, all_items, items_of_side, key_count,
+};
+pub(super) use self::realms::declare_collections;
 use super::Recorder;
 use super::dice::Dice;
-use super::repeats::Late;
 use super::request::{REALM, request_id};
+use super::retries::DeferredRetry;
 use crate::cluster::Cluster;
 use crate::config::Configuration;
 use crate::history::{
-    Collection, Expected, ItemAnswer, ItemCall, ItemEvent, NO_ACCOUNT, Place, Side, Writes,
+    Collection, ItemAnswer, ItemCall, ItemEvent, NO_ACCOUNT, Place, Precondition, Side, Writes,
 };
 
-/// Separates the random choices of these clients from those of the others.
-const CHOICES: u64 = 600;
+/// The number of this module's random stream, which separates its choices from those of other
+/// clients.
+const RNG_STREAM: u64 = 600;
 /// The number of steps that each client takes with one pair. Only the last ones may purge.
-const STEPS: u64 = 60;
+const STEPS_PER_PAIR: u64 = 60;
 const STEPS_WITHOUT_PURGE: u64 = 48;
-/// The pause before a request is sent again.
-const PAUSE: Duration = Duration::from_millis(300);
+/// The pause before a retry.
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 
-/// Works in all three realms until the given time. Returns no requests, because it has none to
-/// repeat at the end of the run.
+/// Works in all three realms until the given time. Returns an empty list, because it defers no
+/// retries to the end of the run.
 pub(super) fn run(
     configuration: &Configuration,
     cluster: &Arc<Cluster>,
     recorder: &Recorder,
     until: Instant,
-) -> impl Future<Output = Vec<Late>> + use<> {
+) -> impl Future<Output = Vec<DeferredRetry>> + use<> {
     let options = CallOptions::deadline(Duration::from_millis(configuration.workload.deadline_ms));
-    let [first, second, third] =
-        [(0, REALM), (1, realms::SECOND), (2, realms::PASSING)].map(|(whose, realm)| Service {
-            pair: Pair {
-                client: cluster.operators_client(),
-                options: options.clone(),
-                realm: realm.into(),
-                number: 0,
-            },
-            recorder: recorder.clone(),
-            dice: Dice::new(configuration.seed, CHOICES + whose),
-            etags: BTreeMap::new(),
-            codes: BTreeMap::new(),
-            until,
-        });
+    let [first, second, third] = [
+        (0, REALM),
+        (1, realms::SECOND_REALM),
+        (2, realms::TEMPORARY_REALM),
+    ]
+    .map(|(whose, realm)| ItemClient {
+        pair: PairClient {
+            client: cluster.operators_client(),
+            options: options.clone(),
+            realm: realm.into(),
+            number: 0,
+        },
+        recorder: recorder.clone(),
+        dice: Dice::new(configuration.seed, RNG_STREAM + whose),
+        etags: BTreeMap::new(),
+        codes: BTreeMap::new(),
+        until,
+    });
     let cluster = Arc::clone(cluster);
     async move {
         futures::join!(
-            Box::pin(first.serve(&cluster)),
-            Box::pin(second.serve(&cluster)),
-            Box::pin(third.come_and_go(&cluster))
+            Box::pin(first.run_pairs(&cluster)),
+            Box::pin(second.run_pairs(&cluster)),
+            Box::pin(third.cycle_temporary_realm(&cluster))
         );
         Vec::new()
     }
@@ -80,17 +87,17 @@ pub async fn read_items(cluster: &Cluster, recorder: &Recorder) {
         {
             let (client, options) = (client.clone(), CallOptions::deadline(Duration::from_secs(30)));
             let (pair, invoked) = (
-                Pair {
+                PairClient {
                     client,
                     options,
                     realm,
                     number,
                 },
-                now(),
+                now_ns(),
             );
-            let all: Vec<Place> = all_places().collect();
+            let all: Vec<Place> = all_items().collect();
             match Box::pin(pair.batch_get(&all)).await {
-                Ok(answer) => note(&own, &pair, invoked, ItemCall::Read(None, all), Some(answer)),
+                Ok(answer) => record_call(&own, &pair, invoked, ItemCall::Read(None, all), Some(answer)),
                 Err(error) => own.violation(format!("the items of pair {number} cannot be read: {error}")),
             }
         }
@@ -101,16 +108,22 @@ pub async fn read_items(cluster: &Cluster, recorder: &Recorder) {
 }
 
 /// True time in nanoseconds since the Unix epoch.
-fn now() -> u64 {
+fn now_ns() -> u64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |now| now.as_nanos() as u64)
 }
 
 /// Records a call that has just ended.
-fn note(recorder: &Recorder, pair: &Pair, invoked: u64, call: ItemCall, answer: Option<ItemAnswer>) {
-    let (realm, pair, returned) = (pair.realm.clone(), pair.number, now());
-    recorder.item(ItemEvent {
+fn record_call(
+    recorder: &Recorder,
+    pair: &PairClient,
+    invoked: u64,
+    call: ItemCall,
+    answer: Option<ItemAnswer>,
+) {
+    let (realm, pair, returned) = (pair.realm.clone(), pair.number, now_ns());
+    recorder.record_item(ItemEvent {
         realm,
         pair,
         invoked,
@@ -121,60 +134,62 @@ fn note(recorder: &Recorder, pair: &Pair, invoked: u64, call: ItemCall, answer: 
 }
 
 /// A client waits this long at most for an item to expire.
-const EXPIRES_SOON: Duration = Duration::from_secs(1);
-/// Long enough for a write, and too short for writes to invalidate every cached answer.
-const MOMENT: Duration = Duration::from_millis(80);
+const EXPIRY_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How close to an item's expiry it is looked up. This is long enough for one write, and too short
+/// for writes to invalidate every cached answer.
+const EXPIRY_MARGIN: Duration = Duration::from_millis(80);
 
 /// A client that works on a pair.
 #[derive(Clone)]
-struct Service {
-    pair: Pair,
+struct ItemClient {
+    pair: PairClient,
     recorder: Recorder,
     dice: Dice,
     /// The etags as this client last saw them. They may be out of date.
     etags: BTreeMap<Place, u64>,
-    /// What it last put into the realm's items.
+    /// The values that this client last put into the realm's items.
     codes: BTreeMap<Place, String>,
     until: Instant,
 }
 
-impl Service {
-    async fn serve(mut self, cluster: &Cluster) {
+impl ItemClient {
+    async fn run_pairs(mut self, cluster: &Cluster) {
         while Instant::now() < self.until {
             self.pair.number += 1;
             self.pair.client = cluster.operators_client();
             if self.pair.create(0).await.is_err() || self.pair.create(1).await.is_err() {
-                sleep(PAUSE).await;
+                sleep(RETRY_DELAY).await;
                 continue;
             }
-            let [one, other] = [1, 2].map(|whose| Service {
+            let [one, other] = [1, 2].map(|whose| ItemClient {
                 dice: Dice::new(self.dice.below(u64::MAX), whose),
                 ..self.clone()
             });
-            futures::join!(Box::pin(one.work()), Box::pin(other.work()));
+            futures::join!(Box::pin(one.run_steps()), Box::pin(other.run_steps()));
         }
     }
 
-    /// `None`: the time is over, or the outcome of a change stays unknown.
-    async fn work(mut self) -> Option<()> {
-        for step in 0..STEPS {
+    /// Runs this client's steps on the current pair. `None`: the time is over, or the outcome of a
+    /// change stays unknown.
+    async fn run_steps(mut self) -> Option<()> {
+        for step in 0..STEPS_PER_PAIR {
             (Instant::now() < self.until).then_some(())?;
             let side = self.dice.below(2) as Side;
             match self.dice.below(25) {
-                20 => Box::pin(self.read_of_realm()).await,
+                20 => Box::pin(self.read_realm_items()).await,
                 21.. => {
-                    let call = self.change_of_realm(side);
-                    Box::pin(self.change(&[call])).await?;
+                    let call = self.draw_realm_change(side);
+                    Box::pin(self.send_changes(&[call])).await?;
                 }
                 0..=5 => Box::pin(self.read(side)).await,
                 6 => Box::pin(self.put_and_look_up(side)).await?,
                 7 => {
-                    let batch = [side, 0].map(|side| self.transaction(side));
-                    Box::pin(self.change(&batch)).await?;
+                    let batch = [side, 0].map(|side| self.draw_transaction(side));
+                    Box::pin(self.send_changes(&batch)).await?;
                 }
                 _ => {
-                    let call = self.any_change(side, step);
-                    Box::pin(self.change(&[call])).await?;
+                    let call = self.draw_change(side, step);
+                    Box::pin(self.send_changes(&[call])).await?;
                 }
             }
             sleep(Duration::from_millis(self.dice.between(5, 120))).await;
@@ -182,40 +197,42 @@ impl Service {
         Some(())
     }
 
-    fn any_change(&mut self, side: Side, step: u64) -> ItemCall {
-        let place = self.place(side, &COLLECTIONS);
+    fn draw_change(&mut self, side: Side, step: u64) -> ItemCall {
+        let place = self.draw_item(side, &COLLECTIONS);
         let alone = |service: &mut Self, value, ttl_ms| Writes {
-            conditions: service.condition(place).into_iter().collect(),
+            conditions: service.draw_condition(place).into_iter().collect(),
             values: vec![(place, value)],
             ttl_ms,
         };
         match self.dice.below(52) {
             _ if step >= STEPS_WITHOUT_PURGE && self.dice.percent(20) => ItemCall::Purge(side),
             0..=12 => {
-                let (value, ttl_ms) = (self.value(), self.ttl_ms(place));
+                let (value, ttl_ms) = (self.unique_value(), self.draw_ttl_ms(place));
                 ItemCall::Put(alone(self, Some(value), ttl_ms))
             }
             13..=15 => {
                 let mut writes = alone(self, None, None);
                 writes
                     .conditions
-                    .retain(|(_, expected)| *expected != Expected::Exists(false));
+                    .retain(|(_, expected)| *expected != Precondition::Exists(false));
                 ItemCall::Delete(writes)
             }
             16..=20 => ItemCall::Take(place),
-            21..=25 => ItemCall::Increment(place, self.dice.between(1, 1_000) as i64, self.ttl_ms(place)),
-            26..=31 => self.transaction(side),
+            21..=25 => {
+                ItemCall::Increment(place, self.dice.between(1, 1_000) as i64, self.draw_ttl_ms(place))
+            }
+            26..=31 => self.draw_transaction(side),
             32 => ItemCall::Clear(side, place.1),
             33 | 34 => ItemCall::Hold(side, self.dice.percent(35)),
             35 => ItemCall::Merge,
-            36..=40 => self.transfer(side),
-            41..=43 => self.update(place),
+            36..=40 => self.draw_transfer(side),
+            41..=43 => self.draw_update(place),
             44..=47 => {
-                let place = self.place(0, &UNIQUE);
+                let place = self.draw_item(0, &UNIQUE_COLLECTIONS);
                 let call = match self.dice.below(5) {
                     0 | 1 => ItemCall::Take(place),
                     2 => ItemCall::Increment(place, 1, None),
-                    _ => self.update(place),
+                    _ => self.draw_update(place),
                 };
                 ItemCall::ByKey(Box::new(call))
             }
@@ -223,71 +240,81 @@ impl Service {
         }
     }
 
-    /// No call deletes the whole collection, because all pairs share it.
-    fn change_of_realm(&mut self, side: Side) -> ItemCall {
-        let place = self.place(NO_ACCOUNT, &[Collection::Unowned]);
+    /// Draws a change of the realm's items. It never deletes the whole collection, because all
+    /// pairs share that.
+    fn draw_realm_change(&mut self, side: Side) -> ItemCall {
+        let place = self.draw_item(NO_ACCOUNT, &[Collection::Unowned]);
         match self.dice.below(10) {
             0..=3 => {
-                let (value, ttl_ms) = (self.value(), self.ttl_ms(place));
+                let (value, ttl_ms) = (self.unique_value(), self.draw_ttl_ms(place));
                 self.codes.insert(place, value.clone());
                 ItemCall::Put(Writes {
-                    conditions: self.condition(place).into_iter().collect(),
+                    conditions: self.draw_condition(place).into_iter().collect(),
                     values: vec![(place, Some(value))],
                     ttl_ms,
                 })
             }
             4 => ItemCall::Take(place),
-            5 | 6 => ItemCall::Increment(place, self.dice.between(1, 1_000) as i64, self.ttl_ms(place)),
-            7 => self.update(place),
+            5 | 6 => ItemCall::Increment(place, self.dice.between(1, 1_000) as i64, self.draw_ttl_ms(place)),
+            7 => self.draw_update(place),
             _ => ItemCall::Redeem(
                 place,
                 self.codes.remove(&place),
-                (self.place(side, &[Collection::Aside]), self.value()),
+                (self.draw_item(side, &[Collection::Aside]), self.unique_value()),
             ),
         }
     }
 
-    async fn read_of_realm(&mut self) {
-        let (invoked, place) = (now(), self.place(NO_ACCOUNT, &[Collection::Unowned]));
-        let answer = calls::known(self.pair.get(place).await);
-        self.note_read(invoked, ItemCall::Read(None, vec![place]), answer);
+    async fn read_realm_items(&mut self) {
+        let (invoked, place) = (now_ns(), self.draw_item(NO_ACCOUNT, &[Collection::Unowned]));
+        let answer = calls::definite_answer(self.pair.get(place).await);
+        self.record_read(invoked, ItemCall::Read(None, vec![place]), answer);
         self.list(place).await;
     }
 
-    fn update(&mut self, place: Place) -> ItemCall {
-        let ttl_ms = self.ttl_ms(place);
+    fn draw_update(&mut self, place: Place) -> ItemCall {
+        let ttl_ms = self.draw_ttl_ms(place);
         let value = self
             .dice
             .percent(if ttl_ms.is_none() { 80 } else { 30 })
-            .then(|| self.value());
+            .then(|| self.unique_value());
         ItemCall::Update(place, value, ttl_ms)
     }
 
-    /// With the credit, the receiver may get a unique key of the sender, and a display name.
-    fn transfer(&mut self, from: Side) -> ItemCall {
+    /// Draws a transfer of credit. The receiver may also get a unique key of the sender, and a
+    /// display name.
+    fn draw_transfer(&mut self, from: Side) -> ItemCall {
         let mut values = Vec::new();
         if self.dice.percent(50) {
-            let key = self.place(from, &UNIQUE);
-            values.extend([(key, None), (key.twin(), Some(self.value()))]);
+            let key = self.draw_item(from, &UNIQUE_COLLECTIONS);
+            values.extend([(key, None), (key.in_other_account(), Some(self.unique_value()))]);
         }
         if self.dice.percent(30) {
-            values.push((Place(1 - from, Collection::DisplayName, 0), Some(self.value())));
+            values.push((
+                Place(1 - from, Collection::DisplayName, 0),
+                Some(self.unique_value()),
+            ));
         }
         ItemCall::Transfer(from, self.dice.between(1, 100) as i64, values)
     }
 
-    /// Its items do not expire, because its answer would not say when.
-    fn transaction(&mut self, side: Side) -> ItemCall {
-        let [put, other] = [(); 2].map(|()| self.place(side, &[Collection::Aside, Collection::Moved]));
-        let checked = self.place(side, &COLLECTIONS);
-        let mut conditions: Vec<_> = self.condition(checked).into_iter().collect();
-        conditions.extend(self.dice.percent(20).then_some((put, Expected::Exists(false))));
-        let mut values = vec![(put, Some(self.value()))];
+    /// Draws a transaction. Its items have no expiry, because the answer would not include that
+    /// time.
+    fn draw_transaction(&mut self, side: Side) -> ItemCall {
+        let [put, other] = [(); 2].map(|()| self.draw_item(side, &[Collection::Aside, Collection::Moved]));
+        let checked = self.draw_item(side, &COLLECTIONS);
+        let mut conditions: Vec<_> = self.draw_condition(checked).into_iter().collect();
+        conditions.extend(
+            self.dice
+                .percent(20)
+                .then_some((put, Precondition::Exists(false))),
+        );
+        let mut values = vec![(put, Some(self.unique_value()))];
         if other != put {
-            values.push((other, self.dice.percent(50).then(|| self.value())));
+            values.push((other, self.dice.percent(50).then(|| self.unique_value())));
         }
         if self.dice.percent(40) {
-            values.push((Place(side, Collection::DisplayName, 0), Some(self.value())));
+            values.push((Place(side, Collection::DisplayName, 0), Some(self.unique_value())));
         }
         ItemCall::Transact(Writes {
             conditions,
@@ -296,49 +323,49 @@ impl Service {
         })
     }
 
-    fn place(&mut self, side: Side, collections: &[Collection]) -> Place {
+    fn draw_item(&mut self, side: Side, collections: &[Collection]) -> Place {
         let collection = collections[self.dice.below(collections.len() as u64) as usize];
         Place(
             side,
             collection,
-            self.dice.below(keys(collection) as u64) as usize,
+            self.dice.below(key_count(collection) as u64) as usize,
         )
     }
 
-    fn condition(&mut self, place: Place) -> Option<(Place, Expected)> {
+    fn draw_condition(&mut self, place: Place) -> Option<(Place, Precondition)> {
         let expected = match self.dice.below(6) {
-            0 => Expected::Exists(false),
-            1 | 2 => Expected::Etag(self.etags.get(&place)? + u64::from(self.dice.percent(25))),
+            0 => Precondition::Exists(false),
+            1 | 2 => Precondition::Etag(self.etags.get(&place)? + u64::from(self.dice.percent(25))),
             _ => return None,
         };
         Some((place, expected))
     }
 
     /// A JSON text that no other request writes.
-    fn value(&mut self) -> String {
+    fn unique_value(&mut self) -> String {
         format!("\"{}-{}\"", self.pair.realm, self.dice.below(1 << 40))
     }
 
-    fn ttl_ms(&mut self, place: Place) -> Option<u64> {
+    fn draw_ttl_ms(&mut self, place: Place) -> Option<u64> {
         match place {
             // A move may go on after the answer to its merge. The judge could not tell whether the
             // survivor still had the key then.
             Place(0, Collection::Moved, _) => None,
             _ if self.dice.percent(40) => Some(self.dice.between(1, 2_000)),
-            Place(_, collection, _) => (collection == Collection::Brief).then_some(BRIEF_MS),
+            Place(_, collection, _) => (collection == Collection::Brief).then_some(BRIEF_TTL_MS),
         }
     }
 
     /// Sends changes until their outcomes are known, and sometimes once more.
-    async fn change(&mut self, calls: &[ItemCall]) -> Option<()> {
+    async fn send_changes(&mut self, calls: &[ItemCall]) -> Option<()> {
         let ids: Vec<String> = calls
             .iter()
             .map(|_| request_id(&mut self.dice, 0).to_string())
             .collect();
-        let invoked = now();
+        let invoked = now_ns();
         let mut answers = self.pair.send(calls, &ids).await;
         while answers.contains(&None) && Instant::now() < self.until {
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
             answers = self.pair.send(calls, &ids).await;
         }
         for (call, answer) in calls.iter().zip(&answers) {
@@ -347,16 +374,19 @@ impl Service {
             {
                 self.etags.insert(writes.values[0].0, *etag);
             }
-            note(&self.recorder, &self.pair, invoked, call.clone(), answer.clone());
+            record_call(&self.recorder, &self.pair, invoked, call.clone(), answer.clone());
         }
         (!answers.contains(&None)).then_some(())?;
         if self.dice.percent(15) {
-            let invoked = now();
+            let invoked = now_ns();
             let again = self.pair.send(calls, &ids).await;
             for ((call, first), again) in calls.iter().zip(answers).zip(again) {
-                if again.as_ref().is_some_and(|again| call.has_lost_its_value(again)) {
+                if again
+                    .as_ref()
+                    .is_some_and(|again| call.is_purged_take_retry(again))
+                {
                     // Only the judge can tell whether there was a purge.
-                    note(&self.recorder, &self.pair, invoked, call.clone(), again);
+                    record_call(&self.recorder, &self.pair, invoked, call.clone(), again);
                 } else if again.is_some() && again != first {
                     self.recorder.violation(format!(
                         "{call:?} had the answer {first:?}, and its retry {again:?}"
@@ -368,14 +398,14 @@ impl Service {
     }
 
     async fn read(&mut self, side: Side) {
-        let (invoked, place) = (now(), self.place(side, &COLLECTIONS));
+        let (invoked, place) = (now_ns(), self.draw_item(side, &COLLECTIONS));
         let (call, result) = match self.dice.below(13) {
             0..=3 => (
                 ItemCall::Read(Some(side), vec![place]),
                 self.pair.get(place).await,
             ),
             4..=6 => {
-                let all: Vec<Place> = all_places().collect();
+                let all: Vec<Place> = all_items().collect();
                 (ItemCall::Read(None, all.clone()), self.pair.batch_get(&all).await)
             }
             7 => {
@@ -386,23 +416,24 @@ impl Service {
                 (ItemCall::Read(Some(side), vec![place]), Ok(answer))
             }
             8..=10 => {
-                let place = self.place(side, &UNIQUE);
+                let place = self.draw_item(side, &UNIQUE_COLLECTIONS);
                 return Box::pin(self.look_up(place)).await;
             }
             _ => return self.list(place).await,
         };
-        self.note_read(invoked, call, calls::known(result));
+        self.record_read(invoked, call, calls::definite_answer(result));
     }
 
-    /// Other lookups rarely find an item, so few of their answers are cached.
+    /// Puts an item with a unique key, and looks it up. This tests the lookup cache, because other
+    /// lookups rarely find an item.
     async fn put_and_look_up(&mut self, side: Side) -> Option<()> {
-        let place = self.place(side, &UNIQUE);
+        let place = self.draw_item(side, &UNIQUE_COLLECTIONS);
         let put = ItemCall::Put(Writes {
             conditions: Vec::new(),
-            values: vec![(place, Some(self.value()))],
-            ttl_ms: self.ttl_ms(place),
+            values: vec![(place, Some(self.unique_value()))],
+            ttl_ms: self.draw_ttl_ms(place),
         });
-        self.change(&[put]).await?;
+        self.send_changes(&[put]).await?;
         self.look_up(place).await;
         Some(())
     }
@@ -410,23 +441,24 @@ impl Service {
     /// Looks up a key. If its item expires soon, does so again just before and just after that.
     async fn look_up(&mut self, place: Place) {
         loop {
-            let (invoked, result) = (now(), self.pair.lookup(place).await);
+            let (invoked, result) = (now_ns(), self.pair.lookup(place).await);
             let expire_ms = match &result {
                 Ok(ItemAnswer::Items(items)) => items.iter().find_map(|(_, item)| item.expire_ms),
                 _ => None,
             };
-            let call = ItemCall::Read(None, vec![place, place.twin()]);
-            self.note_read(invoked, call, calls::known(result));
-            let now = Duration::from_nanos(now());
+            let call = ItemCall::Read(None, vec![place, place.in_other_account()]);
+            self.record_read(invoked, call, calls::definite_answer(result));
+            let now = Duration::from_nanos(now_ns());
             match expire_ms.and_then(|time| Duration::from_millis(time).checked_sub(now)) {
-                Some(left) if left < MOMENT => sleep(left + MOMENT).await,
-                Some(left) if left < EXPIRES_SOON => sleep(left.saturating_sub(MOMENT / 2)).await,
+                Some(left) if left < EXPIRY_MARGIN => sleep(left + EXPIRY_MARGIN).await,
+                Some(left) if left < EXPIRY_WAIT_MAX => sleep(left.saturating_sub(EXPIRY_MARGIN / 2)).await,
                 _ => return,
             }
         }
     }
 
-    /// Lists the place's collection or all of them. Each page is a read of the keys that it spans.
+    /// Lists the given item's collection, or all collections. Each page is a read of the keys that
+    /// it spans.
     async fn list(&mut self, Place(side, collection, _): Place) {
         let collection = (side == NO_ACCOUNT || self.dice.percent(60)).then_some(collection);
         // A list of all collections has no prefix, no range and one order.
@@ -439,18 +471,18 @@ impl Service {
                 && KEYS[place.2].starts_with(prefix)
                 && KEYS[place.2] >= start
         };
-        let mut rest: Vec<Place> = places(side).filter(is_wanted).collect();
+        let mut rest: Vec<Place> = items_of_side(side).filter(is_wanted).collect();
         if descending {
             rest.reverse();
         }
         let (size, mut token) = (self.dice.between(1, 4) as usize, String::new());
         loop {
-            let invoked = now();
+            let invoked = now_ns();
             let page = self
                 .pair
-                .page((side, collection, prefix), (start, descending), size, &mut token)
+                .list_page((side, collection, prefix), (start, descending), size, &mut token)
                 .await;
-            let answer = calls::known(page);
+            let answer = calls::definite_answer(page);
             let last = match &answer {
                 Some(ItemAnswer::Items(items)) if !token.is_empty() => match items.get(size - 1) {
                     Some((last, _)) => Some(*last),
@@ -464,14 +496,14 @@ impl Service {
                     last.is_none_or(|last| *place == last || (*place > last) == descending)
                 })
                 .collect();
-            self.note_read(invoked, ItemCall::Read(Some(side), spanned), answer);
+            self.record_read(invoked, ItemCall::Read(Some(side), spanned), answer);
             if last.is_none() {
                 return;
             }
         }
     }
 
-    fn note_read(&mut self, invoked: u64, call: ItemCall, answer: Option<ItemAnswer>) {
+    fn record_read(&mut self, invoked: u64, call: ItemCall, answer: Option<ItemAnswer>) {
         if let Some(ItemAnswer::Items(items)) = &answer {
             self.etags.extend(
                 items
@@ -480,7 +512,7 @@ impl Service {
             );
         }
         if answer.is_some() {
-            note(&self.recorder, &self.pair, invoked, call, answer);
+            record_call(&self.recorder, &self.pair, invoked, call, answer);
         }
     }
 }

@@ -1,22 +1,22 @@
 //! Actions of support, fraud and legal teams: restrictions that end by themselves, legal holds, and
-//! purges at once.
+//! immediate purges.
 
 use holdfast_client::v1;
 use holdfast_client::v1::add_restriction_request::End;
 use holdfast_types::RequestId;
 
 use super::convert::duration;
-use super::request::{Message, Mutation, etag, name, reason, request_id};
+use super::request::{Message, Mutation, account_name, etag, reason_context, request_id};
 use super::worker::Worker;
-use crate::history::{Input, LifecycleChange, SUPPORT};
+use crate::history::{Input, LifecycleChange, SUPPORT_CODE};
 
-/// The case of every legal hold.
-const CASE: &str = "case 1";
+/// The case reference of every legal hold.
+const LEGAL_CASE: &str = "case 1";
 
 impl Worker {
-    /// Restricts an account for a while, keeps it for a case, or purges it at once.
+    /// Restricts an account temporarily, places a legal hold on it, or purges it immediately.
     pub(super) async fn lifecycle(&mut self) -> bool {
-        let account = self.account().await;
+        let account = self.likely_account().await;
         let mutation = self.lifecycle_change(account, 0);
         self.send(&mutation).await
     }
@@ -24,7 +24,7 @@ impl Worker {
     /// A change of any kind, whose request id was created `age_ms` ago. Usually it is possible in
     /// the account's last known state.
     pub(super) fn lifecycle_change(&mut self, account: String, age_ms: u64) -> Mutation {
-        let seen = self.caller.world.seen(&account);
+        let seen = self.caller.pool.last_seen(&account);
         let (restricted, held) = seen.map_or((false, false), |seen| (seen.restricted, seen.held));
         let change = match self.dice.below(10) {
             0..=3 if restricted => LifecycleChange::Unrestrict,
@@ -35,13 +35,13 @@ impl Worker {
             _ => LifecycleChange::Lift,
         };
         let lasts_ms = self.dice.between(200, 12_000);
-        // A third has an etag, and half of those a stale one.
+        // A third of the changes of restrictions have an etag, and half of those etags are stale.
         let is_conditional = matches!(change, LifecycleChange::Restrict | LifecycleChange::Unrestrict)
             && lasts_ms.is_multiple_of(3);
         let if_etag = self
             .caller
-            .world
-            .seen(&account)
+            .pool
+            .last_seen(&account)
             .filter(|_| is_conditional)
             .map(|seen| seen.revision.saturating_sub(lasts_ms % 2));
         Mutation::lifecycle(
@@ -63,13 +63,13 @@ impl Mutation {
         lasts_ms: u64,
         if_etag: Option<u64>,
     ) -> Self {
-        let (name, request_id, context) = (name(&account), id.to_string(), reason(id));
+        let (name, request_id, context) = (account_name(&account), id.to_string(), reason_context(id));
         let message = match change {
             LifecycleChange::Restrict => Message::Restrict(v1::AddRestrictionRequest {
                 name,
-                code: SUPPORT.into(),
+                code: SUPPORT_CODE.into(),
                 end: Some(End::Duration(duration(lasts_ms))),
-                case_reference: CASE.into(),
+                case_reference: LEGAL_CASE.into(),
                 request_id,
                 context,
                 read_mask: None,
@@ -77,7 +77,7 @@ impl Mutation {
             }),
             LifecycleChange::Unrestrict => Message::Unrestrict(v1::RemoveRestrictionRequest {
                 name,
-                code: SUPPORT.into(),
+                code: SUPPORT_CODE.into(),
                 request_id,
                 context,
                 read_mask: None,
@@ -85,14 +85,14 @@ impl Mutation {
             }),
             LifecycleChange::Hold => Message::Hold(v1::PlaceLegalHoldRequest {
                 name,
-                case_reference: CASE.into(),
+                case_reference: LEGAL_CASE.into(),
                 request_id,
                 context,
                 read_mask: None,
             }),
             LifecycleChange::Lift => Message::Lift(v1::LiftLegalHoldRequest {
                 name,
-                case_reference: CASE.into(),
+                case_reference: LEGAL_CASE.into(),
                 request_id,
                 context,
                 read_mask: None,
@@ -113,7 +113,7 @@ impl Mutation {
                 if_etag,
             },
             account,
-            places: Vec::new(),
+            edits: Vec::new(),
             message,
         }
     }

@@ -1,7 +1,7 @@
 //! Reads of all accounts, page by page during writes, and as a stream.
 
-use super::call::{Freshness, Order};
-use super::worker::{Worker, found};
+use super::call::{Freshness, ListOrder};
+use super::worker::{Worker, is_found};
 use crate::history::Outcome;
 
 /// A scan is abandoned after this many pages.
@@ -12,20 +12,20 @@ impl Worker {
     /// come from another node.
     pub(super) async fn list(&mut self) -> bool {
         let order = match self.rules.search && self.dice.percent(50) {
-            true => Order::CreateTime,
-            false => Order::Any,
+            true => ListOrder::CreateTime,
+            false => ListOrder::Any,
         };
         let fresh = self.freshness_of_scan();
-        let scan = self.caller.recorder.scan();
+        let scan = self.caller.recorder.next_scan_id();
         let accounts = u64::from(self.workload.hot_accounts + self.workload.tail_accounts);
         // From several small pages to a single one with all accounts.
         let size = self.dice.between(1 + accounts / 12, 10 + accounts) as i32;
         let mut token = String::new();
         for page in 0..PAGES_MAX {
-            let via = self.via();
+            let via = self.choose_route();
             let (outcome, next) = self
                 .caller
-                .page((scan, page), order, (size, token), &fresh, &via)
+                .list_page((scan, page), order, (size, token), &fresh, &via)
                 .await;
             match outcome {
                 Outcome::Ok { .. } if next.is_empty() => return true,
@@ -39,11 +39,11 @@ impl Worker {
     /// Reads all accounts as a stream.
     pub(super) async fn export(&mut self) -> bool {
         let fresh = self.freshness_of_scan();
-        found(&self.caller.export(&fresh).await)
+        is_found(&self.caller.export(&fresh).await)
     }
 
     fn freshness_of_scan(&mut self) -> Freshness {
-        match (self.dice.below(10), self.token()) {
+        match (self.dice.below(10), self.random_token()) {
             (0, _) => Freshness::stale(None),
             (1, _) => Freshness::stale(Some(self.dice.between(100, 3_000))),
             (2, Some(token)) => Freshness::at_least(&token),

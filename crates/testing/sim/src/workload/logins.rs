@@ -1,9 +1,10 @@
-//! A login service, and people who do everything to their two accounts at once.
+//! A login service whose clients concurrently change the credentials, codes and merges of two
+//! accounts.
 //!
 //! A *pair* is two accounts with a password and a few secrets each. Two clients log in to them,
 //! replace, revoke and add credentials, create and redeem codes, merge the accounts and separate
-//! them again. They try what is used up or has ended as readily as what is valid. After some steps
-//! they begin with a new pair. `judges::logins` checks what has succeeded.
+//! them again. They try used and invalidated secrets as well as valid ones. After some steps they
+//! begin with a new pair. `judges::logins` checks what has succeeded.
 //!
 //! In `endings`, two more clients use the sessions of the same accounts. So all clients record the
 //! calls that end sessions, whatever their outcome.
@@ -24,41 +25,43 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use self::codes::Code;
-pub(super) use self::sessions::declare;
+pub(super) use self::sessions::declare_collection;
 use super::dice::Dice;
-use super::repeats::Late;
-use super::request::{REALM, name, request_id};
-use super::sessions::{COLLECTION, Known, Service, devices, rules};
+use super::request::{REALM, account_name, request_id};
+use super::retries::DeferredRetry;
+use super::sessions::{COLLECTION, KnownSessions, SessionClient, collection_rules, devices};
 use super::{Recorder, convert};
 use crate::cluster::Cluster;
 use crate::config::Configuration;
-use crate::history::{LOGIN_ACCOUNTS, LoginEvent, LoginFact, RestrictionEnds};
+use crate::history::{LOGIN_ACCOUNT_PREFIX, LoginEvent, LoginFact, RestrictionEnds};
 use crate::trace;
 
-/// Separates the random choices of these clients from those of the others.
-const CHOICES: u64 = 700;
+/// The number of this module's random stream, which separates its choices from those of other
+/// clients.
+const RNG_STREAM: u64 = 700;
 /// The number of steps that each client takes with one pair.
-const STEPS: u64 = 50;
+const STEPS_PER_PAIR: u64 = 50;
 /// The number of failed logins in a row after which the realm restricts an account.
-pub(crate) const FAILURES_MAX: u32 = 2;
-/// The code of the realm's lockout.
-const LOCKOUT: &str = "login_failures";
-/// The codes of the restrictions that stay.
-const RESTRICTIONS: [&str; 2] = ["fraud", LOCKOUT];
-/// Restrictions last a multiple of this, which is longer than a lockout and any jump of a clock.
+pub(crate) const LOGIN_FAILURES_MAX: u32 = 2;
+/// The restriction code of the realm's lockout after failed logins.
+const LOCKOUT_CODE: &str = "login_failures";
+/// The codes of the restrictions that last for the whole run.
+const RESTRICTION_CODES: [&str; 2] = ["fraud", LOCKOUT_CODE];
+/// Restrictions last a multiple of this time, which is longer than a lockout and any jump of a
+/// clock.
 const RESTRICTION_MS: u64 = 10 * 3_600_000;
 
-/// Works on one pair after the other until the given time. Returns no requests, because it has none
-/// to repeat at the end of the run.
+/// Works on one pair after the other until the given time. Returns an empty list, because it defers
+/// no retries to the end of the run.
 pub(super) fn run(
     configuration: &Configuration,
     cluster: &Arc<Cluster>,
     recorder: &Recorder,
     until: Instant,
-) -> impl Future<Output = Vec<Late>> + use<> {
+) -> impl Future<Output = Vec<DeferredRetry>> + use<> {
     let (cluster, recorder, configuration) = (Arc::clone(cluster), recorder.clone(), configuration.clone());
     async move {
-        let mut seeds = Dice::new(configuration.seed, CHOICES);
+        let mut seeds = Dice::new(configuration.seed, RNG_STREAM);
         let (mut number, mut has_sessions, mut has_devices) = (0, false, false);
         while Instant::now() < until {
             number += 1;
@@ -66,7 +69,7 @@ pub(super) fn run(
                 let declared = Box::pin(sessions::add_collection(
                     &cluster.operators_client(),
                     COLLECTION,
-                    rules(),
+                    collection_rules(),
                 ))
                 .await;
                 has_sessions = declared.is_ok();
@@ -74,27 +77,27 @@ pub(super) fn run(
             if has_sessions && !has_devices {
                 has_devices = Box::pin(declare_devices(&cluster, &configuration, &recorder)).await;
             }
-            let pair = Arc::new(Pair {
+            let pair = Arc::new(AccountPair {
                 number,
-                first_step: time_step() - 2 * STEPS,
+                first_step: totp_step() - 2 * STEPS_PER_PAIR,
                 is_restricted: AtomicBool::new(false),
-                may_end_realm: !configuration.has_twins(),
+                may_end_realm: !configuration.has_duplicates(),
                 codes: Mutex::default(),
-                sessions: Known::default(),
+                sessions: KnownSessions::default(),
             });
             let mut person = |whose| {
                 let seed = seeds.below(u64::MAX);
-                Person::new(&configuration, &cluster, &recorder, &pair, seed, whose)
+                LoginClient::new(&configuration, &cluster, &recorder, &pair, seed, whose)
             };
             let [mut one, other] = [1, 2].map(&mut person);
-            if Box::pin(one.open_accounts()).await.is_none() {
+            if Box::pin(one.create_accounts()).await.is_none() {
                 sleep(Duration::from_millis(300)).await;
                 continue;
             }
             let mut more: Vec<_> = (3..=4).filter(|_| has_sessions).map(person).collect();
             futures::join!(
-                Box::pin(one.live(until)),
-                Box::pin(other.live(until)),
+                Box::pin(one.run_steps(until)),
+                Box::pin(other.run_steps(until)),
                 join_all(more.iter_mut().map(|one| one.use_sessions(false, until)))
             );
             join_all(more.iter_mut().map(|one| one.use_sessions(true, until))).await;
@@ -106,7 +109,7 @@ pub(super) fn run(
 /// Declares the collection of sessions that expire. That fails until the upgrade is final.
 async fn declare_devices(cluster: &Cluster, configuration: &Configuration, recorder: &Recorder) -> bool {
     let client = cluster.operators_client();
-    let is_declared = sessions::add_collection(&client, devices::DEVICES, devices::rules())
+    let is_declared = sessions::add_collection(&client, devices::DEVICES, devices::collection_rules())
         .await
         .is_ok();
     if is_declared && !configuration.gets_all_features() {
@@ -115,8 +118,8 @@ async fn declare_devices(cluster: &Cluster, configuration: &Configuration, recor
     is_declared
 }
 
-/// The present time step of authenticator apps.
-fn time_step() -> u64 {
+/// The current TOTP time step.
+fn totp_step() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.map_or(0, |now| now.as_secs() / 30)
 }
@@ -124,23 +127,24 @@ fn time_step() -> u64 {
 /// One of the accounts of a pair: 0 for the survivor of merges, 1 for the other.
 type Side = usize;
 
-/// Two accounts.
-struct Pair {
+/// Two accounts that the login clients share.
+struct AccountPair {
     number: u64,
-    /// The time steps of its logins follow this one, and are not in the future.
+    /// The TOTP time steps of the pair's logins follow this one, and are not in the future.
     first_step: u64,
-    /// Whether it may have restrictions that stay.
+    /// Whether the pair may have restrictions that last for the whole run.
     is_restricted: AtomicBool,
-    /// `EndRealmSessions` has no request id, so a copy of it would end sessions again.
+    /// Whether clients may call `EndRealmSessions`. It has no request id, so a duplicate would end
+    /// sessions again.
     may_end_realm: bool,
-    /// The verification codes of both, oldest first.
+    /// The verification codes of both accounts, oldest first.
     codes: Mutex<Vec<Code>>,
-    sessions: Known,
+    sessions: KnownSessions,
 }
 
-impl Pair {
+impl AccountPair {
     fn account(&self, side: Side) -> String {
-        format!("{LOGIN_ACCOUNTS}{}-{side}", self.number)
+        format!("{LOGIN_ACCOUNT_PREFIX}{}-{side}", self.number)
     }
 
     fn email(&self, side: Side) -> String {
@@ -149,35 +153,35 @@ impl Pair {
 }
 
 /// A client that works on a pair.
-struct Person {
+struct LoginClient {
     client: Client,
     options: CallOptions,
     recorder: Recorder,
     dice: Dice,
-    pair: Arc<Pair>,
+    pair: Arc<AccountPair>,
     /// The credentials of each account as this client last read them. They may be out of date.
     read: [Vec<v1::Credential>; 2],
-    sessions: Service,
+    sessions: SessionClient,
 }
 
-impl Person {
+impl LoginClient {
     fn new(
         configuration: &Configuration,
         cluster: &Cluster,
         recorder: &Recorder,
-        pair: &Arc<Pair>,
+        pair: &Arc<AccountPair>,
         seed: u64,
         whose: u64,
     ) -> Self {
         let client = cluster.operators_client();
         let options = CallOptions::deadline(Duration::from_millis(configuration.workload.deadline_ms));
-        Person {
-            sessions: Service {
+        LoginClient {
+            sessions: SessionClient {
                 client: client.clone(),
                 options: options.clone(),
                 recorder: recorder.clone(),
                 realm: REALM,
-                dice: Dice::new(seed, CHOICES + whose),
+                dice: Dice::new(seed, RNG_STREAM + whose),
                 known: Arc::clone(&pair.sessions),
             },
             client,
@@ -190,7 +194,7 @@ impl Person {
     }
 
     /// Creates both accounts. Every other pair is restricted. `None`: a call has failed.
-    async fn open_accounts(&mut self) -> Option<()> {
+    async fn create_accounts(&mut self) -> Option<()> {
         let is_restricted = self.dice.percent(50);
         self.pair.is_restricted.store(is_restricted, Ordering::Relaxed);
         for side in [0, 1] {
@@ -212,7 +216,7 @@ impl Person {
             };
             self.client.create_account(request, &self.options).await.ok()?;
             self.add_first_credentials(side).await?;
-            for code in RESTRICTIONS {
+            for code in RESTRICTION_CODES {
                 if is_restricted && self.dice.percent(75) {
                     self.restrict(side, code).await?;
                 }
@@ -221,8 +225,8 @@ impl Person {
         Some(())
     }
 
-    async fn live(mut self, until: Instant) {
-        for step in 0..STEPS {
+    async fn run_steps(mut self, until: Instant) {
+        for step in 0..STEPS_PER_PAIR {
             if Instant::now() >= until {
                 return;
             }
@@ -253,17 +257,17 @@ impl Person {
         };
         let invoked = trace::now();
         let answer = self.client.add_restriction(request, &self.options).await.ok()?;
-        self.note(
+        self.record_fact(
             invoked,
             side,
-            LoginFact::Restricted(ends(&answer.account?.restrictions)),
+            LoginFact::Restricted(restriction_ends(&answer.account?.restrictions)),
         );
         Some(())
     }
 
-    /// Fails often enough for a lockout.
+    /// Records enough failed logins to cause a lockout.
     async fn fail_to_log_in(&mut self, side: Side) -> Option<()> {
-        for _ in 0..FAILURES_MAX {
+        for _ in 0..LOGIN_FAILURES_MAX {
             let request = v1::RecordLoginRequest {
                 name: self.name(side),
                 result: v1::LoginResult::Failure.into(),
@@ -271,9 +275,9 @@ impl Person {
                 request_id: self.request_id(),
                 ..v1::RecordLoginRequest::default()
             };
-            Box::pin(self.record(side, request)).await?;
+            Box::pin(self.send_login(side, request)).await?;
         }
-        self.read(side).await
+        self.read_login_record(side).await
     }
 
     /// Undoes the merge of the accounts, or merges them if that is refused. A retry gets the
@@ -288,12 +292,16 @@ impl Person {
         let invoked = trace::now();
         let answer = self.client.undo_merge(undo, &self.options).await;
         for side in [0, 1] {
-            self.note_ending(side, invoked, "undone merge", &answer);
+            self.record_end(side, invoked, "undone merge", &answer);
         }
         if let Ok(answer) = answer {
             let account = answer.account.filter(|now| now.revision == answer.revision)?;
-            self.note(invoked, 1, LoginFact::Seen(ends(&account.restrictions)));
-            return self.read(0).await;
+            self.record_fact(
+                invoked,
+                1,
+                LoginFact::Seen(restriction_ends(&account.restrictions)),
+            );
+            return self.read_login_record(0).await;
         }
         let merge = v1::MergeAccountsRequest {
             name: self.name(0),
@@ -304,23 +312,23 @@ impl Person {
         };
         let invoked = trace::now();
         let answer = self.client.merge_accounts(merge, &self.options).await;
-        self.note_ending(1, invoked, "merge", &answer);
+        self.record_end(1, invoked, "merge", &answer);
         if answer.is_err() {
-            self.note_ending(0, invoked, "merge with a ban", &answer);
+            self.record_end(0, invoked, "merge with a ban", &answer);
         }
         let answer = answer.ok()?;
         let account = answer.account.filter(|now| now.revision == answer.revision);
-        self.note_survivor(invoked, account.as_ref().map(|now| &now.restrictions[..]));
+        self.record_survivor_ban(invoked, account.as_ref().map(|now| &now.restrictions[..]));
         let merged = LoginFact::Merged {
             other: self.pair.account(1),
-            restrictions: ends(&account?.restrictions),
+            restrictions: restriction_ends(&account?.restrictions),
         };
-        self.note(invoked, 0, merged);
-        self.read(0).await
+        self.record_fact(invoked, 0, merged);
+        self.read_login_record(0).await
     }
 
     /// Reads the credentials and the restrictions of an account.
-    async fn read(&mut self, side: Side) -> Option<()> {
+    async fn read_login_record(&mut self, side: Side) -> Option<()> {
         use v1::CredentialKind::{Passkey, PasswordHash, RecoveryCodes, Totp};
         let request = v1::GetLoginRecordRequest {
             credential_kinds: [PasswordHash, Passkey, Totp, RecoveryCodes]
@@ -332,15 +340,19 @@ impl Person {
         let invoked = trace::now();
         let record = self.client.get_login_record(request, &self.options).await.ok()?;
         if record.state() != v1::AccountState::Merged {
-            self.note(invoked, side, LoginFact::Seen(ends(&record.restrictions)));
+            self.record_fact(
+                invoked,
+                side,
+                LoginFact::Seen(restriction_ends(&record.restrictions)),
+            );
         }
         self.read[side] = record.credentials;
         Some(())
     }
 
     /// Records a call that has just succeeded.
-    fn note(&self, invoked: u64, side: Side, fact: LoginFact) {
-        self.recorder.login(LoginEvent {
+    fn record_fact(&self, invoked: u64, side: Side, fact: LoginFact) {
+        self.recorder.record_login(LoginEvent {
             invoked,
             returned: trace::now(),
             account: self.pair.account(side),
@@ -349,7 +361,7 @@ impl Person {
     }
 
     fn name(&self, side: Side) -> String {
-        name(&self.pair.account(side))
+        account_name(&self.pair.account(side))
     }
 
     fn request_id(&mut self) -> String {
@@ -357,7 +369,7 @@ impl Person {
     }
 }
 
-fn ends(restrictions: &[v1::Restriction]) -> RestrictionEnds {
+fn restriction_ends(restrictions: &[v1::Restriction]) -> RestrictionEnds {
     let end = |one: &v1::Restriction| one.expire_time.as_ref().map_or(u64::MAX, convert::millis);
     restrictions
         .iter()

@@ -3,11 +3,11 @@
 use holdfast_client::v1;
 use holdfast_types::RequestId;
 
-use super::call::{Caller, Freshness, Via};
+use super::call::{Caller, Freshness, Route};
 use super::convert::failed_mutation;
-use super::identifier_life::refusals;
-use super::request::{Mutation, Typed, name, reason, request_id};
-use super::worker::{Worker, found};
+use super::identifier_transfers::split_failure;
+use super::request::{Mutation, TypedIdentifier, account_name, reason_context, request_id};
+use super::worker::{Worker, is_found};
 use crate::history::{Input, Outcome, restricts};
 
 impl Worker {
@@ -25,33 +25,33 @@ impl Worker {
         // The identifier now leads to the survivor. The answer to the merge does not contain the
         // account that has disappeared.
         let fresh = Freshness::linearizable();
-        self.caller.lookup(&email, &fresh, &Via::Client).await;
-        self.caller.get(&merged, &fresh, &Via::Client).await;
+        self.caller.lookup(&email, &fresh, &Route::Client).await;
+        self.caller.get(&merged, &fresh, &Route::Client).await;
         done
     }
 
     /// A new account with an identifier of its own.
-    async fn new_account(&mut self, kind: &str) -> Option<(String, Typed)> {
+    async fn new_account(&mut self, kind: &str) -> Option<(String, TypedIdentifier)> {
         let recorder = &self.caller.recorder;
-        let mut fingerprint = recorder.fingerprint(self.caller.number);
+        let mut fingerprint = recorder.next_fingerprint(self.caller.number);
         // A restriction would move to the survivor, which would then show the fields of two
         // requests.
         while restricts(&fingerprint) {
-            fingerprint = recorder.fingerprint(self.caller.number);
+            fingerprint = recorder.next_fingerprint(self.caller.number);
         }
         let account = format!("{kind}-{fingerprint}");
-        let email = Typed::new(&format!("{account}@example.org"), &mut self.dice);
+        let email = TypedIdentifier::new(&format!("{account}@example.org"), &mut self.dice);
         let id = request_id(&mut self.dice, 0);
         let emails = std::slice::from_ref(&email);
         let creation = Mutation::create(id, account.clone(), fingerprint, emails);
-        let created = self.caller.mutate(&creation, &Via::Client).await;
-        found(&created).then_some((account, email))
+        let created = self.caller.mutate(&creation, &Route::Client).await;
+        is_found(&created).then_some((account, email))
     }
 }
 
 impl Caller {
     /// Merges two accounts, and records what this does to each of them.
-    async fn merge(&self, id: RequestId, survivor: &str, merged: &str, email: &Typed) -> bool {
+    async fn merge(&self, id: RequestId, survivor: &str, merged: &str, email: &TypedIdentifier) -> bool {
         let vanish = Input::Vanish {
             account: merged.to_owned(),
         };
@@ -61,28 +61,28 @@ impl Caller {
             add: vec![email.canonical.clone()],
             remove: Vec::new(),
         };
-        let loss = self.recorder.invoked(self.number, Some(id), vanish);
-        let gain = self.recorder.invoked(self.number, Some(id), take);
+        let loss = self.recorder.begin_call(self.number, Some(id), vanish);
+        let gain = self.recorder.begin_call(self.number, Some(id), take);
         let request = v1::MergeAccountsRequest {
-            name: name(survivor),
-            merged_account: name(merged),
+            name: account_name(survivor),
+            merged_account: account_name(merged),
             request_id: id.to_string(),
-            context: reason(id),
+            context: reason_context(id),
             read_mask: None,
         };
         let options = self.options();
         let answer = self
-            .patiently(Box::pin(self.client.merge_accounts(request, &options)))
+            .with_hang_check(Box::pin(self.client.merge_accounts(request, &options)))
             .await;
         let (lost, gained) = match answer {
             // The answer does not contain the revision of the account that has disappeared.
             Ok(answer) => (
                 Outcome::Unknown,
-                self.changed(gain, answer.account, answer.revision, &answer.consistency_token),
+                self.change_outcome(gain, answer.account, answer.revision, &answer.consistency_token),
             ),
-            Err(error) => refusals(failed_mutation(&error, &[])),
+            Err(error) => split_failure(failed_mutation(&error, &[])),
         };
-        self.recorder.returned(loss, lost);
-        found(&self.finish(gain, Some(survivor), gained))
+        self.recorder.end_call(loss, lost);
+        is_found(&self.finish_call(gain, Some(survivor), gained))
     }
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::call::Freshness;
-use super::request::{Change, Mutation, Typed, request_id};
-use super::worker::{Worker, found};
+use super::request::{Change, Mutation, TypedIdentifier, request_id};
+use super::worker::{Worker, is_found};
 use crate::history::{Outcome, Output, State};
 
 /// The longest grace period whose end a client waits for.
-const LAST_MOMENT_MS_MAX: u64 = 2_000;
+const AWAITED_GRACE_MS_MAX: u64 = 2_000;
 
 impl Worker {
     /// Creates an account with identifiers that other clients want too. Sometimes the account
@@ -18,11 +18,11 @@ impl Worker {
     pub(super) async fn create(&mut self) -> bool {
         let share = self.workload.hot_share;
         let unseen = self.dice.percent(80);
-        let account = match self.caller.world.unseen(&mut self.dice, share) {
+        let account = match self.caller.pool.unseen_account(&mut self.dice, share) {
             Some(account) if unseen => account,
             _ => self.any_account(),
         };
-        let mutation = self.creation(account);
+        let mutation = self.create_mutation(account);
         self.send(&mutation).await
     }
 
@@ -31,16 +31,16 @@ impl Worker {
         if self.dice.percent(20) {
             return self.batch_change().await;
         }
-        let account = self.account().await;
-        let mutation = self.plain_update(account, 0);
+        let account = self.likely_account().await;
+        let mutation = self.update_mutation(account, 0);
         self.send(&mutation).await
     }
 
     /// Reads an account and updates it with its etag, which fails if another client has changed it
     /// in between.
     pub(super) async fn update_checked(&mut self) -> bool {
-        let account = self.account().await;
-        let via = self.via();
+        let account = self.likely_account().await;
+        let via = self.choose_route();
         let seen = self.caller.get(&account, &Freshness::linearizable(), &via).await;
         let Outcome::Ok {
             output: Output::Account(seen),
@@ -57,7 +57,7 @@ impl Worker {
             0 => seen.revision.saturating_sub(1).max(1),
             _ => seen.revision,
         };
-        let fingerprint = self.caller.recorder.fingerprint(self.caller.number);
+        let fingerprint = self.caller.recorder.next_fingerprint(self.caller.number);
         let id = request_id(&mut self.dice, 0);
         let mutation = Mutation::update(id, account, fingerprint, Some(revision));
         self.send(&mutation).await
@@ -65,11 +65,11 @@ impl Worker {
 
     /// Requests a deletion. Sometimes undoes it at the last moment, when the purge is due.
     pub(super) async fn delete(&mut self) -> bool {
-        let account = self.account().await;
-        let mutation = self.deletion(account.clone(), 0);
+        let account = self.likely_account().await;
+        let mutation = self.delete_mutation(account.clone(), 0);
         let done = self.send(&mutation).await;
         let grace_ms = self.rules.deletion_grace_ms;
-        if done && (1..=LAST_MOMENT_MS_MAX).contains(&grace_ms) && self.dice.percent(40) {
+        if done && (1..=AWAITED_GRACE_MS_MAX).contains(&grace_ms) && self.dice.percent(40) {
             let early_ms = self.dice.between(0, 80).min(grace_ms);
             sleep(Duration::from_millis(grace_ms - early_ms)).await;
             let id = request_id(&mut self.dice, 0);
@@ -83,51 +83,55 @@ impl Worker {
         let share = self.workload.hot_share;
         let deleted = self
             .caller
-            .world
-            .in_state(&mut self.dice, share, State::PendingDeletion);
+            .pool
+            .account_in_state(&mut self.dice, share, State::PendingDeletion);
         let account = match deleted {
             Some(account) => account,
             // If no deleted account is known, one is deleted first.
             None => {
-                let account = self.account().await;
+                let account = self.likely_account().await;
                 if self.dice.percent(60) {
-                    let deletion = self.deletion(account.clone(), 0);
+                    let deletion = self.delete_mutation(account.clone(), 0);
                     self.send(&deletion).await;
                 }
                 account
             }
         };
-        let if_etag = self.perhaps_etag(&account);
+        let if_etag = self.maybe_etag(&account);
         let mutation = Mutation::undelete(request_id(&mut self.dice, 0), account, if_etag);
         self.send(&mutation).await
     }
 
     /// Sends a mutation, through the client or to any node.
     pub(super) async fn send(&mut self, mutation: &Mutation) -> bool {
-        let via = self.via();
-        found(&self.caller.mutate(mutation, &via).await)
+        let via = self.choose_route();
+        is_found(&self.caller.mutate(mutation, &via).await)
     }
 
     /// A mutation of any kind, whose request id was created `age_ms` ago.
     pub(super) async fn any_mutation(&mut self, age_ms: u64) -> Mutation {
-        let account = self.account().await;
+        let account = self.likely_account().await;
         match self.dice.below(11) {
             0..=2 => {
-                let account = match self.caller.world.unseen(&mut self.dice, self.workload.hot_share) {
+                let account = match self
+                    .caller
+                    .pool
+                    .unseen_account(&mut self.dice, self.workload.hot_share)
+                {
                     Some(unseen) => unseen,
                     None => account,
                 };
-                self.aged_creation(account, age_ms)
+                self.aged_create_mutation(account, age_ms)
             }
-            3..=6 => self.plain_update(account, age_ms),
+            3..=6 => self.update_mutation(account, age_ms),
             7..=8 => {
-                let identifier = self.caller.world.identifier(&mut self.dice);
-                let typed = Typed::new(&identifier, &mut self.dice);
+                let identifier = self.caller.pool.identifier(&mut self.dice);
+                let typed = TypedIdentifier::new(&identifier, &mut self.dice);
                 let id = request_id(&mut self.dice, age_ms);
                 let held = self
                     .caller
-                    .world
-                    .seen(&account)
+                    .pool
+                    .last_seen(&account)
                     .is_some_and(|seen| seen.identifiers.contains(&identifier));
                 let change = if held {
                     Change::Remove(typed)
@@ -136,26 +140,26 @@ impl Worker {
                 };
                 Mutation::change(id, account, &[change], None)
             }
-            9 => self.deletion(account, age_ms),
+            9 => self.delete_mutation(account, age_ms),
             _ => self.lifecycle_change(account, age_ms),
         }
     }
 
     /// A request that creates an account.
-    pub(super) fn creation(&mut self, account: String) -> Mutation {
-        self.aged_creation(account, 0)
+    pub(super) fn create_mutation(&mut self, account: String) -> Mutation {
+        self.aged_create_mutation(account, 0)
     }
 
-    fn aged_creation(&mut self, account: String, age_ms: u64) -> Mutation {
+    fn aged_create_mutation(&mut self, account: String, age_ms: u64) -> Mutation {
         let identifiers = self.identifiers_for(&account);
-        let fingerprint = self.caller.recorder.fingerprint(self.caller.number);
+        let fingerprint = self.caller.recorder.next_fingerprint(self.caller.number);
         let id = request_id(&mut self.dice, age_ms);
         Mutation::create(id, account, fingerprint, &identifiers)
     }
 
     /// Identifiers for a new account: often one that no other client wants, and sometimes some that
     /// all want.
-    pub(super) fn identifiers_for(&mut self, account: &str) -> Vec<Typed> {
+    pub(super) fn identifiers_for(&mut self, account: &str) -> Vec<TypedIdentifier> {
         let mut wanted = Vec::new();
         if self.dice.percent(60) {
             wanted.push(format!("{account}@example.org"));
@@ -166,31 +170,31 @@ impl Worker {
             _ => 2,
         };
         for _ in 0..contested {
-            let identifier = self.caller.world.identifier(&mut self.dice);
+            let identifier = self.caller.pool.identifier(&mut self.dice);
             if !wanted.contains(&identifier) {
                 wanted.push(identifier);
             }
         }
         wanted
             .iter()
-            .map(|canonical| Typed::new(canonical, &mut self.dice))
+            .map(|canonical| TypedIdentifier::new(canonical, &mut self.dice))
             .collect()
     }
 
-    fn plain_update(&mut self, account: String, age_ms: u64) -> Mutation {
-        let fingerprint = self.caller.recorder.fingerprint(self.caller.number);
+    fn update_mutation(&mut self, account: String, age_ms: u64) -> Mutation {
+        let fingerprint = self.caller.recorder.next_fingerprint(self.caller.number);
         Mutation::update(request_id(&mut self.dice, age_ms), account, fingerprint, None)
     }
 
-    fn deletion(&mut self, account: String, age_ms: u64) -> Mutation {
-        let if_etag = self.perhaps_etag(&account);
+    fn delete_mutation(&mut self, account: String, age_ms: u64) -> Mutation {
+        let if_etag = self.maybe_etag(&account);
         Mutation::delete(request_id(&mut self.dice, age_ms), account, if_etag)
     }
 
-    /// Sometimes the revision that was last seen, and otherwise `None`.
-    pub(super) fn perhaps_etag(&mut self, account: &str) -> Option<u64> {
+    /// In one of five calls, returns the account's last seen revision as an etag.
+    pub(super) fn maybe_etag(&mut self, account: &str) -> Option<u64> {
         let asked = self.dice.percent(20);
-        let seen = self.caller.world.seen(account).filter(|_| asked)?;
+        let seen = self.caller.pool.last_seen(account).filter(|_| asked)?;
         Some(seen.revision)
     }
 }

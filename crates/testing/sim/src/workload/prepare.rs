@@ -14,7 +14,7 @@ use crate::config::{Configuration, RealmRules};
 use crate::trace;
 
 /// How long a healthy cluster may take to accept the rules.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sets all rules, and retries until they are in force.
 ///
@@ -24,23 +24,23 @@ pub async fn prepare(cluster: &Cluster, configuration: &Configuration) -> Result
     let client = Client::connect(cluster.client_config()).map_err(|error| error.to_string())?;
     let (configuration, workload) = (configuration.clone(), &configuration.workload);
     let roles = match workload.roles {
-        true => roles::first_rules(workload.clients),
+        true => roles::initial_rules(workload.clients),
         false => Vec::new(),
     };
     let work = cluster
         .operators_machine()
-        .spawn(async move { insist(&client, &configuration, &roles).await });
+        .spawn(async move { set_up_with_retries(&client, &configuration, &roles).await });
     work.await.map_err(|error| error.to_string())?
 }
 
-async fn insist(
+async fn set_up_with_retries(
     client: &Client,
     configuration: &Configuration,
     roles: &[v1::AccessRule],
 ) -> Result<(), String> {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + SETUP_TIMEOUT;
     loop {
-        match Box::pin(set_all(client, configuration, roles)).await {
+        match Box::pin(set_up_once(client, configuration, roles)).await {
             Ok(()) => {
                 trace::event("prepared", "");
                 return Ok(());
@@ -51,27 +51,27 @@ async fn insist(
     }
 }
 
-async fn set_all(
+async fn set_up_once(
     client: &Client,
     configuration: &Configuration,
     roles: &[v1::AccessRule],
 ) -> Result<(), ClientError> {
-    set(client, &configuration.realm).await?;
+    set_realm_rules(client, &configuration.realm).await?;
     if configuration.workload.items {
-        Box::pin(items::declare(client, configuration)).await?;
+        Box::pin(items::declare_collections(client, configuration)).await?;
     }
     if configuration.workload.logins {
-        Box::pin(logins::declare(client)).await?;
+        Box::pin(logins::declare_collection(client)).await?;
     }
     if !roles.is_empty() {
         let options = CallOptions::deadline(Duration::from_secs(10));
-        roles::set(client, roles, &options).await?;
+        roles::set_access_rules(client, roles, &options).await?;
     }
     Ok(())
 }
 
 /// The fields that are indexed if the realm has search indexes, in the order of the API.
-const INDEXES: [&str; 6] = [
+const INDEXED_FIELDS: [&str; 6] = [
     "email",
     "phone",
     "username",
@@ -82,7 +82,7 @@ const INDEXES: [&str; 6] = [
 
 /// Reads the rules and changes them. Fails until the search indexes are complete. If the outcome of
 /// a change is unknown, the next read shows it.
-async fn set(client: &Client, rules: &RealmRules) -> Result<(), ClientError> {
+async fn set_realm_rules(client: &Client, rules: &RealmRules) -> Result<(), ClientError> {
     let options = CallOptions::deadline(Duration::from_secs(10));
     let request = v1::GetRealmRequest {
         name: REALM.into(),
@@ -99,7 +99,7 @@ async fn set(client: &Client, rules: &RealmRules) -> Result<(), ClientError> {
         request_window: Some(duration(rules.request_window_ms)),
         login_failures_max: rules.login_failures_max,
         search_indexes: match rules.search {
-            true => INDEXES.map(Into::into).into(),
+            true => INDEXED_FIELDS.map(Into::into).into(),
             false => Vec::new(),
         },
         ..realm.config.clone().unwrap_or_default()
@@ -107,7 +107,7 @@ async fn set(client: &Client, rules: &RealmRules) -> Result<(), ClientError> {
     if realm.config.as_ref() == Some(&wanted) {
         return match realm.search_indexes.iter().all(|index| index.ready) {
             true => Ok(()),
-            false => Err(not_yet("the search indexes are not complete")),
+            false => Err(retryable_error("the search indexes are not complete")),
         };
     }
     let request = v1::UpdateRealmRequest {
@@ -132,13 +132,13 @@ async fn set(client: &Client, rules: &RealmRules) -> Result<(), ClientError> {
     };
     client.update_realm(request, &options).await?;
     match rules.search {
-        true => Err(not_yet("the search indexes were declared just now")),
+        true => Err(retryable_error("the search indexes were declared just now")),
         false => Ok(()),
     }
 }
 
-/// An error that makes `insist` try again.
-fn not_yet(why: &str) -> ClientError {
+/// An error that makes `set_up_with_retries` try again.
+fn retryable_error(why: &str) -> ClientError {
     ClientError::local(
         tonic::Code::Unavailable,
         why,

@@ -2,23 +2,23 @@
 
 use std::time::Duration;
 
-use super::call::{Freshness, Via};
-use super::request::Typed;
-use super::worker::{Worker, found};
+use super::call::{Freshness, Route};
+use super::request::TypedIdentifier;
+use super::worker::{Worker, is_found};
 use crate::history::Outcome;
 
 impl Worker {
     /// Makes a linearizable read of an account.
     pub(super) async fn get(&mut self) -> bool {
-        let account = self.account().await;
-        let via = self.via();
-        found(&self.caller.get(&account, &Freshness::linearizable(), &via).await)
+        let account = self.likely_account().await;
+        let via = self.choose_route();
+        is_found(&self.caller.get(&account, &Freshness::linearizable(), &via).await)
     }
 
     /// Reads an account from any node, with a short deadline.
-    pub(super) async fn look(&mut self) {
+    pub(super) async fn quick_read(&mut self) {
         let account = self.any_account();
-        let via = self.somewhere();
+        let via = self.any_node_route();
         let usual = self.caller.deadline;
         self.caller.deadline = Duration::from_millis(self.dice.between(100, 400)).min(usual);
         let fresh = match self.dice.below(5) {
@@ -31,19 +31,19 @@ impl Worker {
 
     /// Reads several accounts from one view, by id or by identifier.
     pub(super) async fn batch_get(&mut self) -> bool {
-        let via = self.via();
+        let via = self.choose_route();
         if self.dice.percent(40) {
             return self.batch_lookup(&Freshness::linearizable(), &via).await;
         }
-        let outcome = self.batch(&Freshness::linearizable(), &via).await;
-        found(&outcome)
+        let outcome = self.get_random_batch(&Freshness::linearizable(), &via).await;
+        is_found(&outcome)
     }
 
     /// Looks up the account that has an identifier.
     pub(super) async fn lookup(&mut self) -> bool {
-        let identifier = self.an_identifier();
-        let via = self.via();
-        found(
+        let identifier = self.random_identifier();
+        let via = self.choose_route();
+        is_found(
             &self
                 .caller
                 .lookup(&identifier, &Freshness::linearizable(), &via)
@@ -59,31 +59,31 @@ impl Worker {
             2 => Some(self.dice.between(1, 500)),
             _ => Some(self.dice.between(500, 5_000)),
         };
-        let via = self.somewhere();
-        let outcome = self.some_read(None, &Freshness::stale(bound), &via).await;
-        found(&outcome)
+        let via = self.any_node_route();
+        let outcome = self.random_read(None, &Freshness::stale(bound), &via).await;
+        is_found(&outcome)
     }
 
     /// Reads from another node with the token of an earlier answer.
     pub(super) async fn get_with_token(&mut self) -> bool {
-        let Some(token) = self.token() else {
+        let Some(token) = self.random_token() else {
             // There is no token yet. The answer to this read contains one.
             return self.get().await;
         };
-        let via = self.somewhere();
+        let via = self.any_node_route();
         let fresh = Freshness::at_least(&token);
         let account = token.account.filter(|_| self.dice.percent(70));
-        let outcome = self.some_read(account, &fresh, &via).await;
-        found(&outcome)
+        let outcome = self.random_read(account, &fresh, &via).await;
+        is_found(&outcome)
     }
 
     /// A random kind of read, or a read of `account` if it is given.
-    async fn some_read(&mut self, account: Option<String>, fresh: &Freshness, via: &Via) -> Outcome {
+    async fn random_read(&mut self, account: Option<String>, fresh: &Freshness, via: &Route) -> Outcome {
         match (self.dice.below(5), account) {
             (_, Some(account)) => self.caller.get(&account, fresh, via).await,
-            (0, None) => self.batch(fresh, via).await,
+            (0, None) => self.get_random_batch(fresh, via).await,
             (1, None) => {
-                let identifier = self.an_identifier();
+                let identifier = self.random_identifier();
                 self.caller.lookup(&identifier, fresh, via).await
             }
             _ => {
@@ -93,7 +93,7 @@ impl Worker {
         }
     }
 
-    async fn batch(&mut self, fresh: &Freshness, via: &Via) -> Outcome {
+    async fn get_random_batch(&mut self, fresh: &Freshness, via: &Route) -> Outcome {
         let mut accounts = Vec::new();
         for _ in 0..self.dice.between(2, 10) {
             let account = self.any_account();
@@ -105,22 +105,22 @@ impl Worker {
     }
 
     /// Looks up several identifiers. The first one occurs twice.
-    async fn batch_lookup(&mut self, fresh: &Freshness, via: &Via) -> bool {
+    async fn batch_lookup(&mut self, fresh: &Freshness, via: &Route) -> bool {
         let count = self.dice.between(1, 8);
-        let mut identifiers: Vec<Typed> = (0..count).map(|_| self.an_identifier()).collect();
+        let mut identifiers: Vec<TypedIdentifier> = (0..count).map(|_| self.random_identifier()).collect();
         let first = identifiers.first().cloned();
         identifiers.extend(first);
         self.caller.batch_lookup(&identifiers, fresh, via).await
     }
 
     /// An identifier that an account may have.
-    fn an_identifier(&mut self) -> Typed {
+    fn random_identifier(&mut self) -> TypedIdentifier {
         let account = self.any_account();
-        let canonical = match self.caller.world.seen(&account) {
+        let canonical = match self.caller.pool.last_seen(&account) {
             Some(seen) if self.dice.percent(25) => self.dice.pick(&seen.identifiers).cloned(),
             _ => None,
         };
-        let canonical = canonical.unwrap_or_else(|| self.caller.world.identifier(&mut self.dice));
-        Typed::new(&canonical, &mut self.dice)
+        let canonical = canonical.unwrap_or_else(|| self.caller.pool.identifier(&mut self.dice));
+        TypedIdentifier::new(&canonical, &mut self.dice)
     }
 }

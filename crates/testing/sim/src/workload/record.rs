@@ -5,10 +5,10 @@ use std::sync::Arc;
 use holdfast_types::RequestId;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::repeats::Late;
+use super::retries::DeferredRetry;
 use super::trace_text;
 use crate::history::{
-    Consistency, FeedMessage, History, Input, ItemEvent, LoginEvent, Operation, Outcome, RESTRICTING,
+    Consistency, FeedMessage, History, Input, ItemEvent, LoginEvent, Operation, Outcome, RESTRICTING_SUFFIX,
     SessionEvent,
 };
 use crate::trace;
@@ -22,15 +22,15 @@ struct Inner {
     history: History,
     /// Violations found by the clients themselves, one line each.
     violations: Vec<String>,
-    /// Requests that were answered long ago and will be repeated at the very end.
-    late: Vec<Late>,
+    /// Requests that were answered long ago and will be retried at the very end.
+    late: Vec<DeferredRetry>,
     fingerprints: u64,
     scans: u64,
 }
 
 /// Identifies the operation of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Call(pub(super) u64);
+pub(super) struct CallId(pub(super) u64);
 
 impl Recorder {
     /// An empty history.
@@ -45,7 +45,7 @@ impl Recorder {
 
     /// The history for a run that ends with a panic. `None` if the panic happened while the history
     /// was being changed.
-    pub(crate) fn history_if_free(&self) -> Option<History> {
+    pub(crate) fn try_history(&self) -> Option<History> {
         self.0.try_lock().map(|inner| inner.history.clone())
     }
 
@@ -60,12 +60,12 @@ impl Recorder {
     }
 
     /// Records the start of a call.
-    pub(super) fn invoked(&self, client: u32, request_id: Option<RequestId>, input: Input) -> Call {
+    pub(super) fn begin_call(&self, client: u32, request_id: Option<RequestId>, input: Input) -> CallId {
         let mut inner = self.lock();
         let id = inner.history.operations.len() as u64 + 1;
         trace::event(
             "call",
-            &format!("op={id} c={client} {}", trace_text::input(&input)),
+            &format!("op={id} c={client} {}", trace_text::describe_input(&input)),
         );
         inner.history.operations.push(Operation {
             id,
@@ -76,11 +76,11 @@ impl Recorder {
             input,
             outcome: Outcome::Unknown,
         });
-        Call(id)
+        CallId(id)
     }
 
     /// Lowers the bound of a stale read of an account to the age that its answer names.
-    pub(super) fn at_most_stale(&self, call: Call, age_ms: u64) {
+    pub(super) fn tighten_staleness(&self, call: CallId, age_ms: u64) {
         if let Input::Get {
             consistency: Consistency::Stale { max_ms },
             ..
@@ -91,10 +91,10 @@ impl Recorder {
     }
 
     /// Records the end of a call.
-    pub(super) fn returned(&self, call: Call, outcome: Outcome) {
+    pub(super) fn end_call(&self, call: CallId, outcome: Outcome) {
         trace::event(
             "back",
-            &format!("op={} {}", call.0, trace_text::outcome(&outcome)),
+            &format!("op={} {}", call.0, trace_text::describe_outcome(&outcome)),
         );
         let mut inner = self.lock();
         if let Some(operation) = inner.history.operations.get_mut(call.0 as usize - 1) {
@@ -104,7 +104,7 @@ impl Recorder {
     }
 
     /// Records a message of a stream of changes. Returns its position.
-    pub(super) fn received(&self, message: FeedMessage) -> usize {
+    pub(super) fn record_message(&self, message: FeedMessage) -> usize {
         let mut inner = self.lock();
         let position = inner.history.feed.len();
         let (consumer, start, count) = (message.consumer, message.start, message.changes.len());
@@ -115,24 +115,24 @@ impl Recorder {
     }
 
     /// Records a call about credentials, codes or restrictions that has succeeded.
-    pub(super) fn login(&self, event: LoginEvent) {
+    pub(super) fn record_login(&self, event: LoginEvent) {
         trace::event("login", &format!("account={} {:?}", event.account, event.fact));
         self.lock().history.logins.push(event);
     }
 
     /// Records what a call has shown about sessions.
-    pub(super) fn session(&self, event: SessionEvent) {
+    pub(super) fn record_session(&self, event: SessionEvent) {
         trace::event("session", &format!("account={} {:?}", event.account, event.fact));
         self.lock().history.sessions.push(event);
     }
 
     /// Reads or changes the events about sessions.
-    pub(crate) fn sessions<T>(&self, act: impl FnOnce(&mut Vec<SessionEvent>) -> T) -> T {
+    pub(crate) fn with_sessions<T>(&self, act: impl FnOnce(&mut Vec<SessionEvent>) -> T) -> T {
         act(&mut self.lock().history.sessions)
     }
 
     /// Records a call about items that has ended.
-    pub(super) fn item(&self, event: ItemEvent) {
+    pub(super) fn record_item(&self, event: ItemEvent) {
         let ItemEvent {
             realm,
             pair,
@@ -165,11 +165,11 @@ impl Recorder {
     }
 
     /// A display name that no other request writes. Every third one also restricts the account.
-    pub(super) fn fingerprint(&self, client: u32) -> String {
+    pub(super) fn next_fingerprint(&self, client: u32) -> String {
         let mut inner = self.lock();
         inner.fingerprints += 1;
         let restricting = if inner.fingerprints.is_multiple_of(3) {
-            RESTRICTING
+            RESTRICTING_SUFFIX
         } else {
             ""
         };
@@ -177,19 +177,19 @@ impl Recorder {
     }
 
     /// A unique number for a scan.
-    pub(super) fn scan(&self) -> u64 {
+    pub(super) fn next_scan_id(&self) -> u64 {
         let mut inner = self.lock();
         inner.scans += 1;
         inner.scans
     }
 
-    /// Keeps requests that will be repeated at the end of the run.
-    pub(super) fn repeat_later(&self, late: Vec<Late>) {
+    /// Keeps requests that will be retried at the end of the run.
+    pub(super) fn defer_retries(&self, late: Vec<DeferredRetry>) {
         self.lock().late.extend(late);
     }
 
-    /// The requests to repeat at the end of the run.
-    pub(super) fn late(&self) -> Vec<Late> {
+    /// The requests to retry at the end of the run.
+    pub(super) fn deferred_retries(&self) -> Vec<DeferredRetry> {
         self.lock().late.clone()
     }
 

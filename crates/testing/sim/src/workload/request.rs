@@ -6,20 +6,20 @@ use holdfast_accounts::limits::CLOCK_SKEW_MS_MAX;
 use holdfast_client::v1;
 use holdfast_types::{Millis, RequestId};
 
-use super::convert::Place;
+use super::convert::IdentifierEdit;
 use super::dice::Dice;
-use crate::history::{Input, SUPPORT, restricts};
+use crate::history::{Input, SUPPORT_CODE, restricts};
 
 /// The label and the attribute that contain the fingerprint of the request.
-const SIGNED: &str = "attempt";
-/// The attribute that a patch sets. It is not part of the signature, because a patch leaves the
-/// account's other fields as they are.
-const PATCHED: &str = "patched";
+const FINGERPRINT_FIELD: &str = "attempt";
+/// The attribute that a patch sets. It is ignored when the fingerprint is checked, because a patch
+/// leaves the account's other fields as they are.
+const PATCH_ATTRIBUTE: &str = "patched";
 /// The realm that all runs use.
 pub(crate) const REALM: &str = "realms/default";
 
 /// The resource name of an account.
-pub(super) fn name(account: &str) -> String {
+pub(super) fn account_name(account: &str) -> String {
     format!("{REALM}/accounts/{account}")
 }
 
@@ -28,24 +28,24 @@ pub(crate) fn request_id(dice: &mut Dice, age_ms: u64) -> RequestId {
     let now_ms = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .map_or(0, |elapsed| elapsed.as_millis() as u64);
-    RequestId::from_parts(Millis(now_ms.saturating_sub(age_ms)), dice.entropy())
+    RequestId::from_parts(Millis(now_ms.saturating_sub(age_ms)), dice.id_bytes())
 }
 
 /// A request id from further in the future than clocks may differ.
 pub(super) fn future_request_id(dice: &mut Dice, ahead_ms: u64) -> RequestId {
     let birth = request_id(dice, 0).birth();
-    RequestId::from_parts(birth.plus(CLOCK_SKEW_MS_MAX + ahead_ms), dice.entropy())
+    RequestId::from_parts(birth.plus(CLOCK_SKEW_MS_MAX + ahead_ms), dice.id_bytes())
 }
 
 /// An identifier as a user types it.
 #[derive(Debug, Clone)]
-pub(super) struct Typed {
+pub(super) struct TypedIdentifier {
     pub(super) kind: v1::IdentifierKind,
     pub(super) canonical: String,
     pub(super) value: String,
 }
 
-impl Typed {
+impl TypedIdentifier {
     /// The identifier with this canonical form, written in that form or in another spelling.
     pub(super) fn new(canonical: &str, dice: &mut Dice) -> Self {
         let kind = match canonical {
@@ -62,7 +62,7 @@ impl Typed {
             (1, _) => format!(" {canonical} "),
             _ => canonical.to_owned(),
         };
-        Typed {
+        TypedIdentifier {
             kind,
             canonical: canonical.to_owned(),
             value,
@@ -87,10 +87,10 @@ impl Typed {
 }
 
 /// The fields that a request writes besides identifiers. Each field contains the request's
-/// fingerprint. So [`signature`] detects an account that mixes the fields of two requests, or has
-/// only some of the fields of one.
-fn signed(fingerprint: &str) -> v1::Account {
-    let label = (SIGNED.to_owned(), fingerprint.to_owned());
+/// fingerprint. So [`fingerprint_of`] detects an account that mixes the fields of two requests, or
+/// has only some of the fields of one.
+fn fingerprinted_account(fingerprint: &str) -> v1::Account {
+    let label = (FINGERPRINT_FIELD.to_owned(), fingerprint.to_owned());
     let restriction = v1::Restriction {
         code: fingerprint.replace('-', "_"),
         ..v1::Restriction::default()
@@ -112,26 +112,26 @@ fn attributes(fingerprint: &str) -> BTreeMap<String, v1::Attribute> {
         value: Some(v1::attribute::Value::StringValue(fingerprint.to_owned())),
         ..v1::Attribute::default()
     };
-    BTreeMap::from([(SIGNED.to_owned(), attribute)])
+    BTreeMap::from([(FINGERPRINT_FIELD.to_owned(), attribute)])
 }
 
 /// The fingerprint of the request that wrote an account, or `None` if its fields come from more
 /// than one request. The fingerprint of a tombstone is empty.
-pub(super) fn signature(account: &v1::Account) -> Option<&str> {
+pub(super) fn fingerprint_of(account: &v1::Account) -> Option<&str> {
     let fingerprint = account.display_name.as_str();
     let expected = if fingerprint.is_empty() {
         v1::Account::default()
     } else {
-        signed(fingerprint)
+        fingerprinted_account(fingerprint)
     };
     let codes = |account: &v1::Account| -> Vec<String> {
         let codes = account.restrictions.iter().map(|restriction| &restriction.code);
-        codes.filter(|code| *code != SUPPORT).cloned().collect()
+        codes.filter(|code| *code != SUPPORT_CODE).cloned().collect()
     };
     let values = |account: &v1::Account| -> Vec<_> {
         let attributes = account.attributes.iter();
         attributes
-            .filter(|(name, _)| *name != PATCHED || fingerprint.is_empty())
+            .filter(|(name, _)| *name != PATCH_ATTRIBUTE || fingerprint.is_empty())
             .map(|(name, attribute)| (name.clone(), attribute.value.clone()))
             .collect()
     };
@@ -142,38 +142,41 @@ pub(super) fn signature(account: &v1::Account) -> Option<&str> {
 }
 
 /// The account in a request that creates one.
-pub(super) fn account(fingerprint: &str, identifiers: &[Typed]) -> v1::Account {
+pub(super) fn new_account(fingerprint: &str, identifiers: &[TypedIdentifier]) -> v1::Account {
     v1::Account {
-        identifiers: identifiers.iter().map(Typed::to_identifier).collect(),
-        ..signed(fingerprint)
+        identifiers: identifiers.iter().map(TypedIdentifier::to_identifier).collect(),
+        ..fingerprinted_account(fingerprint)
     }
 }
 
 /// The account in an item of an import that patches accounts. The value of its attribute is unique
 /// to the item, so the item always changes its account.
-pub(super) fn patch(item: &str, identifiers: &[Typed]) -> v1::Account {
+pub(super) fn patch_account(item: &str, identifiers: &[TypedIdentifier]) -> v1::Account {
     let attribute = v1::Attribute {
         value: Some(v1::attribute::Value::StringValue(item.to_owned())),
         ..v1::Attribute::default()
     };
     v1::Account {
-        identifiers: identifiers.iter().map(Typed::to_identifier).collect(),
-        attributes: BTreeMap::from([(PATCHED.to_owned(), attribute)]),
+        identifiers: identifiers.iter().map(TypedIdentifier::to_identifier).collect(),
+        attributes: BTreeMap::from([(PATCH_ATTRIBUTE.to_owned(), attribute)]),
         ..v1::Account::default()
     }
 }
 
 /// The canonical forms, as recorded in the history.
-pub(super) fn canonical(identifiers: &[Typed]) -> Vec<String> {
+pub(super) fn canonical(identifiers: &[TypedIdentifier]) -> Vec<String> {
     identifiers.iter().map(|typed| typed.canonical.clone()).collect()
 }
 
 /// One part of a change of identifiers.
 #[derive(Debug, Clone)]
 pub(super) enum Change {
-    Add(Typed),
-    Remove(Typed),
-    Replace { old: Typed, new: Typed },
+    Add(TypedIdentifier),
+    Remove(TypedIdentifier),
+    Replace {
+        old: TypedIdentifier,
+        new: TypedIdentifier,
+    },
 }
 
 /// A mutation.
@@ -184,7 +187,7 @@ pub(super) struct Mutation {
     /// The request, as recorded in the history.
     pub(super) input: Input,
     /// The identifiers at each position that a refusal may name.
-    pub(super) places: Vec<Place>,
+    pub(super) edits: Vec<IdentifierEdit>,
     pub(super) message: Message,
 }
 
@@ -224,16 +227,21 @@ impl Message {
 }
 
 impl Mutation {
-    pub(super) fn create(id: RequestId, account: String, fingerprint: String, identifiers: &[Typed]) -> Self {
+    pub(super) fn create(
+        id: RequestId,
+        account: String,
+        fingerprint: String,
+        identifiers: &[TypedIdentifier],
+    ) -> Self {
         let message = v1::CreateAccountRequest {
             parent: REALM.into(),
             account_id: account.clone(),
-            account: Some(self::account(&fingerprint, identifiers)),
+            account: Some(self::new_account(&fingerprint, identifiers)),
             request_id: id.to_string(),
-            context: reason(id),
+            context: reason_context(id),
             read_mask: None,
         };
-        let place = |typed: &Typed| Place {
+        let edit = |typed: &TypedIdentifier| IdentifierEdit {
             add: Some(typed.canonical.clone()),
             remove: None,
         };
@@ -245,7 +253,7 @@ impl Mutation {
                 identifiers: canonical(identifiers),
             },
             account,
-            places: identifiers.iter().map(place).collect(),
+            edits: identifiers.iter().map(edit).collect(),
             message: Message::Create(message),
         }
     }
@@ -253,9 +261,9 @@ impl Mutation {
     pub(super) fn update(id: RequestId, account: String, fingerprint: String, if_etag: Option<u64>) -> Self {
         let message = v1::UpdateAccountRequest {
             account: Some(v1::Account {
-                name: name(&account),
+                name: account_name(&account),
                 attributes: BTreeMap::new(),
-                ..signed(&fingerprint)
+                ..fingerprinted_account(&fingerprint)
             }),
             update_mask: Some(prost_types::FieldMask {
                 paths: ["display_name", "labels", "restrictions"].map(Into::into).into(),
@@ -263,7 +271,7 @@ impl Mutation {
             set_attributes: attributes(&fingerprint),
             etag: etag(if_etag),
             request_id: id.to_string(),
-            context: reason(id),
+            context: reason_context(id),
             ..v1::UpdateAccountRequest::default()
         };
         Mutation {
@@ -274,7 +282,7 @@ impl Mutation {
                 fingerprint,
             },
             account,
-            places: Vec::new(),
+            edits: Vec::new(),
             message: Message::Update(message),
         }
     }
@@ -282,25 +290,25 @@ impl Mutation {
     pub(super) fn change(id: RequestId, account: String, changes: &[Change], if_etag: Option<u64>) -> Self {
         use v1::identifier_change::Change as Wire;
         let (mut add, mut remove) = (Vec::new(), Vec::new());
-        let (mut places, mut wire) = (Vec::new(), Vec::new());
+        let (mut edits, mut wire) = (Vec::new(), Vec::new());
         for change in changes {
-            let (place, change) = match change {
+            let (edit, change) = match change {
                 Change::Add(new) => (
-                    Place {
+                    IdentifierEdit {
                         add: Some(new.canonical.clone()),
                         remove: None,
                     },
                     Wire::Add(new.to_identifier()),
                 ),
                 Change::Remove(old) => (
-                    Place {
+                    IdentifierEdit {
                         add: None,
                         remove: Some(old.canonical.clone()),
                     },
                     Wire::Remove(old.to_reference()),
                 ),
                 Change::Replace { old, new } => (
-                    Place {
+                    IdentifierEdit {
                         add: Some(new.canonical.clone()),
                         remove: Some(old.canonical.clone()),
                     },
@@ -310,17 +318,17 @@ impl Mutation {
                     }),
                 ),
             };
-            add.extend(place.add.clone());
-            remove.extend(place.remove.clone());
-            places.push(place);
+            add.extend(edit.add.clone());
+            remove.extend(edit.remove.clone());
+            edits.push(edit);
             wire.push(v1::IdentifierChange { change: Some(change) });
         }
         let message = v1::ChangeIdentifiersRequest {
-            name: name(&account),
+            name: account_name(&account),
             changes: wire,
             etag: etag(if_etag),
             request_id: id.to_string(),
-            context: reason(id),
+            context: reason_context(id),
             read_mask: None,
         };
         Mutation {
@@ -332,17 +340,17 @@ impl Mutation {
                 remove,
             },
             account,
-            places,
+            edits,
             message: Message::Change(message),
         }
     }
 
     pub(super) fn delete(id: RequestId, account: String, if_etag: Option<u64>) -> Self {
         let message = v1::DeleteAccountRequest {
-            name: name(&account),
+            name: account_name(&account),
             etag: etag(if_etag),
             request_id: id.to_string(),
-            context: reason(id),
+            context: reason_context(id),
             read_mask: None,
         };
         Mutation {
@@ -352,17 +360,17 @@ impl Mutation {
                 if_etag,
             },
             account,
-            places: Vec::new(),
+            edits: Vec::new(),
             message: Message::Delete(message),
         }
     }
 
     pub(super) fn undelete(id: RequestId, account: String, if_etag: Option<u64>) -> Self {
         let message = v1::UndeleteAccountRequest {
-            name: name(&account),
+            name: account_name(&account),
             etag: etag(if_etag),
             request_id: id.to_string(),
-            context: reason(id),
+            context: reason_context(id),
             read_mask: None,
         };
         Mutation {
@@ -372,14 +380,14 @@ impl Mutation {
                 if_etag,
             },
             account,
-            places: Vec::new(),
+            edits: Vec::new(),
             message: Message::Undelete(message),
         }
     }
 }
 
 /// A context with a reason, which must not be shown any more once the account is purged.
-pub(super) fn reason(id: RequestId) -> Option<v1::RequestContext> {
+pub(super) fn reason_context(id: RequestId) -> Option<v1::RequestContext> {
     Some(v1::RequestContext {
         reason: format!("reason of {id}"),
         ..v1::RequestContext::default()
@@ -397,31 +405,35 @@ mod tests {
     use holdfast_types::{IdentifierKind, RealmConfig};
 
     use super::*;
-    use crate::workload::world::contested;
+    use crate::workload::pool::contested_identifier;
 
     #[test]
     fn an_account_with_fields_of_two_requests_has_no_signature() {
         for fingerprint in ["c1-7", "c1-9-r"] {
-            let whole = account(fingerprint, &[]);
-            assert_eq!(signature(&whole), Some(fingerprint));
+            let whole = new_account(fingerprint, &[]);
+            assert_eq!(fingerprint_of(&whole), Some(fingerprint));
             let half = v1::Account {
                 display_name: "c2-8".into(),
                 ..whole.clone()
             };
-            assert_eq!(signature(&half), None);
+            assert_eq!(fingerprint_of(&half), None);
             let stale = v1::Account {
                 attributes: attributes("c2-8"),
                 ..whole.clone()
             };
-            assert_eq!(signature(&stale), None);
+            assert_eq!(fingerprint_of(&stale), None);
             let mut free = whole;
             free.restrictions.clear();
-            assert_eq!(signature(&free).is_none(), restricts(fingerprint));
+            assert_eq!(fingerprint_of(&free).is_none(), restricts(fingerprint));
         }
         let mut tombstone = v1::Account::default();
-        assert_eq!(signature(&tombstone), Some(""));
+        assert_eq!(fingerprint_of(&tombstone), Some(""));
         tombstone.attributes = attributes("c1-7");
-        assert_eq!(signature(&tombstone), None, "personal data that was not erased");
+        assert_eq!(
+            fingerprint_of(&tombstone),
+            None,
+            "personal data that was not erased"
+        );
     }
 
     #[test]
@@ -429,9 +441,9 @@ mod tests {
         let mut dice = Dice::new(1, 1);
         let mut spellings = std::collections::BTreeSet::new();
         let own = ["h0.1@example.org".to_owned(), "t150.12@example.org".to_owned()];
-        for canonical in (0..20).map(contested).chain(own) {
+        for canonical in (0..20).map(contested_identifier).chain(own) {
             for _ in 0..20 {
-                let typed = Typed::new(&canonical, &mut dice);
+                let typed = TypedIdentifier::new(&canonical, &mut dice);
                 let kind = IdentifierKind::from_u8(typed.kind as u8).unwrap();
                 let found = canonicalize(kind, &typed.value, "", &RealmConfig::default());
                 assert_eq!(found.map(|found| found.text), Ok(canonical.clone()), "{typed:?}");

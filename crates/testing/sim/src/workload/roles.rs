@@ -1,5 +1,5 @@
 //! An operator gives a caller a role, and takes it away again. After each change, the caller makes
-//! calls to any node. No node may still go by the rules from before the change.
+//! calls to any node. No node may still apply the rules from before the change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,32 +9,33 @@ use tokio::time::{Instant, sleep};
 
 use super::call::caller_name;
 use super::dice::Dice;
-use super::repeats::Late;
-use super::request::name;
-use super::{Recorder, nodes};
-use crate::cluster::{Cluster, OPERATORS};
+use super::request::account_name;
+use super::retries::DeferredRetry;
+use super::{Recorder, endpoints_of};
+use crate::cluster::{Cluster, OPERATOR_CALLER};
 use crate::config::Configuration;
 
-/// Separates the random choices of this caller from those of the other clients.
-const CHOICES: u64 = 800;
+/// The number of this module's random stream, which separates its choices from those of other
+/// clients.
+const RNG_STREAM: u64 = 800;
 /// The name of the caller.
-const CALLER: &str = "gated";
+const TESTED_CALLER: &str = "gated";
 /// An account that does not exist, so the calls change nothing.
-const ACCOUNT: &str = "absent";
+const ABSENT_ACCOUNT: &str = "absent";
 /// The maximum number of calls between two changes.
 const CALLS_MAX: u64 = 6;
 /// The deadline of each call for a change.
 const CHANGE_DEADLINE: Duration = Duration::from_secs(3);
 /// The pause after a change that failed.
-const PAUSE: Duration = Duration::from_millis(300);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 
 /// The first rules of a run. They allow the operators and all clients to go on. `clients`: the
 /// number of clients that change accounts. They also place legal holds, so they are operators.
-pub(super) fn first_rules(clients: u32) -> Vec<v1::AccessRule> {
+pub(super) fn initial_rules(clients: u32) -> Vec<v1::AccessRule> {
     use v1::Role::{Application, Login, Operator, Pipeline, Reader, Support};
     let clients = (1..=clients).map(|number| rule(&caller_name(number), &[Operator]));
     let others = [
-        rule(OPERATORS, &[Operator]),
+        rule(OPERATOR_CALLER, &[Operator]),
         rule("*", &[Reader, Support, Pipeline, Application, Login]),
     ];
     clients.chain(others).collect()
@@ -48,7 +49,7 @@ fn rule(caller: &str, roles: &[v1::Role]) -> v1::AccessRule {
 }
 
 /// Sets rules, unless they are already as wanted.
-pub(super) async fn set(
+pub(super) async fn set_access_rules(
     client: &Client,
     wanted: &[v1::AccessRule],
     options: &CallOptions,
@@ -69,36 +70,37 @@ pub(super) async fn set(
 }
 
 /// The caller whose role changes, and its operator.
-pub(super) struct Roles {
+pub(super) struct RoleWorkload {
     deadline: Duration,
     cluster: Arc<Cluster>,
     recorder: Recorder,
     dice: Dice,
 }
 
-impl Roles {
+impl RoleWorkload {
     pub(super) fn new(configuration: &Configuration, cluster: &Arc<Cluster>, recorder: &Recorder) -> Self {
-        Roles {
+        RoleWorkload {
             deadline: Duration::from_millis(configuration.workload.deadline_ms),
             cluster: Arc::clone(cluster),
             recorder: recorder.clone(),
-            dice: Dice::new(configuration.seed, CHOICES),
+            dice: Dice::new(configuration.seed, RNG_STREAM),
         }
     }
 
-    /// Changes the role until the given time, and tries each one. Returns no requests, because it
-    /// has none to repeat at the end of the run.
-    pub(super) async fn run(mut self, until: Instant) -> Vec<Late> {
+    /// Changes the role until the given time, and tries each one. Returns an empty list, because it
+    /// defers no retries to the end of the run.
+    pub(super) async fn run(mut self, until: Instant) -> Vec<DeferredRetry> {
         let mut may = false;
         while Instant::now() < until {
             may = !may;
-            // The first role allows both calls that `call` makes, and the second allows neither.
+            // The first role allows both calls that `failure_reason` makes, and the second allows
+            // neither.
             let role = if may { v1::Role::Login } else { v1::Role::Pipeline };
-            if !self.change(role, until).await {
+            if !self.assign_role(role, until).await {
                 break;
             }
             for _ in 0..self.dice.between(1, CALLS_MAX) {
-                self.check(may).await;
+                self.check_access(may).await;
                 sleep(Duration::from_millis(self.dice.between(1, 100))).await;
             }
         }
@@ -106,36 +108,39 @@ impl Roles {
     }
 
     /// Gives the caller this role alone. Returns false if time runs out.
-    async fn change(&self, role: v1::Role, until: Instant) -> bool {
+    async fn assign_role(&self, role: v1::Role, until: Instant) -> bool {
         let options = CallOptions::deadline(CHANGE_DEADLINE);
-        let wanted = [rule(CALLER, &[role])];
+        let wanted = [rule(TESTED_CALLER, &[role])];
         while Instant::now() < until {
             // If the outcome of an attempt is unknown, the next one reads the rules first.
             let client = self.cluster.operators_client();
-            if Box::pin(set(&client, &wanted, &options)).await.is_ok() {
+            if Box::pin(set_access_rules(&client, &wanted, &options))
+                .await
+                .is_ok()
+            {
                 return true;
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
         false
     }
 
     /// Makes a call to one node, and reports an answer that does not fit the caller's role.
-    async fn check(&mut self, may: bool) {
-        let nodes = nodes(&self.cluster);
+    async fn check_access(&mut self, may: bool) {
+        let nodes = endpoints_of(&self.cluster);
         let Some(node) = self.dice.pick(&nodes) else {
             return;
         };
         let config = ClientConfig {
             endpoints: vec![node.client.clone()],
             admin_endpoints: Vec::new(),
-            caller: CALLER.to_owned(),
+            caller: TESTED_CALLER.to_owned(),
             deadline: self.deadline,
             ..ClientConfig::default()
         };
         let reads = self.dice.percent(50);
         let reason = match Client::connect(config) {
-            Ok(client) => Box::pin(call(&client, reads, self.deadline)).await,
+            Ok(client) => Box::pin(failure_reason(&client, reads, self.deadline)).await,
             Err(error) => error.to_string(),
         };
         // All other answers say nothing about the role, for example if there is no leader.
@@ -154,17 +159,17 @@ impl Roles {
 }
 
 /// Reads or changes an account that does not exist. Returns why the call failed.
-async fn call(client: &Client, reads: bool, deadline: Duration) -> String {
+async fn failure_reason(client: &Client, reads: bool, deadline: Duration) -> String {
     let options = CallOptions::deadline(deadline);
     let failed = if reads {
         let request = v1::ListCredentialsRequest {
-            name: name(ACCOUNT),
+            name: account_name(ABSENT_ACCOUNT),
             ..v1::ListCredentialsRequest::default()
         };
         client.list_credentials(request, &options).await.err()
     } else {
         let request = v1::DeleteAccountRequest {
-            name: name(ACCOUNT),
+            name: account_name(ABSENT_ACCOUNT),
             ..v1::DeleteAccountRequest::default()
         };
         client.delete_account(request, &options).await.err()

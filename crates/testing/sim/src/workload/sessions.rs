@@ -20,72 +20,73 @@ use super::convert::duration;
 use super::dice::Dice;
 use super::request::{REALM, request_id};
 use crate::cluster::Cluster;
-use crate::history::{Ends, SessionEvent, SessionFact, Ticket};
+use crate::history::{EndScope, SessionEvent, SessionFact, Ticket};
 use crate::trace;
 
-/// The collection whose items the store ends.
+/// The session collection, whose items the server ends.
 pub(crate) const COLLECTION: &str = "web_sessions";
-/// Longer than a run and any leap of its clocks.
-const LIFETIME_MS: u64 = 1_000 * 86_400_000;
+/// The lifetime of sessions, which is longer than a run and any clock jump.
+const SESSION_TTL_MS: u64 = 1_000 * 86_400_000;
 /// Clients use one of this many newest stamps and sessions of an account.
-const RECENT: usize = 3;
+const RECENT_SESSIONS: usize = 3;
 /// The number of newest sessions that are read again after a restore, and at the end of a run.
-const READ_AGAIN: usize = 100;
+const REREAD_SESSIONS_MAX: usize = 100;
 /// The refusals which say that a session has ended.
-const ABSENT: [&str; 2] = ["ITEM_NOT_FOUND", "SESSION_STAMP_MISSING"];
+const ENDED_REASONS: [&str; 2] = ["ITEM_NOT_FOUND", "SESSION_STAMP_MISSING"];
 
 /// The rules of [`COLLECTION`].
-pub(crate) fn rules() -> v1::Collection {
+pub(crate) fn collection_rules() -> v1::Collection {
     v1::Collection {
         sessions: Some(true),
-        default_ttl: Some(duration(LIFETIME_MS)),
+        default_ttl: Some(duration(SESSION_TTL_MS)),
         ..Default::default()
     }
 }
 
 /// Reads the newest sessions once more, so that the judge sees what the run has left of them.
 pub async fn read_sessions(cluster: &Cluster, recorder: &Recorder) {
-    let service = Service {
+    let service = SessionClient {
         client: cluster.operators_client(),
         options: CallOptions::deadline(Duration::from_secs(30)),
         recorder: recorder.clone(),
         realm: REALM,
         dice: Dice::new(0, 0),
-        known: Known::default(),
+        known: KnownSessions::default(),
     };
     let machine = cluster.operators_machine();
-    if let Err(error) = machine.spawn(async move { service.read_again().await }).await {
+    if let Err(error) = machine.spawn(async move { service.reread_newest().await }).await {
         recorder.violation(format!("the last reads of sessions ended unexpectedly: {error}"));
     }
 }
 
-/// What services have received for each account, oldest first.
-pub(crate) type Known = Arc<Mutex<BTreeMap<String, Received>>>;
+/// The stamps and sessions that clients have received for each account, oldest first.
+pub(crate) type KnownSessions = Arc<Mutex<BTreeMap<String, AccountSessions>>>;
 
 /// The stamps of an account, and the keys of its sessions.
 #[derive(Default)]
-pub(crate) struct Received {
+pub(crate) struct AccountSessions {
     stamps: Vec<String>,
     keys: Vec<String>,
-    /// The keys of its sessions in the collection of `devices`.
+    /// The keys of the account's sessions in the collection of `devices`.
     devices: Vec<String>,
-    /// The slides that checks have led to, in either collection.
+    /// The slide requests that were built from checks of sessions, in either collection.
     slides: Vec<v1::SlideSessionRequest>,
 }
 
 /// One client of the service.
-pub(crate) struct Service {
+pub(crate) struct SessionClient {
     pub(crate) client: Client,
     pub(crate) options: CallOptions,
     pub(crate) recorder: Recorder,
     pub(crate) realm: &'static str,
     pub(crate) dice: Dice,
-    pub(crate) known: Known,
+    pub(crate) known: KnownSessions,
 }
 
-impl Service {
-    /// Does one thing with the sessions of an account. `Some`: it has created one with a stamp.
-    pub(crate) async fn step(&mut self, id: &str) -> Option<String> {
+impl SessionClient {
+    /// Takes one random action with the sessions of an account. Returns the key if that was a login
+    /// with a stamp.
+    pub(crate) async fn random_action(&mut self, id: &str) -> Option<String> {
         if self.dice.percent(50) {
             Box::pin(self.use_device(id)).await;
         }
@@ -107,16 +108,16 @@ impl Service {
     }
 
     /// Reads one of the account's sessions, or its stamp.
-    pub(super) async fn check(&mut self, id: &str) {
+    pub(super) async fn check_session(&mut self, id: &str) {
         match self.recent_session(id) {
             Some(key) if self.dice.percent(70) => drop(Box::pin(self.look_up(id, &key)).await),
             _ => drop(Box::pin(self.read_stamp(id)).await),
         }
     }
 
-    /// Looks up the newest sessions of all accounts, but those that expire.
-    pub(crate) async fn read_again(&self) {
-        let events = self.recorder.sessions(|events| events.clone());
+    /// Looks up the newest sessions of all accounts, except the sessions of devices, which expire.
+    pub(crate) async fn reread_newest(&self) {
+        let events = self.recorder.with_sessions(|events| events.clone());
         let devices = events.iter().filter_map(|event| match &event.fact {
             SessionFact::Device { device, .. } => Some(device.clone()),
             _ => None,
@@ -129,7 +130,7 @@ impl Service {
             } if !devices.contains(devices::device_of(&key)) => Some((event.account, key)),
             _ => None,
         });
-        for (id, key) in sessions.take(READ_AGAIN).collect::<Vec<_>>() {
+        for (id, key) in sessions.take(REREAD_SESSIONS_MAX).collect::<Vec<_>>() {
             Box::pin(self.look_up(&id, &key)).await;
         }
     }
@@ -149,12 +150,12 @@ impl Service {
         let answer = match self.dice.below(3) {
             0 => self.complete_login(id, &key, &stamp).await,
             1 => self.put(id, &key, &stamp).await,
-            _ => self.transact(id, vec![put(&key, &stamp)]).await,
+            _ => self.transact(id, vec![session_write(&key, &stamp)]).await,
         };
         let stamp = Ticket::Stamp(stamp);
-        self.note_use(id, invoked, &stamp, &answer, &["SESSION_STAMP_OUTDATED"]);
+        self.record_use(id, invoked, &stamp, &answer, &["SESSION_STAMP_OUTDATED"]);
         answer.ok()?;
-        self.note_creation(id, invoked, key.clone(), stamp);
+        self.record_creation(id, invoked, key.clone(), stamp);
         Some(key)
     }
 
@@ -163,13 +164,13 @@ impl Service {
             name: self.name(id),
             ..Default::default()
         };
-        let newest = |known: &BTreeMap<String, Received>| known.get(id)?.stamps.last().cloned();
+        let newest = |known: &BTreeMap<String, AccountSessions>| known.get(id)?.stamps.last().cloned();
         let (invoked, before) = (trace::now(), newest(&self.known.lock()));
         let record = self.client.get_login_record(request, &self.options).await.ok()?;
         let stamp = Some(record.session_stamp).filter(|stamp| !stamp.is_empty())?;
-        self.note(id, invoked, SessionFact::Valid(Ticket::Stamp(stamp.clone())));
+        self.record_fact(id, invoked, SessionFact::Valid(Ticket::Stamp(stamp.clone())));
         if let Some(before) = before.filter(|before| *before != stamp) {
-            self.note(id, invoked, SessionFact::Invalid(Ticket::Stamp(before)));
+            self.record_fact(id, invoked, SessionFact::Invalid(Ticket::Stamp(before)));
         }
         let mut known = self.known.lock();
         if newest(&known).as_ref() != Some(&stamp) {
@@ -178,7 +179,7 @@ impl Service {
         Some(stamp)
     }
 
-    /// `Some`: the session was found.
+    /// Looks up a session, and records the result. Returns `Some` if the session was found.
     pub(crate) async fn look_up(&self, id: &str, key: &str) -> Option<()> {
         let request = v1::LookupItemRequest {
             parent: self.realm.into(),
@@ -188,29 +189,29 @@ impl Service {
         };
         let invoked = trace::now();
         let answer = self.client.lookup_item(request, &self.options).await;
-        self.note_use(id, invoked, &Ticket::Session(key.into()), &answer, &ABSENT);
+        self.record_use(id, invoked, &Ticket::Session(key.into()), &answer, &ENDED_REASONS);
         answer.ok().map(drop)
     }
 
-    /// Half of the extensions name only the key.
+    /// Extends a session. Half of the requests name only the key, not the account.
     async fn extend(&mut self, id: &str, key: String) -> Option<()> {
         let account = if self.dice.percent(50) { id } else { "-" };
         let request = v1::UpdateItemRequest {
             name: self.item(account, &key),
-            ttl: Some(duration(LIFETIME_MS)),
+            ttl: Some(duration(SESSION_TTL_MS)),
             request_id: self.request_id(),
             ..Default::default()
         };
         let invoked = trace::now();
         let answer = self.client.update_item(request, &self.options).await;
-        self.note_use(id, invoked, &Ticket::Session(key), &answer, &ABSENT);
+        self.record_use(id, invoked, &Ticket::Session(key), &answer, &ENDED_REASONS);
         answer.ok().map(drop)
     }
 
     async fn put_without_stamp(&mut self, id: &str, key: String) -> Option<()> {
         let invoked = trace::now();
         let answer = self.put(id, &key, "").await;
-        self.note_use(id, invoked, &Ticket::Session(key), &answer, &ABSENT);
+        self.record_use(id, invoked, &Ticket::Session(key), &answer, &ENDED_REASONS);
         answer.ok()
     }
 
@@ -220,13 +221,13 @@ impl Service {
                 .dice
                 .pick(&[Change::Take(true), Change::Delete(true)])
                 .cloned(),
-            ..put(&old, "")
+            ..session_write(&old, "")
         };
         let (invoked, key, old) = (trace::now(), self.request_id(), Ticket::Session(old));
-        let answer = self.transact(id, vec![removal, put(&key, "")]).await;
-        self.note_use(id, invoked, &old, &answer, &ABSENT);
-        self.note_ending(id, invoked, "rotation", Ends::Only(old.clone()), &answer);
-        answer.ok().map(|()| self.note_creation(id, invoked, key, old))
+        let answer = self.transact(id, vec![removal, session_write(&key, "")]).await;
+        self.record_use(id, invoked, &old, &answer, &ENDED_REASONS);
+        self.record_end(id, invoked, "rotation", EndScope::Only(old.clone()), &answer);
+        answer.ok().map(|()| self.record_creation(id, invoked, key, old))
     }
 
     async fn log_out(&mut self, id: &str, key: String) -> Option<()> {
@@ -237,8 +238,8 @@ impl Service {
         };
         let (invoked, session) = (trace::now(), Ticket::Session(key));
         let answer = self.client.delete_item(request, &self.options).await;
-        self.note_use(id, invoked, &session, &answer, &ABSENT);
-        self.note_ending(id, invoked, "logout", Ends::Only(session), &answer);
+        self.record_use(id, invoked, &session, &answer, &ENDED_REASONS);
+        self.record_end(id, invoked, "logout", EndScope::Only(session), &answer);
         answer.ok().map(drop)
     }
 
@@ -282,12 +283,12 @@ impl Service {
     }
 
     /// Records a call that ends sessions if it succeeds. An empty `id` stands for the realm.
-    pub(super) fn note_ending<T>(
+    pub(super) fn record_end<T>(
         &self,
         id: &str,
         invoked: u64,
         cause: &str,
-        ends: Ends,
+        ends: EndScope,
         answer: &Result<T, ClientError>,
     ) {
         let returned = match answer {
@@ -295,7 +296,7 @@ impl Service {
             Err(error) if error.outcome == Outcome::NotApplied => return,
             Err(_) => u64::MAX,
         };
-        self.recorder.session(SessionEvent {
+        self.recorder.record_session(SessionEvent {
             invoked,
             returned,
             account: id.into(),
@@ -307,8 +308,9 @@ impl Service {
         });
     }
 
-    /// Records a change of credentials, if it needs its session.
-    pub(super) fn note_required<T>(
+    /// If a change of credentials required a valid session, records what the answer shows about
+    /// that session.
+    pub(super) fn record_required<T>(
         &self,
         id: &str,
         invoked: u64,
@@ -316,12 +318,12 @@ impl Service {
         answer: &Result<T, ClientError>,
     ) {
         if let Some(kept) = kept.filter(|kept| kept.required) {
-            self.note_use(id, invoked, &Ticket::Session(kept.key), answer, &ABSENT);
+            self.record_use(id, invoked, &Ticket::Session(kept.key), answer, &ENDED_REASONS);
         }
     }
 
     /// Records a call that needs a ticket. The `refusals` say that the ticket has ended.
-    fn note_use<T>(
+    fn record_use<T>(
         &self,
         id: &str,
         invoked: u64,
@@ -330,23 +332,23 @@ impl Service {
         refusals: &[&str],
     ) {
         match answer {
-            Ok(_) => self.note(id, invoked, SessionFact::Valid(ticket.clone())),
+            Ok(_) => self.record_fact(id, invoked, SessionFact::Valid(ticket.clone())),
             Err(error) if refusals.contains(&error.reason.as_str()) => {
-                self.note(id, invoked, SessionFact::Invalid(ticket.clone()));
+                self.record_fact(id, invoked, SessionFact::Invalid(ticket.clone()));
             }
             Err(_) => {}
         }
     }
 
-    fn note_creation(&self, id: &str, invoked: u64, key: String, from: Ticket) {
+    fn record_creation(&self, id: &str, invoked: u64, key: String, from: Ticket) {
         let session = Ticket::Session(key.clone());
-        self.note(id, invoked, SessionFact::Created { session, from });
+        self.record_fact(id, invoked, SessionFact::Created { session, from });
         self.known.lock().entry(id.into()).or_default().keys.push(key);
     }
 
     /// Records what the answer to a call has just said.
-    pub(crate) fn note(&self, id: &str, invoked: u64, fact: SessionFact) {
-        self.recorder.session(SessionEvent {
+    pub(crate) fn record_fact(&self, id: &str, invoked: u64, fact: SessionFact) {
+        self.recorder.record_session(SessionEvent {
             invoked,
             returned: trace::now(),
             account: id.into(),
@@ -367,13 +369,13 @@ impl Service {
     }
 }
 
-/// Prefers the newest, which is the most likely to be valid.
+/// Picks one of the newest entries. Prefers the last one, which is the most likely to be valid.
 fn pick_recent(dice: &mut Dice, all: &[String]) -> Option<String> {
-    let count = if dice.percent(50) { 1 } else { RECENT };
+    let count = if dice.percent(50) { 1 } else { RECENT_SESSIONS };
     dice.pick(&all[all.len().saturating_sub(count)..]).cloned()
 }
 
-fn put(key: &str, stamp: &str) -> v1::ItemWrite {
+fn session_write(key: &str, stamp: &str) -> v1::ItemWrite {
     v1::ItemWrite {
         collection: COLLECTION.into(),
         key: key.into(),

@@ -3,7 +3,7 @@
 use crate::history::{Consistency, Input, Outcome, Output};
 
 /// Describes a request.
-pub(super) fn input(input: &Input) -> String {
+pub(super) fn describe_input(input: &Input) -> String {
     match input {
         Input::Create {
             account,
@@ -20,7 +20,7 @@ pub(super) fn input(input: &Input) -> String {
             if_etag,
             fingerprint,
         } => {
-            format!("update={account} name={fingerprint}{}", etag(*if_etag))
+            format!("update={account} name={fingerprint}{}", describe_etag(*if_etag))
         }
         Input::ChangeIdentifiers {
             account,
@@ -29,18 +29,21 @@ pub(super) fn input(input: &Input) -> String {
             remove,
         } => {
             let (add, remove) = (add.join(","), remove.join(","));
-            format!("change={account} add={add} remove={remove}{}", etag(*if_etag))
+            format!(
+                "change={account} add={add} remove={remove}{}",
+                describe_etag(*if_etag)
+            )
         }
         Input::Lose { account, identifier } => format!("lose={account} identifier={identifier}"),
         Input::Vanish { account } => format!("vanish={account}"),
         Input::Touch { account, kind } => format!("touch={account} kind={kind:?}"),
-        Input::Delete { account, if_etag } => format!("delete={account}{}", etag(*if_etag)),
-        Input::Undelete { account, if_etag } => format!("undelete={account}{}", etag(*if_etag)),
+        Input::Delete { account, if_etag } => format!("delete={account}{}", describe_etag(*if_etag)),
+        Input::Undelete { account, if_etag } => format!("undelete={account}{}", describe_etag(*if_etag)),
         Input::Lifecycle {
             account,
             change,
             if_etag,
-        } => format!("lifecycle={account} change={change:?}{}", etag(*if_etag)),
+        } => format!("lifecycle={account} change={change:?}{}", describe_etag(*if_etag)),
         Input::ImportItem {
             import,
             index,
@@ -52,39 +55,39 @@ pub(super) fn input(input: &Input) -> String {
             let pending = if *pending { " pending" } else { "" };
             format!("import={import}/{index} account={account} name={fingerprint}{pending}")
         }
-        Input::Get { account, consistency } => format!("get={account}{}", freshness(*consistency)),
+        Input::Get { account, consistency } => format!("get={account}{}", describe_freshness(*consistency)),
         Input::BatchGet {
             accounts,
             consistency,
         } => {
-            format!("batch={}{}", accounts.join(","), freshness(*consistency))
+            format!("batch={}{}", accounts.join(","), describe_freshness(*consistency))
         }
         Input::Lookup {
             identifier,
             consistency,
-        } => format!("lookup={identifier}{}", freshness(*consistency)),
+        } => format!("lookup={identifier}{}", describe_freshness(*consistency)),
         Input::List {
             scan,
             page,
             consistency,
-        } => format!("list={scan}/{page}{}", freshness(*consistency)),
-        Input::Export { consistency } => format!("export{}", freshness(*consistency)),
+        } => format!("list={scan}/{page}{}", describe_freshness(*consistency)),
+        Input::Export { consistency } => format!("export{}", describe_freshness(*consistency)),
     }
 }
 
 /// Describes an outcome.
-pub(super) fn outcome(outcome: &Outcome) -> String {
+pub(super) fn describe_outcome(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Ok { output, position } => {
             let at = position.map(|at| format!(" at={at}")).unwrap_or_default();
-            format!("ok {}{at}", self::output(output))
+            format!("ok {}{at}", self::describe_output(output))
         }
         Outcome::DefinitelyNot(reason) => format!("no {reason:?}"),
         Outcome::Unknown => "unknown".into(),
     }
 }
 
-fn output(output: &Output) -> String {
+fn describe_output(output: &Output) -> String {
     match output {
         Output::Changed { revision, .. } | Output::Touched { revision } => format!("revision={revision}"),
         Output::Imported { action, revision } => format!("{action:?} revision={revision}"),
@@ -100,13 +103,13 @@ fn output(output: &Output) -> String {
     }
 }
 
-fn etag(revision: Option<u64>) -> String {
+fn describe_etag(revision: Option<u64>) -> String {
     revision
         .map(|revision| format!(" etag={revision}"))
         .unwrap_or_default()
 }
 
-fn freshness(consistency: Consistency) -> String {
+fn describe_freshness(consistency: Consistency) -> String {
     match consistency {
         Consistency::Linearizable => String::new(),
         Consistency::Stale { max_ms: None } => " stale".into(),

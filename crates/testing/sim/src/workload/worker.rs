@@ -7,18 +7,18 @@ use std::time::Duration;
 use holdfast_client::Near;
 use tokio::time::{Instant, sleep};
 
-use super::call::{Caller, Via};
+use super::call::{Caller, Route};
 use super::dice::Dice;
-use super::imports::Batch;
-use super::repeats::Late;
+use super::imports::ImportJob;
+use super::pool::{AccountPool, Token};
 use super::request::Mutation;
-use super::world::{Token, World};
-use super::{Endpoint, Recorder, nodes};
+use super::retries::DeferredRetry;
+use super::{Endpoint, Recorder, endpoints_of};
 use crate::cluster::Cluster;
 use crate::config::{Action, Configuration, RealmRules, Workload};
 use crate::history::{Outcome, Output};
 
-/// A working client.
+/// A client that runs random actions on accounts.
 pub(super) struct Worker {
     pub(super) caller: Caller,
     pub(super) dice: Dice,
@@ -26,19 +26,19 @@ pub(super) struct Worker {
     pub(super) rules: RealmRules,
     cluster: Arc<Cluster>,
     /// Postponed steps.
-    put_off: Vec<PutOff>,
+    postponed: Vec<PostponedStep>,
     /// The last import, if it is to be sent again.
-    pub(super) broken: Option<Batch>,
+    pub(super) import_to_resend: Option<ImportJob>,
 }
 
-struct PutOff {
+struct PostponedStep {
     due: Instant,
-    what: Step,
+    what: FollowUp,
 }
 
 /// A step that can be postponed.
-pub(super) enum Step {
-    /// Repeat the same request.
+pub(super) enum FollowUp {
+    /// Retry the same request.
     Again(Box<Mutation>),
     /// Add an identifier that was removed from another account.
     Take {
@@ -56,54 +56,60 @@ impl Worker {
         configuration: &Configuration,
         cluster: &Arc<Cluster>,
         recorder: &Recorder,
-        world: &World,
+        pool: &AccountPool,
     ) -> Result<Self, String> {
         let mut dice = Dice::new(configuration.seed, u64::from(number));
-        let mut endpoints: Vec<String> = nodes(cluster).into_iter().map(|node| node.client).collect();
+        let mut endpoints: Vec<String> = endpoints_of(cluster)
+            .into_iter()
+            .map(|node| node.client)
+            .collect();
         dice.shuffle(&mut endpoints);
         let deadline = Duration::from_millis(configuration.workload.deadline_ms);
-        let caller = Caller::new(number, endpoints, near, deadline, recorder.clone(), world.clone())?;
+        let caller = Caller::new(number, endpoints, near, deadline, recorder.clone(), pool.clone())?;
         Ok(Worker {
             caller,
             dice,
             workload: Arc::new(configuration.workload.clone()),
             rules: configuration.realm.clone(),
             cluster: Arc::clone(cluster),
-            put_off: Vec::new(),
-            broken: None,
+            postponed: Vec::new(),
+            import_to_resend: None,
         })
     }
 
-    /// Works until the given time. Returns the requests that it had still planned to repeat.
-    pub(super) async fn run(mut self, until: Instant) -> Vec<Late> {
+    /// Works until the given time. Returns the requests that it had still planned to retry.
+    pub(super) async fn run(mut self, until: Instant) -> Vec<DeferredRetry> {
         self.pause().await;
         let calls_max = self.workload.calls_max.unwrap_or(u64::MAX);
         while Instant::now() < until && (self.caller.recorder.count() as u64) < calls_max {
-            if let Some(step) = self.due() {
-                self.take_up(step).await;
+            if let Some(step) = self.pop_due_step() {
+                self.run_follow_up(step).await;
             } else if !self.caller.was_answered() && self.dice.percent(75) {
                 // While the cluster does not answer, users retry reads several times before they
                 // write again.
-                self.look().await;
-            } else if let Some(action) = self.choose() {
+                self.quick_read().await;
+            } else if let Some(action) = self.choose_action() {
                 self.choose_deadline();
-                let done = Box::pin(self.act(action)).await;
-                self.caller.world.tally(action, done);
+                let done = Box::pin(self.run_action(action)).await;
+                self.caller.pool.tally(action, done);
             }
             self.pause().await;
         }
         let client = self.caller.number;
-        let rest = self.put_off.into_iter().filter_map(|put_off| match put_off.what {
-            Step::Again(mutation) => Some(Late::new(client, *mutation)),
-            Step::Take { .. } => None,
-        });
+        let rest = self
+            .postponed
+            .into_iter()
+            .filter_map(|postponed| match postponed.what {
+                FollowUp::Again(mutation) => Some(DeferredRetry::new(client, *mutation)),
+                FollowUp::Take { .. } => None,
+            });
         rest.collect()
     }
 
     /// Reads accounts until the given time, whenever all clients together have made fewer calls
-    /// than they should have by now. Returns no requests, because it has none to repeat at the end
+    /// than they should have by now. Returns an empty list, because it defers no retries to the end
     /// of the run.
-    pub(super) async fn look_when_others_wait(mut self, until: Instant) -> Vec<Late> {
+    pub(super) async fn top_up_call_rate(mut self, until: Instant) -> Vec<DeferredRetry> {
         let (began, before) = (Instant::now(), self.caller.recorder.count());
         let calls_max = self.workload.calls_max.unwrap_or(u64::MAX);
         let calls_per_second_min = self.workload.calls_per_second_min.unwrap_or(0);
@@ -115,7 +121,7 @@ impl Worker {
             }
             let due = began.elapsed().as_secs_f64() * f64::from(calls_per_second_min);
             if ((calls - before) as f64) < due {
-                self.look().await;
+                self.quick_read().await;
             }
         }
     }
@@ -139,7 +145,7 @@ impl Worker {
     }
 
     /// Chooses an action by its weight, or `None` if all weights are zero.
-    fn choose(&mut self) -> Option<Action> {
+    fn choose_action(&mut self) -> Option<Action> {
         let total: u64 = self
             .workload
             .weights
@@ -161,7 +167,7 @@ impl Worker {
     }
 
     /// Executes an action. Returns whether its main call succeeded.
-    async fn act(&mut self, action: Action) -> bool {
+    async fn run_action(&mut self, action: Action) -> bool {
         match action {
             Action::Create => self.create().await,
             Action::Update => self.update().await,
@@ -188,37 +194,37 @@ impl Worker {
     }
 
     /// Postpones a step by `by_ms`.
-    pub(super) fn put_off(&mut self, by_ms: u64, what: Step) {
+    pub(super) fn postpone(&mut self, by_ms: u64, what: FollowUp) {
         let due = Instant::now() + Duration::from_millis(by_ms);
-        self.put_off.push(PutOff { due, what });
+        self.postponed.push(PostponedStep { due, what });
     }
 
-    fn due(&mut self) -> Option<Step> {
+    fn pop_due_step(&mut self) -> Option<FollowUp> {
         let now = Instant::now();
-        let at = self.put_off.iter().position(|put_off| put_off.due <= now)?;
-        Some(self.put_off.swap_remove(at).what)
+        let at = self.postponed.iter().position(|postponed| postponed.due <= now)?;
+        Some(self.postponed.swap_remove(at).what)
     }
 
-    async fn take_up(&mut self, step: Step) {
+    async fn run_follow_up(&mut self, step: FollowUp) {
         match step {
-            Step::Again(mutation) => {
+            FollowUp::Again(mutation) => {
                 // Sent to any node, because every node must know the outcome of the first request.
-                let via = self.somewhere();
+                let via = self.any_node_route();
                 self.caller.mutate(&mutation, &via).await;
             }
-            Step::Take { identifier, account } => {
+            FollowUp::Take { identifier, account } => {
                 let done = Box::pin(self.take_identifier(&identifier, account)).await;
-                self.caller.world.tally(Action::MoveIdentifier, done);
+                self.caller.pool.tally(Action::MoveIdentifier, done);
             }
         }
     }
 
     /// An account that probably exists: if no client has seen it, it is usually created first.
-    pub(super) async fn account(&mut self) -> String {
+    pub(super) async fn likely_account(&mut self) -> String {
         let account = self.any_account();
-        if self.caller.world.seen(&account).is_none() && self.dice.percent(75) {
-            let mutation = self.creation(account.clone());
-            let via = self.via();
+        if self.caller.pool.last_seen(&account).is_none() && self.dice.percent(75) {
+            let mutation = self.create_mutation(account.clone());
+            let via = self.choose_route();
             self.caller.mutate(&mutation, &via).await;
         }
         account
@@ -226,37 +232,37 @@ impl Worker {
 
     /// Any account of the pool.
     pub(super) fn any_account(&mut self) -> String {
-        self.caller.world.account(&mut self.dice, self.workload.hot_share)
+        self.caller.pool.account(&mut self.dice, self.workload.hot_share)
     }
 
     /// Usually the production client, and sometimes a single attempt at any node.
-    pub(super) fn via(&mut self) -> Via {
+    pub(super) fn choose_route(&mut self) -> Route {
         if self.dice.percent(80) {
-            Via::Client
+            Route::Client
         } else {
-            self.somewhere()
+            self.any_node_route()
         }
     }
 
     /// A single attempt at any node.
-    pub(super) fn somewhere(&mut self) -> Via {
-        self.node().map_or(Via::Client, Via::Node)
+    pub(super) fn any_node_route(&mut self) -> Route {
+        self.random_node().map_or(Route::Client, Route::Node)
     }
 
     /// Any node.
-    pub(super) fn node(&mut self) -> Option<Endpoint> {
-        let nodes = nodes(&self.cluster);
+    pub(super) fn random_node(&mut self) -> Option<Endpoint> {
+        let nodes = endpoints_of(&self.cluster);
         self.dice.pick(&nodes).cloned()
     }
 
     /// A token that any client has received.
-    pub(super) fn token(&mut self) -> Option<Token> {
-        self.caller.world.token(&mut self.dice)
+    pub(super) fn random_token(&mut self) -> Option<Token> {
+        self.caller.pool.token(&mut self.dice)
     }
 }
 
 /// Whether a call succeeded and found something.
-pub(super) fn found(outcome: &Outcome) -> bool {
+pub(super) fn is_found(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Ok { output, .. } => !matches!(output, Output::NotFound | Output::Purged),
         Outcome::DefinitelyNot(_) | Outcome::Unknown => false,

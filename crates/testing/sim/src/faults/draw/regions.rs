@@ -2,23 +2,23 @@
 
 use holdfast_types::SplitMix64;
 
-use super::{Kind, QUIET_MS, is_of_clients, kind, place, target};
+use super::{FaultKind, WARM_UP_MS, is_client_link_fault, kind, schedule_fault, target};
 use crate::cluster::ZONES;
 use crate::config::{Configuration, Fault, Regions, Scheduled, Target};
 
 /// The faults that only a run with regions has. The first region always has a replica.
-pub(super) const KINDS: &[Kind] = &[
+pub(super) const KINDS: &[FaultKind] = &[
     kind(|c, n| Fault::LoseZone { target: target(c, n) }, (500, 8_000), 2),
     kind(|_, _| Fault::LoseRegion { region: 0 }, (500, 8_000), 2),
     kind(|_, _| Fault::IsolateRegion { region: 0 }, (2_000, 10_000), 3),
-    kind(of_a_replica, (500, 8_000), 3),
+    kind(draw_replica_fault, (500, 8_000), 3),
     kind(|_, _| Fault::PromoteReplica, (100, 100), 2),
 ];
 
 /// The stories of runs with regions.
-pub(super) const STORIES: &[Kind] = &[
+pub(super) const STORIES: &[FaultKind] = &[
     kind(|_, _| Fault::Failover, (2_000, 4_000), 1),
-    kind(empty_disk, (8_000, 12_000), 1),
+    kind(draw_empty_disk, (8_000, 12_000), 1),
     kind(
         |c, _| Fault::EmptyMajority {
             told: c.below(2) == 0,
@@ -28,8 +28,8 @@ pub(super) const STORIES: &[Kind] = &[
     ),
 ];
 
-/// Adds regions to one in four runs that have no story. A third of these get a story instead of
-/// their faults. A cluster admits no read replica at feature level 1.
+/// Adds regions to one in four runs that have no story. A third of those runs get a story instead
+/// of their faults. A cluster admits no read replica at feature level 1.
 pub fn draw_regions(choices: &mut SplitMix64, run: &mut Configuration) {
     let is_story = |one: &Scheduled| matches!(one.fault, Fault::WrongState { .. } | Fault::SnapshotPause);
     if choices.below(4) > 0 || run.faults.iter().any(is_story) || run.begins_at_level_1() {
@@ -43,14 +43,16 @@ pub fn draw_regions(choices: &mut SplitMix64, run: &mut Configuration) {
         latencies_ms: (0..far).map(|_| 20 + choices.below(56)).collect(),
     });
     if choices.below(3) == 0 {
-        run.faults.retain(is_of_clients);
+        run.faults.retain(is_client_link_fault);
         run.network.loss = 0.0;
         let story = &STORIES[choices.below(STORIES.len() as u64) as usize];
-        run.faults.extend(place(choices, story, run.nodes, run.safety_ms));
+        run.faults
+            .extend(schedule_fault(choices, story, run.nodes, run.safety_ms));
     } else {
         for kind in KINDS {
             for _ in 0..choices.below(kind.times_max + 1) {
-                run.faults.extend(place(choices, kind, run.nodes, run.safety_ms));
+                run.faults
+                    .extend(schedule_fault(choices, kind, run.nodes, run.safety_ms));
             }
         }
     }
@@ -62,7 +64,7 @@ pub fn draw_regions(choices: &mut SplitMix64, run: &mut Configuration) {
     run.faults.push(at(0, Fault::AddReplica { region: 0 }));
     for _ in 0..choices.below(3) {
         // The leader's log is purged by then, so a later replica needs a snapshot.
-        let at_ms = QUIET_MS + choices.below(run.safety_ms / 2);
+        let at_ms = WARM_UP_MS + choices.below(run.safety_ms / 2);
         let (target, region) = (Target::Leader, choices.below(far) as usize);
         run.faults.push(at(at_ms, Fault::TriggerSnapshot { target }));
         run.faults.push(at(at_ms + 1_000, Fault::AddReplica { region }));
@@ -70,7 +72,7 @@ pub fn draw_regions(choices: &mut SplitMix64, run: &mut Configuration) {
     run.faults.sort_by_key(|scheduled| scheduled.at_ms);
 }
 
-fn of_a_replica(choices: &mut SplitMix64, _nodes: u64) -> Fault {
+fn draw_replica_fault(choices: &mut SplitMix64, _nodes: u64) -> Fault {
     let target = Target::Replica;
     match choices.below(4) {
         0 => Fault::Kill { target },
@@ -84,7 +86,7 @@ fn of_a_replica(choices: &mut SplitMix64, _nodes: u64) -> Fault {
     }
 }
 
-fn empty_disk(choices: &mut SplitMix64, nodes: u64) -> Fault {
+fn draw_empty_disk(choices: &mut SplitMix64, nodes: u64) -> Fault {
     Fault::EmptyDisk {
         target: [target(choices, nodes), Target::Replica][usize::from(choices.below(4) == 0)],
         told: choices.below(3) > 0,

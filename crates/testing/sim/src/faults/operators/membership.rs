@@ -1,15 +1,15 @@
-//! Changes of the members. Each one is repeated until it is done or the time is over.
+//! Membership changes. Each is retried until it is done or its deadline has passed.
 
 use holdfast_client::CallOptions;
 use holdfast_types::NodeId;
 use holdfast_wire::v1;
 use tokio::time::{Instant, sleep};
 
-use super::{ATTEMPT, PAUSE, say};
+use super::{ATTEMPT_TIMEOUT, RETRY_DELAY, trace_result};
 use crate::cluster::{Cluster, member_addresses};
 
 /// Replaces `old` by `new`, with as many attempts as necessary.
-pub(super) async fn replace(cluster: &Cluster, old: NodeId, new: NodeId, until: Instant) {
+pub(super) async fn replace_member(cluster: &Cluster, old: NodeId, new: NodeId, until: Instant) {
     while Instant::now() < until {
         let request = v1::ReplaceMemberRequest {
             old_node_id: old,
@@ -17,18 +17,18 @@ pub(super) async fn replace(cluster: &Cluster, old: NodeId, new: NodeId, until: 
             addresses: Some(member_addresses(new)),
             ..v1::ReplaceMemberRequest::default()
         };
-        let deadline = ATTEMPT.min(until.saturating_duration_since(Instant::now()));
+        let deadline = ATTEMPT_TIMEOUT.min(until.saturating_duration_since(Instant::now()));
         let client = cluster.operators_client();
         let result = client
             .replace_member(request, &CallOptions::deadline(deadline))
             .await;
-        say("replace", old, &result);
-        if let Some(members) = members(cluster, until).await {
+        trace_result("replace", old, &result);
+        if let Some(members) = fetch_members(cluster, until).await {
             let voter = members
                 .iter()
                 .any(|member| member.node_id == new && member.role() == v1::MemberRole::Voter);
             if voter && !members.iter().any(|member| member.node_id == old) {
-                let mut change = cluster.change();
+                let mut change = cluster.member_changes();
                 change.replacing.remove(&old);
                 change.lost.remove(&old);
                 drop(change);
@@ -38,40 +38,40 @@ pub(super) async fn replace(cluster: &Cluster, old: NodeId, new: NodeId, until: 
             // Another operator has already replaced the old node by a different one, so `new` is
             // not needed.
             if !members.iter().any(|member| [old, new].contains(&member.node_id)) {
-                cluster.change().replacing.remove(&old);
+                cluster.member_changes().replacing.remove(&old);
                 return;
             }
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
 /// Tells the cluster the new addresses of a member, with as many attempts as necessary.
-pub(super) async fn tell_addresses(cluster: &Cluster, id: NodeId, until: Instant) {
-    let addresses = cluster.change().moving.get(&id).cloned();
+pub(super) async fn update_addresses(cluster: &Cluster, id: NodeId, until: Instant) {
+    let addresses = cluster.member_changes().moving.get(&id).cloned();
     while Instant::now() < until {
         let request = v1::SetMemberAddressesRequest {
             node_id: id,
             addresses: addresses.clone(),
             ..v1::SetMemberAddressesRequest::default()
         };
-        let deadline = ATTEMPT.min(until.saturating_duration_since(Instant::now()));
+        let deadline = ATTEMPT_TIMEOUT.min(until.saturating_duration_since(Instant::now()));
         let client = cluster.operators_client();
         let result = client
             .set_member_addresses(request, &CallOptions::deadline(deadline))
             .await;
-        say("move", id, &result);
-        if let Some(members) = members(cluster, until).await {
+        trace_result("move", id, &result);
+        if let Some(members) = fetch_members(cluster, until).await {
             let member = members.iter().find(|member| member.node_id == id);
             // Another operator may have replaced the member during this call.
             if member.is_none_or(|member| member.addresses == addresses) {
-                let mut change = cluster.change();
+                let mut change = cluster.member_changes();
                 change.moving.remove(&id);
                 change.lost.remove(&id);
                 return;
             }
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -83,32 +83,32 @@ pub(super) async fn add_spare(cluster: &Cluster, id: NodeId, until: Instant) {
             addresses: Some(member_addresses(id)),
             ..v1::AddLearnerRequest::default()
         };
-        let deadline = ATTEMPT.min(until.saturating_duration_since(Instant::now()));
+        let deadline = ATTEMPT_TIMEOUT.min(until.saturating_duration_since(Instant::now()));
         let client = cluster.operators_client();
         let result = client
             .add_learner(request, &CallOptions::deadline(deadline))
             .await;
-        say("add_spare", id, &result);
+        trace_result("add_spare", id, &result);
         if result.is_ok() {
             return;
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
 /// Makes a new node a learner and then a voter, with as many attempts as necessary.
-pub(super) async fn admit(cluster: &Cluster, id: NodeId, until: Instant) {
+pub(super) async fn add_and_promote(cluster: &Cluster, id: NodeId, until: Instant) {
     while Instant::now() < until {
-        let role = members(cluster, until)
+        let role = fetch_members(cluster, until)
             .await
             .and_then(|members| members.into_iter().find(|member| member.node_id == id))
             .map(|member| member.role());
-        let deadline = ATTEMPT.min(until.saturating_duration_since(Instant::now()));
+        let deadline = ATTEMPT_TIMEOUT.min(until.saturating_duration_since(Instant::now()));
         let options = CallOptions::deadline(deadline);
         let client = cluster.operators_client();
         let result = match role {
             Some(v1::MemberRole::Voter) => {
-                cluster.change().joining.remove(&id);
+                cluster.member_changes().joining.remove(&id);
                 return;
             }
             Some(_) => {
@@ -127,17 +127,17 @@ pub(super) async fn admit(cluster: &Cluster, id: NodeId, until: Instant) {
                 client.add_learner(request, &options).await.map(|_| ())
             }
         };
-        say("admit", id, &result);
-        sleep(PAUSE).await;
+        trace_result("admit", id, &result);
+        sleep(RETRY_DELAY).await;
     }
 }
 
 /// The members, according to the leader.
-pub(super) async fn members(cluster: &Cluster, until: Instant) -> Option<Vec<v1::Member>> {
+pub(super) async fn fetch_members(cluster: &Cluster, until: Instant) -> Option<Vec<v1::Member>> {
     while Instant::now() < until {
         let status = cluster
             .operators_client()
-            .get_status(&CallOptions::deadline(PAUSE * 4))
+            .get_status(&CallOptions::deadline(RETRY_DELAY * 4))
             .await;
         let leads = |shard: &v1::ShardStatus| shard.role() == v1::ReplicaRole::Leader;
         if let Ok(status) = status
@@ -146,7 +146,7 @@ pub(super) async fn members(cluster: &Cluster, until: Instant) -> Option<Vec<v1:
         {
             return Some(membership.members);
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
     None
 }

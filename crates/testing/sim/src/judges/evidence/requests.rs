@@ -16,13 +16,13 @@ pub(crate) struct Request<'h> {
     pub(crate) invoked: u64,
     /// When the first answer that determines its outcome came. `NEVER` if the outcome is unknown.
     pub(crate) answered: u64,
-    pub(crate) fate: Fate<'h>,
+    pub(crate) fate: RequestOutcome<'h>,
 }
 
 /// The outcome of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Fate<'h> {
-    /// It took effect, or found that nothing had to change.
+pub(crate) enum RequestOutcome<'h> {
+    /// The request took effect, or found that nothing had to change.
     Done {
         revision: u64,
         action: Option<ImportAction>,
@@ -32,51 +32,56 @@ pub(crate) enum Fate<'h> {
         /// this index.
         position: Option<u64>,
     },
-    /// It was refused permanently.
+    /// The request was refused permanently.
     Refused(&'h Reason),
-    /// None of its calls had an effect.
+    /// None of the request's calls had an effect.
     Nothing,
-    /// It may have taken effect, or may still do so.
+    /// The request may have taken effect, or may still do so.
     Unknown,
 }
 
 impl Request<'_> {
-    /// The ids of its calls.
+    /// Whether the request succeeded, or its outcome is unknown.
+    pub(crate) fn may_have_effect(&self) -> bool {
+        matches!(self.fate, RequestOutcome::Done { .. } | RequestOutcome::Unknown)
+    }
+
+    /// The ids of the request's calls.
     pub(crate) fn ids(&self) -> impl Iterator<Item = u64> + '_ {
         self.calls.iter().map(|call| call.id)
     }
 
-    /// The revision that it certainly created.
-    pub(crate) fn made(&self) -> Option<u64> {
+    /// The revision that the request certainly created.
+    pub(crate) fn created_revision(&self) -> Option<u64> {
         match &self.fate {
-            Fate::Done {
+            RequestOutcome::Done {
                 action: Some(ImportAction::Skipped),
                 ..
             } => None,
-            Fate::Done { revision, .. } => Some(*revision),
-            Fate::Refused(_) | Fate::Nothing | Fate::Unknown => None,
+            RequestOutcome::Done { revision, .. } => Some(*revision),
+            RequestOutcome::Refused(_) | RequestOutcome::Nothing | RequestOutcome::Unknown => None,
         }
     }
 }
 
 /// Groups the calls of each request.
-pub(super) fn requests(history: &History) -> Vec<Request<'_>> {
+pub(super) fn group_requests(history: &History) -> Vec<Request<'_>> {
     #[derive(PartialEq, Eq, PartialOrd, Ord)]
-    enum Key<'h> {
+    enum RequestKey<'h> {
         Named(&'h str, &'h str),
         Item(&'h str, u64),
         Alone(u64),
     }
-    let mut groups: BTreeMap<Key<'_>, (&str, Vec<&Operation>)> = BTreeMap::new();
+    let mut groups: BTreeMap<RequestKey<'_>, (&str, Vec<&Operation>)> = BTreeMap::new();
     for operation in &history.operations {
-        let Some(account) = operation.input.changes() else {
+        let Some(account) = operation.input.changed_account() else {
             continue;
         };
         let key = match (&operation.input, &operation.request_id) {
-            (Input::ImportItem { import, index, .. }, _) => Key::Item(import, *index),
+            (Input::ImportItem { import, index, .. }, _) => RequestKey::Item(import, *index),
             // The service stores a request id together with the request's account.
-            (_, Some(id)) => Key::Named(account, id),
-            (_, None) => Key::Alone(operation.id),
+            (_, Some(id)) => RequestKey::Named(account, id),
+            (_, None) => RequestKey::Alone(operation.id),
         };
         groups
             .entry(key)
@@ -89,7 +94,7 @@ pub(super) fn requests(history: &History) -> Vec<Request<'_>> {
         .map(|(account, mut calls)| {
             calls.sort_by_key(|call| (call.invoked, call.id));
             let first = calls[0];
-            let (fate, answered) = fate(&calls);
+            let (fate, answered) = combined_outcome(&calls);
             Request {
                 account,
                 input: &first.input,
@@ -105,9 +110,9 @@ pub(super) fn requests(history: &History) -> Vec<Request<'_>> {
 }
 
 /// The outcome that the calls of one request show together, and when it was first known.
-fn fate<'h>(calls: &[&'h Operation]) -> (Fate<'h>, u64) {
-    let mut done: Option<(Fate<'h>, u64)> = None;
-    let mut refused: Option<(Fate<'h>, u64)> = None;
+fn combined_outcome<'h>(calls: &[&'h Operation]) -> (RequestOutcome<'h>, u64) {
+    let mut done: Option<(RequestOutcome<'h>, u64)> = None;
+    let mut refused: Option<(RequestOutcome<'h>, u64)> = None;
     let mut unknown = false;
     let mut position: Option<u64> = None;
     let mut shown: Option<&'h AccountView> = None;
@@ -128,7 +133,7 @@ fn fate<'h>(calls: &[&'h Operation]) -> (Fate<'h>, u64) {
                 };
                 position = [position, *at].into_iter().flatten().min();
                 if done.as_ref().is_none_or(|(_, answered)| returned < *answered) {
-                    let fate = Fate::Done {
+                    let fate = RequestOutcome::Done {
                         revision,
                         action,
                         view: None,
@@ -139,7 +144,7 @@ fn fate<'h>(calls: &[&'h Operation]) -> (Fate<'h>, u64) {
             }
             Outcome::DefinitelyNot(reason) if reason.is_recorded() => {
                 if refused.as_ref().is_none_or(|(_, answered)| returned < *answered) {
-                    refused = Some((Fate::Refused(reason), returned));
+                    refused = Some((RequestOutcome::Refused(reason), returned));
                 }
             }
             Outcome::DefinitelyNot(_) => {}
@@ -147,8 +152,8 @@ fn fate<'h>(calls: &[&'h Operation]) -> (Fate<'h>, u64) {
         }
     }
     match (done, refused) {
-        (Some((Fate::Done { revision, action, .. }, answered)), _) => {
-            let fate = Fate::Done {
+        (Some((RequestOutcome::Done { revision, action, .. }, answered)), _) => {
+            let fate = RequestOutcome::Done {
                 revision,
                 action,
                 view: shown,
@@ -157,9 +162,9 @@ fn fate<'h>(calls: &[&'h Operation]) -> (Fate<'h>, u64) {
             (fate, answered)
         }
         (_, Some(refused)) => refused,
-        _ if unknown => (Fate::Unknown, NEVER),
+        _ if unknown => (RequestOutcome::Unknown, NEVER),
         _ => (
-            Fate::Nothing,
+            RequestOutcome::Nothing,
             calls
                 .iter()
                 .filter_map(|call| call.returned)

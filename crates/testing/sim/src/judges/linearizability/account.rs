@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::super::evidence::{Evidence, Fate, Request, Seen, Track};
+use super::super::evidence::{AccountHistory, Evidence, Observed, Request, RequestOutcome};
 use super::super::model::{self, Account};
-use super::super::search::{Model, Timed};
-use super::{Classes, purge, seen, timed};
+use super::super::search::{Model, TimedCall};
+use super::{EquivalenceClasses, timed_purge, timed_read, timed_request};
 use crate::history::{AccountView, Input, Outcome, Reason, restricts};
 
 /// A call about one account.
 #[derive(Debug, Clone)]
 pub(super) enum AccountCall<'h> {
-    Mutation(&'h Input, Fate<'h>),
+    Mutation(&'h Input, RequestOutcome<'h>),
     /// A mutation that was refused because of a stale etag. Such a refusal is not recorded under
     /// the request id.
     TurnedAway(&'h Input, &'h Reason),
-    Sees(Seen<'h>),
+    Sees(Observed<'h>),
     /// The purge, which the service makes by itself after the grace period.
     Purge,
     /// The end of a restriction, which the service also makes by itself.
@@ -34,7 +34,7 @@ pub(super) struct AccountModel<'h> {
 /// Replaces a fingerprint that appears in no answer, so that the search treats states that differ
 /// only in such fingerprints as equal. It keeps whether the fingerprint restricts the account,
 /// because a refusal may show that.
-fn never_shown(fingerprint: &str) -> &'static str {
+fn placeholder_fingerprint(fingerprint: &str) -> &'static str {
     if restricts(fingerprint) {
         "(never shown)-r"
     } else {
@@ -43,11 +43,11 @@ fn never_shown(fingerprint: &str) -> &'static str {
 }
 
 impl<'h> AccountModel<'h> {
-    pub(super) fn new(evidence: &Evidence<'h>, track: &Track<'h>) -> Self {
+    pub(super) fn new(evidence: &Evidence<'h>, track: &AccountHistory<'h>) -> Self {
         let claims = track
             .requests
             .iter()
-            .filter_map(|at| evidence.requests[*at].made());
+            .filter_map(|at| evidence.requests[*at].created_revision());
         let views = || track.views.iter().map(|(revision, (view, _))| (*revision, *view));
         AccountModel {
             claimed: claims.collect(),
@@ -56,25 +56,25 @@ impl<'h> AccountModel<'h> {
         }
     }
 
-    fn mutate(&self, state: &Account, input: &Input, fate: &Fate<'_>) -> Option<Account> {
-        let next = model::after(state, input, fate)?;
-        self.shown_as(next, *fate == Fate::Unknown)
+    fn mutate(&self, state: &Account, input: &Input, fate: &RequestOutcome<'_>) -> Option<Account> {
+        let next = model::state_after(state, input, fate)?;
+        self.match_answers(next, *fate == RequestOutcome::Unknown)
     }
 
     /// Returns the state after a change, or `None` if answers contradict it: they show another
     /// state at the same revision, or attribute the revision to another request. `unclaimed`: no
     /// answer attributes the revision to this request.
-    fn shown_as(&self, mut next: Account, unclaimed: bool) -> Option<Account> {
+    fn match_answers(&self, mut next: Account, unclaimed: bool) -> Option<Account> {
         if let Account::Present(present) = &mut next {
             if unclaimed && self.claimed.contains(&present.revision) {
                 return None;
             }
             let view = self.views.get(&present.revision);
-            if view.is_some_and(|view| !present.is(view)) {
+            if view.is_some_and(|view| !present.matches_view(view)) {
                 return None;
             }
             if !self.shown.contains(present.fingerprint.as_str()) {
-                present.fingerprint = never_shown(&present.fingerprint).to_owned();
+                present.fingerprint = placeholder_fingerprint(&present.fingerprint).to_owned();
             }
         }
         Some(next)
@@ -94,17 +94,17 @@ impl<'h> Model for AccountModel<'h> {
             AccountCall::Mutation(input, fate) => self.mutate(state, input, fate),
             AccountCall::TurnedAway(input, reason) => {
                 let verdict = model::evaluate(state, input);
-                model::refused(state, input, &verdict, reason).then(|| state.clone())
+                model::may_refuse(state, input, &verdict, reason).then(|| state.clone())
             }
-            AccountCall::Sees(seen) => state.shows(seen).then(|| state.clone()),
-            AccountCall::Purge => model::purged(state),
-            AccountCall::RestrictionEnds => self.shown_as(model::restriction_ended(state)?, true),
+            AccountCall::Sees(seen) => state.may_read_as(seen).then(|| state.clone()),
+            AccountCall::Purge => model::after_purge(state),
+            AccountCall::RestrictionEnds => self.match_answers(model::after_restriction_end(state)?, true),
         }
     }
 
     fn is_read(&self, call: &AccountCall<'h>) -> bool {
         match call {
-            AccountCall::Mutation(_, fate) => matches!(fate, Fate::Refused(_)),
+            AccountCall::Mutation(_, fate) => matches!(fate, RequestOutcome::Refused(_)),
             AccountCall::TurnedAway(..) | AccountCall::Sees(_) => true,
             AccountCall::Purge | AccountCall::RestrictionEnds => false,
         }
@@ -112,18 +112,21 @@ impl<'h> Model for AccountModel<'h> {
 }
 
 /// The calls about one account.
-pub(super) fn calls<'h>(evidence: &Evidence<'h>, track: &Track<'h>) -> Vec<Timed<AccountCall<'h>>> {
+pub(super) fn account_calls<'h>(
+    evidence: &Evidence<'h>,
+    track: &AccountHistory<'h>,
+) -> Vec<TimedCall<AccountCall<'h>>> {
     let mut calls = Vec::new();
-    let mut classes = Classes::default();
+    let mut classes = EquivalenceClasses::default();
     for request in track.requests.iter().map(|at| &evidence.requests[*at]) {
-        if request.fate != Fate::Nothing {
+        if request.fate != RequestOutcome::Nothing {
             let shown = |fingerprint: &str| {
                 track
                     .views
                     .values()
                     .any(|(view, _)| view.fingerprint == fingerprint)
             };
-            let class = (request.fate == Fate::Unknown).then(|| {
+            let class = (request.fate == RequestOutcome::Unknown).then(|| {
                 let mut input = request.input.clone();
                 match &mut input {
                     Input::Create { fingerprint, .. }
@@ -131,39 +134,43 @@ pub(super) fn calls<'h>(evidence: &Evidence<'h>, track: &Track<'h>) -> Vec<Timed
                     | Input::ImportItem { fingerprint, .. }
                         if !shown(fingerprint.as_str()) =>
                     {
-                        *fingerprint = never_shown(fingerprint).to_owned();
+                        *fingerprint = placeholder_fingerprint(fingerprint).to_owned();
                     }
                     _ => {}
                 }
-                classes.of(format!("{input:?}"))
+                classes.class_of(format!("{input:?}"))
             });
             let call = AccountCall::Mutation(request.input, request.fate.clone());
-            calls.push(timed(request, class, call));
+            calls.push(timed_request(request, class, call));
         }
-        let is_restriction = request.input.restricts_for_a_while();
-        if is_restriction && matches!(request.fate, Fate::Done { .. } | Fate::Unknown) {
-            calls.push(Timed {
+        let is_restriction = request.input.restricts_temporarily();
+        if is_restriction && request.may_have_effect() {
+            calls.push(TimedCall {
                 id: request.calls[0].id,
                 invoked: request.invoked,
                 returned: None,
-                class: Some(classes.of("restriction ends".into())),
+                class: Some(classes.class_of("restriction ends".into())),
                 call: AccountCall::RestrictionEnds,
             });
         }
-        calls.extend(turned_away(request));
+        calls.extend(etag_mismatches(request));
     }
-    for sight in track.sights.iter().filter(|sight| sight.is_linearizable()) {
-        calls.push(seen(sight, AccountCall::Sees(sight.seen)));
+    for observed in track
+        .observations
+        .iter()
+        .filter(|observed| observed.is_linearizable())
+    {
+        calls.push(timed_read(observed, AccountCall::Sees(observed.seen)));
     }
-    calls.extend(purge(evidence, track, |_| AccountCall::Purge));
+    calls.extend(timed_purge(evidence, track, |_| AccountCall::Purge));
     calls
 }
 
 /// The calls of a request that were refused because of a stale etag. Each of them shows the
 /// account's state, like a read.
-fn turned_away<'h>(request: &Request<'h>) -> impl Iterator<Item = Timed<AccountCall<'h>>> {
+fn etag_mismatches<'h>(request: &Request<'h>) -> impl Iterator<Item = TimedCall<AccountCall<'h>>> {
     request.calls.iter().filter_map(|call| match &call.outcome {
-        Outcome::DefinitelyNot(reason @ Reason::EtagMismatch { .. }) => Some(Timed {
+        Outcome::DefinitelyNot(reason @ Reason::EtagMismatch { .. }) => Some(TimedCall {
             id: call.id,
             invoked: call.invoked,
             returned: Some(call.returned.unwrap_or(u64::MAX)),

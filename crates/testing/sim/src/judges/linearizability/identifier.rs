@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::super::evidence::{Evidence, Fate, NEVER, Request, Seen, Track};
-use super::super::search::{Model, Timed};
-use super::{Classes, purge, seen};
+use super::super::evidence::{AccountHistory, Evidence, NEVER, Observed, Request, RequestOutcome};
+use super::super::search::{Model, TimedCall};
+use super::{EquivalenceClasses, timed_purge, timed_read};
 use crate::history::{AccountView, Consistency, ImportAction, ImportMode, Input, Outcome, Output, Reason};
 
 /// A call about one identifier. Accounts are numbered.
@@ -71,36 +71,42 @@ impl Model for IdentifierModel {
 }
 
 /// The calls about one identifier.
-pub(super) fn calls(
+pub(super) fn identifier_calls(
     evidence: &Evidence<'_>,
     identifier: &str,
     accounts: &BTreeSet<&str>,
-) -> Vec<Timed<IdentifierCall>> {
+) -> Vec<TimedCall<IdentifierCall>> {
     let mut calls = Vec::new();
-    let mut classes = Classes::default();
+    let mut classes = EquivalenceClasses::default();
     let tracks = accounts.iter().filter_map(|account| evidence.tracks.get(account));
     for (number, track) in tracks.enumerate() {
         for at in &track.requests {
             let request = &evidence.requests[*at];
-            if let Some((call, sure)) = call(request, identifier, number) {
-                let bounds = Bounds::of(*at, track, request);
-                calls.push(Timed {
+            if let Some((call, sure)) = identifier_effect(request, identifier, number) {
+                let bounds = EffectWindow::of(*at, track, request);
+                calls.push(TimedCall {
                     id: request.calls[0].id,
                     invoked: bounds.after,
                     returned: bounds.before.filter(|_| sure || bounds.made),
-                    class: (!sure && !bounds.made).then(|| classes.of(format!("{call:?}"))),
+                    class: (!sure && !bounds.made).then(|| classes.class_of(format!("{call:?}"))),
                     call,
                 });
             }
         }
-        for sight in track.sights.iter().filter(|sight| sight.is_linearizable()) {
-            let call = match sight.seen {
-                Seen::View(view) if lists(view, identifier) => IdentifierCall::Held(number),
-                Seen::View(_) | Seen::NotFound | Seen::Purged | Seen::Gone => IdentifierCall::NotHeld(number),
+        for observed in track
+            .observations
+            .iter()
+            .filter(|observed| observed.is_linearizable())
+        {
+            let call = match observed.seen {
+                Observed::View(view) if has_identifier(view, identifier) => IdentifierCall::Held(number),
+                Observed::View(_) | Observed::NotFound | Observed::Purged | Observed::Gone => {
+                    IdentifierCall::NotHeld(number)
+                }
             };
-            calls.push(seen(sight, call));
+            calls.push(timed_read(observed, call));
         }
-        let purge = purge(evidence, track, |certain| match certain {
+        let purge = timed_purge(evidence, track, |certain| match certain {
             true => IdentifierCall::Drop(number),
             false => IdentifierCall::Leave(number),
         });
@@ -118,7 +124,7 @@ pub(super) fn calls(
             continue;
         };
         if asked == identifier && *output == Output::NotFound {
-            calls.push(Timed {
+            calls.push(TimedCall {
                 id: operation.id,
                 invoked: operation.invoked,
                 returned: Some(operation.returned.unwrap_or(u64::MAX)),
@@ -130,31 +136,31 @@ pub(super) fn calls(
     calls
 }
 
-fn lists(view: &AccountView, identifier: &str) -> bool {
+fn has_identifier(view: &AccountView, identifier: &str) -> bool {
     view.identifiers.iter().any(|one| one == identifier)
 }
 
 /// When a request can have taken effect, according to all answers about its account. Narrow bounds
 /// reduce the number of orders to try. Whether the account itself is linearizable is checked
 /// separately.
-struct Bounds {
+struct EffectWindow {
     after: u64,
     before: Option<u64>,
     /// Whether the request created a known revision.
     made: bool,
 }
 
-impl Bounds {
-    fn of(at: usize, track: &Track<'_>, request: &Request<'_>) -> Self {
+impl EffectWindow {
+    fn of(at: usize, track: &AccountHistory<'_>, request: &Request<'_>) -> Self {
         let made = track
             .makers
             .iter()
             .find(|(_, maker)| **maker == at)
             .map(|(revision, _)| *revision);
         if let Some(revision) = made {
-            let seen = track.since(revision).map(|(since, _)| since);
-            return Bounds {
-                after: request.invoked.max(track.until(revision - 1)),
+            let seen = track.reached_since(revision).map(|(since, _)| since);
+            return EffectWindow {
+                after: request.invoked.max(track.not_exceeded_until(revision - 1)),
                 before: Some(seen.unwrap_or(NEVER).min(request.answered)),
                 made: true,
             };
@@ -162,26 +168,34 @@ impl Bounds {
         let after = match request.fate {
             // If the request had an effect, it created a revision that no other request is known to
             // have created. So it came after all revisions below the first such revision.
-            Fate::Unknown => {
+            RequestOutcome::Unknown => {
                 let free = (1..)
                     .find(|revision| !track.makers.contains_key(revision))
                     .unwrap_or(1);
-                request.invoked.max(track.until(free - 1))
+                request.invoked.max(track.not_exceeded_until(free - 1))
             }
             _ => request.invoked,
         };
-        Bounds {
+        EffectWindow {
             after,
-            before: (request.fate != Fate::Unknown).then_some(request.answered),
+            before: (request.fate != RequestOutcome::Unknown).then_some(request.answered),
             made: false,
         }
     }
 }
 
 /// What a request does to an identifier, and whether that is certain.
-fn call(request: &Request<'_>, identifier: &str, account: usize) -> Option<(IdentifierCall, bool)> {
+fn identifier_effect(
+    request: &Request<'_>,
+    identifier: &str,
+    account: usize,
+) -> Option<(IdentifierCall, bool)> {
     use IdentifierCall::{Drop, Held, Keep, Leave, NotHeld, Refused, Take};
-    let adds = request.input.adds().iter().any(|one| one == identifier);
+    let adds = request
+        .input
+        .added_identifiers()
+        .iter()
+        .any(|one| one == identifier);
     let effect = match request.input {
         // The identifier is replaced by itself.
         Input::ChangeIdentifiers { remove, .. } if adds && remove.iter().any(|one| one == identifier) => {
@@ -201,27 +215,27 @@ fn call(request: &Request<'_>, identifier: &str, account: usize) -> Option<(Iden
         _ => None,
     };
     match &request.fate {
-        Fate::Unknown => effect.map(|effect| (effect, false)),
-        Fate::Done {
+        RequestOutcome::Unknown => effect.map(|effect| (effect, false)),
+        RequestOutcome::Done {
             action: Some(ImportAction::Skipped),
             ..
         } => None,
-        Fate::Done { view, .. } => match (effect, view) {
+        RequestOutcome::Done { view, .. } => match (effect, view) {
             (Some(effect), _) => Some((effect, true)),
-            (None, Some(view)) if lists(view, identifier) => Some((Held(account), true)),
+            (None, Some(view)) if has_identifier(view, identifier) => Some((Held(account), true)),
             (None, Some(_)) => Some((NotHeld(account), true)),
             (None, None) => None,
         },
-        Fate::Refused(Reason::IdentifierUnavailable { identifier: named }) => {
+        RequestOutcome::Refused(Reason::IdentifierUnavailable { identifier: named }) => {
             let this = match named {
                 Some(named) => named == identifier,
-                None => adds && request.input.adds().len() == 1,
+                None => adds && request.input.added_identifiers().len() == 1,
             };
             this.then_some((Refused(account), true))
         }
-        Fate::Refused(Reason::IdentifierNotFound {
+        RequestOutcome::Refused(Reason::IdentifierNotFound {
             identifier: Some(named),
         }) if named == identifier => Some((NotHeld(account), true)),
-        Fate::Refused(_) | Fate::Nothing => None,
+        RequestOutcome::Refused(_) | RequestOutcome::Nothing => None,
     }
 }

@@ -8,38 +8,39 @@
 //! other got it. If the bounds allow neither order, both had it at once.
 
 use super::super::Verdict;
-use super::super::evidence::{Evidence, Fate, NEVER, Seen, Track};
-use super::{JUDGE, position};
+use super::super::evidence::{AccountHistory, Evidence, NEVER, Observed, RequestOutcome};
+use super::{JUDGE, log_position};
 use crate::history::{ImportMode, Input};
 
 /// Consecutive revisions at which an account certainly had an identifier.
-struct Tenure<'h> {
+struct Ownership<'h> {
     account: &'h str,
-    /// The highest position at which it can have begun.
+    /// The highest position at which the ownership can have begun.
     begun_by: u64,
-    end: End,
+    end: OwnershipEnd,
     calls: Vec<u64>,
 }
 
-/// How a tenure ended.
-enum End {
+/// How an account's ownership of an identifier ended.
+enum OwnershipEnd {
     /// After this position.
     After(u64),
     /// At an unknown position, or never.
     Open,
-    /// No request can have ended it.
+    /// No request can have ended the ownership.
     Never,
 }
 
-impl Tenure<'_> {
-    /// Whether it can have ended before the other one began.
-    fn may_precede(&self, other: &Tenure<'_>) -> bool {
+impl Ownership<'_> {
+    /// Whether this ownership can have ended before `other` began.
+    fn may_precede(&self, other: &Ownership<'_>) -> bool {
         match self.end {
-            // It ended at the next position at the earliest. The other one may have begun there: if
-            // the identifier was moved, or because one entry may have several changes.
-            End::After(position) => position < other.begun_by,
-            End::Open => true,
-            End::Never => false,
+            // This ownership ended at the next position at the earliest. The other one may have
+            // begun there: if the identifier was moved, or because one entry may have several
+            // changes.
+            OwnershipEnd::After(position) => position < other.begun_by,
+            OwnershipEnd::Open => true,
+            OwnershipEnd::Never => false,
         }
     }
 }
@@ -49,7 +50,7 @@ pub(super) fn judge(evidence: &Evidence<'_>, verdict: &mut Verdict) {
         .history
         .operations
         .iter()
-        .filter_map(|operation| Some((operation.returned?, position(operation)?)))
+        .filter_map(|operation| Some((operation.returned?, log_position(operation)?)))
         .collect();
     answered.sort_unstable();
     let mut highest = 0;
@@ -59,10 +60,10 @@ pub(super) fn judge(evidence: &Evidence<'_>, verdict: &mut Verdict) {
     }
     for (identifier, accounts) in evidence.identifiers() {
         verdict.checked += 1;
-        let tenures: Vec<Tenure<'_>> = accounts
+        let ownerships: Vec<Ownership<'_>> = accounts
             .into_iter()
             .flat_map(|account| {
-                tenures(
+                find_ownerships(
                     account,
                     &evidence.tracks[account],
                     identifier,
@@ -71,8 +72,8 @@ pub(super) fn judge(evidence: &Evidence<'_>, verdict: &mut Verdict) {
                 )
             })
             .collect();
-        for (at, one) in tenures.iter().enumerate() {
-            for other in tenures[at + 1..]
+        for (at, one) in ownerships.iter().enumerate() {
+            for other in ownerships[at + 1..]
                 .iter()
                 .filter(|other| other.account != one.account)
             {
@@ -89,13 +90,13 @@ pub(super) fn judge(evidence: &Evidence<'_>, verdict: &mut Verdict) {
     }
 }
 
-fn tenures<'h>(
+fn find_ownerships<'h>(
     account: &'h str,
-    track: &Track<'h>,
+    track: &AccountHistory<'h>,
     identifier: &str,
     evidence: &Evidence<'h>,
     answered: &[(u64, u64)],
-) -> Vec<Tenure<'h>> {
+) -> Vec<Ownership<'h>> {
     let holds = |revision: u64| Some(track.states.get(&revision)?.identifiers.contains(identifier));
     let mut found = Vec::new();
     let mut first = None;
@@ -106,17 +107,17 @@ fn tenures<'h>(
         let from = *first.get_or_insert(revision);
         let end = match holds(revision + 1) {
             Some(true) => continue,
-            Some(false) => End::After(made_after(track, revision + 1, evidence, answered)),
-            None if may_have_ended(track, revision, identifier, evidence) => End::Open,
-            None => End::Never,
+            Some(false) => OwnershipEnd::After(last_position_before(track, revision + 1, evidence, answered)),
+            None if may_have_ended(track, revision, identifier, evidence) => OwnershipEnd::Open,
+            None => OwnershipEnd::Never,
         };
         first = None;
         let makers = [from, revision + 1]
             .into_iter()
             .filter_map(|revision| track.makers.get(&revision));
-        found.push(Tenure {
+        found.push(Ownership {
             account,
-            begun_by: made_by(track, from, evidence),
+            begun_by: latest_position(track, from, evidence),
             end,
             calls: makers.map(|at| evidence.requests[*at].calls[0].id).collect(),
         });
@@ -126,7 +127,12 @@ fn tenures<'h>(
 
 /// Whether the account may have given up the identifier after this revision, the last one that is
 /// known to have it.
-fn may_have_ended(track: &Track<'_>, revision: u64, identifier: &str, evidence: &Evidence<'_>) -> bool {
+fn may_have_ended(
+    track: &AccountHistory<'_>,
+    revision: u64,
+    identifier: &str,
+    evidence: &Evidence<'_>,
+) -> bool {
     let later = track
         .states
         .keys()
@@ -138,15 +144,19 @@ fn may_have_ended(track: &Track<'_>, revision: u64, identifier: &str, evidence: 
             .iter()
             .map(|at| &evidence.requests[*at])
             .any(|request| match request.input {
-                input if input.deletes() => !matches!(request.fate, Fate::Refused(_) | Fate::Nothing),
-                Input::ChangeIdentifiers { remove, .. } => {
-                    request.fate == Fate::Unknown && remove.iter().any(|one| one == identifier)
+                input if input.deletes() => {
+                    !matches!(request.fate, RequestOutcome::Refused(_) | RequestOutcome::Nothing)
                 }
-                Input::Lose { identifier: lost, .. } => request.fate == Fate::Unknown && lost == identifier,
+                Input::ChangeIdentifiers { remove, .. } => {
+                    request.fate == RequestOutcome::Unknown && remove.iter().any(|one| one == identifier)
+                }
+                Input::Lose { identifier: lost, .. } => {
+                    request.fate == RequestOutcome::Unknown && lost == identifier
+                }
                 Input::ImportItem {
                     mode, identifiers, ..
                 } => {
-                    request.fate == Fate::Unknown
+                    request.fate == RequestOutcome::Unknown
                         && *mode != ImportMode::Patch
                         && !identifiers.iter().any(|one| one == identifier)
                 }
@@ -155,32 +165,43 @@ fn may_have_ended(track: &Track<'_>, revision: u64, identifier: &str, evidence: 
 }
 
 /// The position by which the account had reached this revision.
-fn made_by(track: &Track<'_>, revision: u64, evidence: &Evidence<'_>) -> u64 {
-    let shown = track.sights.iter().filter_map(|sight| match sight.seen {
-        Seen::View(view) if view.revision >= revision => position(sight.by),
-        _ => None,
-    });
+fn latest_position(track: &AccountHistory<'_>, revision: u64, evidence: &Evidence<'_>) -> u64 {
+    let shown = track
+        .observations
+        .iter()
+        .filter_map(|observed| match observed.seen {
+            Observed::View(view) if view.revision >= revision => log_position(observed.by),
+            _ => None,
+        });
     let told = track
         .makers
         .range(revision..)
         .filter_map(|(_, at)| match evidence.requests[*at].fate {
-            Fate::Done { position, .. } => position,
+            RequestOutcome::Done { position, .. } => position,
             _ => None,
         });
     shown.chain(told).min().unwrap_or(NEVER)
 }
 
 /// The last position at which the account had certainly not reached this revision.
-fn made_after(track: &Track<'_>, revision: u64, evidence: &Evidence<'_>, answered: &[(u64, u64)]) -> u64 {
-    let shown = track.sights.iter().filter_map(|sight| match sight.seen {
-        // The answer to a change shows the account right after it. A later change may be in the
-        // same entry.
-        Seen::View(view) if view.revision < revision => {
-            let is_read = sight.by.input.consistency().is_some();
-            Some(position(sight.by)?.saturating_sub(u64::from(!is_read)))
-        }
-        _ => None,
-    });
+fn last_position_before(
+    track: &AccountHistory<'_>,
+    revision: u64,
+    evidence: &Evidence<'_>,
+    answered: &[(u64, u64)],
+) -> u64 {
+    let shown = track
+        .observations
+        .iter()
+        .filter_map(|observed| match observed.seen {
+            // The answer to a change shows the account right after it. A later change may be in the
+            // same entry.
+            Observed::View(view) if view.revision < revision => {
+                let is_read = observed.by.input.consistency().is_some();
+                Some(log_position(observed.by)?.saturating_sub(u64::from(!is_read)))
+            }
+            _ => None,
+        });
     let asked = track.makers.get(&revision).and_then(|at| {
         let before = answered.partition_point(|(returned, _)| *returned < evidence.requests[*at].invoked);
         Some(answered[before.checked_sub(1)?].1)

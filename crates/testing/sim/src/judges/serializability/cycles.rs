@@ -66,7 +66,7 @@ impl Graph {
             if let Some(cycle) = self.cycle_through(*start, &inside)
                 && best
                     .as_ref()
-                    .is_none_or(|best| self.operations(&cycle) < self.operations(best))
+                    .is_none_or(|best| self.operation_count(&cycle) < self.operation_count(best))
             {
                 best = Some(cycle);
             }
@@ -90,7 +90,7 @@ impl Graph {
         reasons
     }
 
-    fn operations(&self, cycle: &[usize]) -> usize {
+    fn operation_count(&self, cycle: &[usize]) -> usize {
         cycle.iter().filter(|node| **node < self.nodes.len()).count()
     }
 

@@ -2,12 +2,12 @@
 //!
 //! *Properties.*
 //!
-//! - A session keeps its ID and its start through rotations, and ends at most [`ABSOLUTE_MS`] after
-//!   that start.
+//! - A session keeps its ID and its start through rotations, and ends at most
+//!   [`ABSOLUTE_TIMEOUT_MS`] after that start.
 //! - It lasts at most the idle timeout after the last check that slid it, however late the slide
 //!   arrives.
-//! - It lasts as long as an answer has promised, unless it is ended, or [`LIMIT`] newer logins
-//!   evict it. No account has more sessions than that.
+//! - It lasts as long as an answer has promised, unless it is ended, or [`SESSIONS_MAX`] newer
+//!   logins evict it. No account has more sessions than that.
 //! - After an acknowledged end by its ID, no check finds it under any key.
 //!
 //! *Algorithm.* The times are those in the cluster's answers, so wrong clocks excuse nothing. A
@@ -16,18 +16,18 @@
 //! *What it cannot detect.* An early miss that no check follows in time, and a session that is
 //! found after the expiry that it shows. The judge of items covers the latter.
 
-use super::still_valid;
+use super::last_valid_observation;
 use crate::history::{DeviceFact, SessionEvent, SessionFact, Ticket};
 
 /// The absolute timeout of these sessions, in milliseconds.
-pub(crate) const ABSOLUTE_MS: u64 = 5_000;
-/// The most sessions of one account.
-pub(crate) const LIMIT: usize = 3;
+pub(crate) const ABSOLUTE_TIMEOUT_MS: u64 = 5_000;
+/// The maximum number of sessions of one account.
+pub(crate) const SESSIONS_MAX: usize = 3;
 
-type Wrong<'e> = Option<(&'static str, &'e SessionEvent)>;
+type Conflict<'e> = Option<(&'static str, &'e SessionEvent)>;
 
 /// The facts about devices among these events.
-fn facts<'e>(
+fn device_facts<'e>(
     events: impl IntoIterator<Item = &'e SessionEvent>,
 ) -> impl Iterator<Item = (&'e SessionEvent, &'e str, &'e DeviceFact)> {
     events.into_iter().filter_map(|event| match &event.fact {
@@ -36,14 +36,15 @@ fn facts<'e>(
     })
 }
 
-/// What is wrong with an event, and the event that shows it. `own` are those of its account.
-pub(super) fn wrong<'e>(
+/// What is wrong with an event, and the event that shows it. `own` are the events of the same
+/// account.
+pub(super) fn check_event<'e>(
     event: &'e SessionEvent,
     (device, fact): (&str, &DeviceFact),
     own: &[&'e SessionEvent],
     all: &'e [SessionEvent],
-) -> Wrong<'e> {
-    let same = facts(own.iter().copied()).filter(|(_, other, _)| *other == device);
+) -> Conflict<'e> {
+    let same = device_facts(own.iter().copied()).filter(|(_, other, _)| *other == device);
     let same: Vec<_> = same.map(|(event, _, fact)| (event, fact)).collect();
     match fact {
         DeviceFact::Found {
@@ -51,19 +52,21 @@ pub(super) fn wrong<'e>(
             start_ms,
             expire_ms,
             ..
-        } => found(event, (id, *start_ms, *expire_ms), &same),
-        DeviceFact::Missed(ticket) => missed(event, (device, ticket), &same, (own, all)),
-        DeviceFact::Listed(count) => (*count > LIMIT).then_some(("an account has too many sessions", event)),
+        } => check_found(event, (id, *start_ms, *expire_ms), &same),
+        DeviceFact::Missed(ticket) => check_missed(event, (device, ticket), &same, (own, all)),
+        DeviceFact::Listed(count) => {
+            (*count > SESSIONS_MAX).then_some(("an account has too many sessions", event))
+        }
         _ => None,
     }
 }
 
-fn found<'e>(
+fn check_found<'e>(
     event: &'e SessionEvent,
     (id, start_ms, expire_ms): (&str, u64, u64),
     same: &[(&'e SessionEvent, &DeviceFact)],
-) -> Wrong<'e> {
-    if expire_ms > start_ms + ABSOLUTE_MS {
+) -> Conflict<'e> {
+    if expire_ms > start_ms + ABSOLUTE_TIMEOUT_MS {
         return Some(("a session outlives its absolute timeout", event));
     }
     let is_granted = |(other, fact): &(&SessionEvent, &DeviceFact)| {
@@ -81,13 +84,13 @@ fn found<'e>(
     })
 }
 
-fn missed<'e>(
+fn check_missed<'e>(
     event: &SessionEvent,
     (device, ticket): (&str, &Ticket),
     same: &[(&'e SessionEvent, &DeviceFact)],
     (own, all): (&[&'e SessionEvent], &'e [SessionEvent]),
-) -> Wrong<'e> {
-    still_valid(event, ticket, own)?;
+) -> Conflict<'e> {
+    last_valid_observation(event, ticket, own)?;
     let (mut promised, mut began) = (0, None);
     for (other, fact) in same {
         match fact {
@@ -113,14 +116,14 @@ fn missed<'e>(
             && other.invoked <= event.returned
             && same.iter().any(is_own_login)
     };
-    if facts(own.iter().copied())
+    if device_facts(own.iter().copied())
         .filter(|one| may_evict(one) || overlaps(one))
         .count()
-        >= LIMIT
+        >= SESSIONS_MAX
     {
         return None;
     }
-    facts(all).find_map(|(other, _, fact)| match fact {
+    device_facts(all).find_map(|(other, _, fact)| match fact {
         DeviceFact::Found { check_ms, .. } if event.returned < other.invoked && *check_ms < promised => {
             Some(("a session has ended before its time", other))
         }

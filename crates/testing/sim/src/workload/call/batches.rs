@@ -5,29 +5,29 @@ use std::collections::BTreeMap;
 
 use holdfast_client::{ClientError, v1};
 
-use super::{Caller, Freshness, Via};
+use super::{Caller, Freshness, Route};
 use crate::history::{AccountView, Input, Outcome, Output, Reason};
 use crate::workload::convert::{self, failed_mutation, failed_read};
-use crate::workload::record::Call;
-use crate::workload::request::{Mutation, REALM, Typed};
+use crate::workload::record::CallId;
+use crate::workload::request::{Mutation, REALM, TypedIdentifier};
 
 impl Caller {
     /// Looks up several identifiers in one view. Returns whether any of them was found.
     pub(in crate::workload) async fn batch_lookup(
         &self,
-        identifiers: &[Typed],
+        identifiers: &[TypedIdentifier],
         fresh: &Freshness,
-        via: &Via,
+        via: &Route,
     ) -> bool {
         let consistency = fresh.recorded;
-        let invoked = |input| self.recorder.invoked(self.number, None, input);
+        let invoked = |input| self.recorder.begin_call(self.number, None, input);
         // One more operation gets all accounts that are found. It lets the judges check that they
         // are from one view.
         let all = invoked(Input::BatchGet {
             accounts: Vec::new(),
             consistency,
         });
-        let calls: Vec<Call> = identifiers
+        let calls: Vec<CallId> = identifiers
             .iter()
             .map(|identifier| {
                 invoked(Input::Lookup {
@@ -38,7 +38,7 @@ impl Caller {
             .collect();
         let message = v1::BatchLookupAccountsRequest {
             parent: REALM.into(),
-            identifiers: identifiers.iter().map(Typed::to_reference).collect(),
+            identifiers: identifiers.iter().map(TypedIdentifier::to_reference).collect(),
             consistency: fresh.asked.clone(),
             ..v1::BatchLookupAccountsRequest::default()
         };
@@ -46,12 +46,12 @@ impl Caller {
             Ok(answer) => answer,
             Err(error) => {
                 for call in calls.into_iter().chain([all]) {
-                    self.finish(call, None, failed_read(&error));
+                    self.finish_call(call, None, failed_read(&error));
                 }
                 return false;
             }
         };
-        self.check_results(answer.results.len(), identifiers.len());
+        self.check_result_count(answer.results.len(), identifiers.len());
         let token = &answer.consistency_token;
         let mut accounts: Vec<AccountView> = Vec::new();
         let mut seen: BTreeMap<&str, Outcome> = BTreeMap::new();
@@ -59,7 +59,7 @@ impl Caller {
             let outcome = match (result.account.as_ref().and_then(convert::view), result.error) {
                 (Some(account), None) => {
                     accounts.push(account.clone());
-                    self.ok(call, Output::Account(account), token)
+                    self.record_success(call, Output::Account(account), token)
                 }
                 (None, Some(error)) if error.reason == "IDENTIFIER_NOT_FOUND" => Outcome::Ok {
                     output: Output::NotFound,
@@ -68,7 +68,7 @@ impl Caller {
                 (None, Some(error)) => Outcome::DefinitelyNot(Reason::Other(error.reason)),
                 _ => self.invalid_answer(call),
             };
-            let outcome = self.finish(call, None, outcome);
+            let outcome = self.finish_call(call, None, outcome);
             if let Some(other) = seen.insert(&identifier.canonical, outcome.clone())
                 && other != outcome
             {
@@ -84,18 +84,18 @@ impl Caller {
             not_found: Vec::new(),
             unread: Vec::new(),
         };
-        let outcome = self.ok(all, output, token);
-        self.finish(all, None, outcome);
+        let outcome = self.record_success(all, output, token);
+        self.finish_call(all, None, outcome);
         found
     }
 
     /// Sends several changes in one request. Returns whether any of them succeeded.
-    pub(in crate::workload) async fn batch_change(&self, changes: &[Mutation], via: &Via) -> bool {
+    pub(in crate::workload) async fn batch_change(&self, changes: &[Mutation], via: &Route) -> bool {
         let invoked = |change: &Mutation| {
             self.recorder
-                .invoked(self.number, Some(change.request_id), change.input.clone())
+                .begin_call(self.number, Some(change.request_id), change.input.clone())
         };
-        let calls: Vec<Call> = changes.iter().map(invoked).collect();
+        let calls: Vec<CallId> = changes.iter().map(invoked).collect();
         let message = v1::BatchChangeAccountsRequest {
             parent: REALM.into(),
             changes: changes
@@ -107,13 +107,13 @@ impl Caller {
             Ok(answer) => answer,
             Err(error) => {
                 for (call, change) in calls.into_iter().zip(changes) {
-                    let outcome = failed_mutation(&error, &change.places);
-                    self.finish(call, Some(&change.account), outcome);
+                    let outcome = failed_mutation(&error, &change.edits);
+                    self.finish_call(call, Some(&change.account), outcome);
                 }
                 return false;
             }
         };
-        self.check_results(answer.results.len(), changes.len());
+        self.check_result_count(answer.results.len(), changes.len());
         let mut done = false;
         for ((call, change), result) in calls.into_iter().zip(changes).zip(answer.results) {
             let outcome = match result.error {
@@ -131,14 +131,14 @@ impl Caller {
                         position: None,
                     }
                 }
-                Some(error) => failed_mutation(&ClientError::of_item(error), &change.places),
+                Some(error) => failed_mutation(&ClientError::of_item(error), &change.edits),
             };
-            self.finish(call, Some(&change.account), outcome);
+            self.finish_call(call, Some(&change.account), outcome);
         }
         done
     }
 
-    fn check_results(&self, results: usize, items: usize) {
+    fn check_result_count(&self, results: usize, items: usize) {
         if results != items {
             self.recorder
                 .violation(format!("a batch with {items} items has {results} results"));

@@ -2,16 +2,16 @@
 
 use holdfast_client::{ClientError, v1};
 
-use super::{Caller, Freshness, Via, sends_batches, stale};
-use crate::history::{AccountView, Input, Outcome, Output, is_set_apart};
+use super::{Caller, Freshness, Route, sends_batches, stale};
+use crate::history::{AccountView, Input, Outcome, Output, has_own_judge};
 use crate::workload::Endpoint;
 use crate::workload::convert::{self, failed_read};
-use crate::workload::record::Call;
-use crate::workload::request::{REALM, Typed, name};
+use crate::workload::record::CallId;
+use crate::workload::request::{REALM, TypedIdentifier, account_name};
 
 /// The order of a list.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::workload) enum Order {
+pub(in crate::workload) enum ListOrder {
     /// The order of ListAccounts.
     Any,
     /// By creation time, which never changes: SearchAccounts. Such a scan has the same guarantees.
@@ -20,8 +20,8 @@ pub(in crate::workload) enum Order {
 
 impl Caller {
     /// Reads an account.
-    pub(in crate::workload) async fn get(&self, account: &str, fresh: &Freshness, via: &Via) -> Outcome {
-        let call = self.recorder.invoked(
+    pub(in crate::workload) async fn get(&self, account: &str, fresh: &Freshness, via: &Route) -> Outcome {
+        let call = self.recorder.begin_call(
             self.number,
             None,
             Input::Get {
@@ -30,26 +30,26 @@ impl Caller {
             },
         );
         let message = v1::GetAccountRequest {
-            name: name(account),
+            name: account_name(account),
             consistency: fresh.asked.clone(),
             ..v1::GetAccountRequest::default()
         };
         let answer = match via {
-            Via::Node(node) => self.get_from(node, call, message).await,
-            Via::Client => self.get_in_company(message).await,
+            Route::Node(node) => self.get_from_node(node, call, message).await,
+            Route::Client => self.get_with_batch_mates(message).await,
         };
         let answer = answer.map(|answer| (answer.account, answer.consistency_token));
-        self.found(call, Some(account), answer)
+        self.finish_read(call, Some(account), answer)
     }
 
     /// Reads an account with the production client. A client with batches also sends a stale read
-    /// and a copy, because only then does a node have calls that could share a frame.
-    async fn get_in_company(
+    /// and a copy, because only then does a node get several reads that it could answer together.
+    async fn get_with_batch_mates(
         &self,
         message: v1::GetAccountRequest,
     ) -> Result<v1::GetAccountResponse, ClientError> {
         if !sends_batches(self.number) {
-            return ask!(self, get_account, message);
+            return send_via_client!(self, get_account, message);
         }
         let any_age = v1::Consistency {
             mode: Some(stale(None)),
@@ -59,38 +59,38 @@ impl Caller {
             consistency: Some(any_age),
             ..message.clone()
         };
-        let get = async |message| ask!(self, get_account, message);
+        let get = async |message| send_via_client!(self, get_account, message);
         let (_, _, judged) = futures::join!(get(old), get(message.clone()), get(message));
         judged
     }
 
     /// Reads an account from one node. If the answer says how stale it is, that is judged too.
-    async fn get_from(
+    async fn get_from_node(
         &self,
         node: &Endpoint,
-        call: Call,
+        call: CallId,
         message: v1::GetAccountRequest,
     ) -> Result<v1::GetAccountResponse, ClientError> {
-        let mut service = self.service(node)?;
+        let mut service = self.stub(node)?;
         let read = async {
             let answer = service.get_account(self.request(message)).await?;
             let age = answer.metadata().get("holdfast-staleness-ms");
             if let Some(age_ms) = age.and_then(|age| age.to_str().ok()?.parse().ok()) {
-                self.recorder.at_most_stale(call, age_ms);
+                self.recorder.tighten_staleness(call, age_ms);
             }
             Ok(answer)
         };
-        self.once(Box::pin(read)).await
+        self.attempt_once(Box::pin(read)).await
     }
 
     /// Looks up the account that has an identifier.
     pub(in crate::workload) async fn lookup(
         &self,
-        identifier: &Typed,
+        identifier: &TypedIdentifier,
         fresh: &Freshness,
-        via: &Via,
+        via: &Route,
     ) -> Outcome {
-        let call = self.recorder.invoked(
+        let call = self.recorder.begin_call(
             self.number,
             None,
             Input::Lookup {
@@ -106,12 +106,12 @@ impl Caller {
         };
         let answer = send!(self, via, lookup_account, message);
         let answer = answer.map(|answer| (answer.account, answer.consistency_token));
-        self.found(call, None, answer)
+        self.finish_read(call, None, answer)
     }
 
-    fn found(
+    fn finish_read(
         &self,
-        call: Call,
+        call: CallId,
         account: Option<&str>,
         answer: Result<(Option<v1::Account>, bytes::Bytes), ClientError>,
     ) -> Outcome {
@@ -121,12 +121,12 @@ impl Caller {
                 position: None,
             },
             Ok((found, token)) => match found.as_ref().and_then(convert::view) {
-                Some(found) => self.ok(call, Output::Account(found), &token),
+                Some(found) => self.record_success(call, Output::Account(found), &token),
                 None => self.invalid_answer(call),
             },
             Err(error) => failed_read(&error),
         };
-        self.finish(call, account, outcome)
+        self.finish_call(call, account, outcome)
     }
 
     /// Reads several accounts from one view.
@@ -134,9 +134,9 @@ impl Caller {
         &self,
         accounts: &[String],
         fresh: &Freshness,
-        via: &Via,
+        via: &Route,
     ) -> Outcome {
-        let call = self.recorder.invoked(
+        let call = self.recorder.begin_call(
             self.number,
             None,
             Input::BatchGet {
@@ -146,40 +146,40 @@ impl Caller {
         );
         let message = v1::BatchGetAccountsRequest {
             parent: REALM.into(),
-            names: accounts.iter().map(|account| name(account)).collect(),
+            names: accounts.iter().map(|account| account_name(account)).collect(),
             consistency: fresh.asked.clone(),
             ..v1::BatchGetAccountsRequest::default()
         };
         let outcome = match send!(self, via, batch_get_accounts, message) {
-            Ok(answer) => match views(&answer.accounts) {
+            Ok(answer) => match judged_views(&answer.accounts) {
                 Some(accounts) => {
                     let merged = answer.accounts.iter().filter(|one| convert::is_merged(one));
                     let merged = merged.map(|account| account.account_id.clone());
                     let output = Output::Batch {
                         accounts,
-                        not_found: merged.chain(ids(&answer.not_found_names)).collect(),
-                        unread: ids(&answer.unread_names),
+                        not_found: merged.chain(account_ids(&answer.not_found_names)).collect(),
+                        unread: account_ids(&answer.unread_names),
                     };
-                    self.ok(call, output, &answer.consistency_token)
+                    self.record_success(call, output, &answer.consistency_token)
                 }
                 None => self.invalid_answer(call),
             },
             Err(error) => failed_read(&error),
         };
-        self.finish(call, None, outcome)
+        self.finish_call(call, None, outcome)
     }
 
     /// Reads a page of a list. The second value is the token of the next page, or empty after the
     /// last one.
-    pub(in crate::workload) async fn page(
+    pub(in crate::workload) async fn list_page(
         &self,
         (scan, page): (u64, u32),
-        order: Order,
+        order: ListOrder,
         (size, token): (i32, String),
         fresh: &Freshness,
-        via: &Via,
+        via: &Route,
     ) -> (Outcome, String) {
-        let call = self.recorder.invoked(
+        let call = self.recorder.begin_call(
             self.number,
             None,
             Input::List {
@@ -189,7 +189,7 @@ impl Caller {
             },
         );
         let answer = match order {
-            Order::Any => {
+            ListOrder::Any => {
                 let message = v1::ListAccountsRequest {
                     parent: REALM.into(),
                     page_size: size,
@@ -200,7 +200,7 @@ impl Caller {
                 let answer = send!(self, via, list_accounts, message);
                 answer.map(|page| (page.accounts, page.next_page_token, page.consistency_token))
             }
-            Order::CreateTime => {
+            ListOrder::CreateTime => {
                 let message = v1::SearchAccountsRequest {
                     parent: REALM.into(),
                     field: "create_time".into(),
@@ -215,22 +215,22 @@ impl Caller {
         };
         let mut next = String::new();
         let outcome = match answer {
-            Ok((accounts, next_page_token, consistency_token)) => match views(&accounts) {
+            Ok((accounts, next_page_token, consistency_token)) => match judged_views(&accounts) {
                 Some(accounts) => {
                     next = next_page_token;
                     let last = next.is_empty();
-                    self.ok(call, Output::Page { accounts, last }, &consistency_token)
+                    self.record_success(call, Output::Page { accounts, last }, &consistency_token)
                 }
                 None => self.invalid_answer(call),
             },
             Err(error) => failed_read(&error),
         };
-        (self.finish(call, None, outcome), next)
+        (self.finish_call(call, None, outcome), next)
     }
 
     /// Reads all accounts as a stream. An interrupted export counts as failed.
     pub(in crate::workload) async fn export(&self, fresh: &Freshness) -> Outcome {
-        let call = self.recorder.invoked(
+        let call = self.recorder.begin_call(
             self.number,
             None,
             Input::Export {
@@ -244,7 +244,7 @@ impl Caller {
         };
         let options = self.options();
         let answer = match self
-            .patiently(Box::pin(self.client.export_accounts(message, &options)))
+            .with_hang_check(Box::pin(self.client.export_accounts(message, &options)))
             .await
         {
             Ok(mut export) => {
@@ -256,32 +256,32 @@ impl Caller {
                     }
                     Ok::<_, ClientError>(())
                 };
-                let read = self.within(Box::pin(read)).await;
+                let read = self.with_deadline(Box::pin(read)).await;
                 read.map(|()| (accounts, token))
             }
             Err(error) => Err(error),
         };
         let outcome = match answer {
-            Ok((accounts, token)) => match views(&accounts) {
-                Some(accounts) => self.ok(call, Output::Page { accounts, last: true }, &token),
+            Ok((accounts, token)) => match judged_views(&accounts) {
+                Some(accounts) => self.record_success(call, Output::Page { accounts, last: true }, &token),
                 None => self.invalid_answer(call),
             },
             Err(error) => failed_read(&error),
         };
-        self.finish(call, None, outcome)
+        self.finish_call(call, None, outcome)
     }
 }
 
 /// The accounts, except for merged ones and those that have a judge of their own.
-fn views(accounts: &[v1::Account]) -> Option<Vec<AccountView>> {
+fn judged_views(accounts: &[v1::Account]) -> Option<Vec<AccountView>> {
     let there = accounts
         .iter()
-        .filter(|account| !convert::is_merged(account) && !is_set_apart(&account.account_id));
+        .filter(|account| !convert::is_merged(account) && !has_own_judge(&account.account_id));
     there.map(convert::view).collect()
 }
 
 /// The account ids in resource names.
-fn ids(names: &[String]) -> Vec<String> {
+fn account_ids(names: &[String]) -> Vec<String> {
     let id = |name: &String| name.rsplit('/').next().unwrap_or_default().to_owned();
     names.iter().map(id).collect()
 }

@@ -3,8 +3,8 @@
 use holdfast_client::{CallOptions, Client, ClientError, v1};
 
 use crate::history::{
-    CREDIT_MIN, Collection, Expected, ITEM_ACCOUNTS, ItemAnswer, ItemCall, ItemView, NO_ACCOUNT, Place, Side,
-    Writes,
+    CREDIT_MIN, Collection, ITEM_ACCOUNT_PREFIX, ItemAnswer, ItemCall, ItemView, NO_ACCOUNT, Place,
+    Precondition, Side, Writes,
 };
 use crate::workload::convert::{duration, millis};
 
@@ -16,16 +16,16 @@ pub(super) const COLLECTIONS: [Collection; 5] = [
     Collection::Reserved,
     Collection::Unique,
 ];
-/// Those of them with unique keys.
-pub(super) const UNIQUE: [Collection; 2] = [Collection::Reserved, Collection::Unique];
-/// The keys in each of them, in order. The first is a prefix of the second.
+/// The collections with unique keys.
+pub(super) const UNIQUE_COLLECTIONS: [Collection; 2] = [Collection::Reserved, Collection::Unique];
+/// The keys in each collection, in order. The first is a prefix of the second.
 pub(super) const KEYS: [&str; 3] = ["a", "a/../%2F é", "b"];
 /// The default lifetime in [`Collection::Brief`], in milliseconds.
-pub(super) const BRIEF_MS: u64 = 2_500;
-/// The case of every legal hold.
-const CASE: &str = "case 1";
+pub(super) const BRIEF_TTL_MS: u64 = 2_500;
+/// The case reference of every legal hold.
+const LEGAL_CASE: &str = "case 1";
 /// The refusals that no retry changes. The judge accepts none of the last four for items.
-const FINAL: [&str; 17] = [
+const FINAL_REFUSALS: [&str; 17] = [
     "REQUEST_ID_EXPIRED",
     "ITEM_VALUE_MISMATCH",
     "ITEM_KEY_UNAVAILABLE",
@@ -46,23 +46,23 @@ const FINAL: [&str; 17] = [
 ];
 
 /// All items that a side can have, in order.
-pub(super) fn places(side: Side) -> impl DoubleEndedIterator<Item = Place> {
+pub(super) fn items_of_side(side: Side) -> impl DoubleEndedIterator<Item = Place> {
     let mut all = match side {
         NO_ACCOUNT => vec![Collection::Unowned],
         _ => [&COLLECTIONS[..], &[Collection::Credit]].concat(),
     };
     all.sort();
     all.into_iter()
-        .flat_map(move |collection| (0..keys(collection)).map(move |key| Place(side, collection, key)))
+        .flat_map(move |collection| (0..key_count(collection)).map(move |key| Place(side, collection, key)))
 }
 
 /// All items of a pair.
-pub(super) fn all_places() -> impl Iterator<Item = Place> {
-    [0, 1, NO_ACCOUNT].into_iter().flat_map(places)
+pub(super) fn all_items() -> impl Iterator<Item = Place> {
+    [0, 1, NO_ACCOUNT].into_iter().flat_map(items_of_side)
 }
 
 /// How many of [`KEYS`] a collection uses.
-pub(super) fn keys(collection: Collection) -> usize {
+pub(super) fn key_count(collection: Collection) -> usize {
     match collection {
         Collection::Credit => 1,
         _ if collection.is_unique() => 2,
@@ -74,11 +74,11 @@ pub(super) fn collection_id(collection: Collection) -> String {
     format!("{collection:?}").to_lowercase()
 }
 
-/// The answer, unless the outcome is unknown.
-pub(super) fn known(result: Result<ItemAnswer, ClientError>) -> Option<ItemAnswer> {
+/// Converts a result to an answer. `None` if the outcome is unknown.
+pub(super) fn definite_answer(result: Result<ItemAnswer, ClientError>) -> Option<ItemAnswer> {
     match result {
         Ok(answer) => Some(answer),
-        Err(error) => FINAL
+        Err(error) => FINAL_REFUSALS
             .contains(&error.reason.as_str())
             .then(|| ItemAnswer::Refused(error.reason.clone())),
     }
@@ -86,18 +86,18 @@ pub(super) fn known(result: Result<ItemAnswer, ClientError>) -> Option<ItemAnswe
 
 /// Two accounts of a realm, and a client for them.
 #[derive(Clone)]
-pub(super) struct Pair {
+pub(super) struct PairClient {
     pub(super) client: Client,
     pub(super) options: CallOptions,
     pub(super) realm: String,
     pub(super) number: u64,
 }
 
-impl Pair {
+impl PairClient {
     fn id(&self, side: Side) -> String {
         match side {
             NO_ACCOUNT => "-".into(),
-            _ => format!("{ITEM_ACCOUNTS}{}-{side}", self.number),
+            _ => format!("{ITEM_ACCOUNT_PREFIX}{}-{side}", self.number),
         }
     }
 
@@ -131,8 +131,8 @@ impl Pair {
             ..Default::default()
         };
         match Box::pin(self.client.lookup_item(request, &self.options)).await {
-            Err(error) if error.reason == "ITEM_NOT_FOUND" => Ok(self.found(None)),
-            result => Ok(self.found(result?.item)),
+            Err(error) if error.reason == "ITEM_NOT_FOUND" => Ok(self.items_answer(None)),
+            result => Ok(self.items_answer(result?.item)),
         }
     }
 
@@ -160,7 +160,7 @@ impl Pair {
                 new_account,
                 ..Default::default()
             }];
-            return self.with_parts(parts, String::new()).await.map(drop);
+            return self.transact_parts(parts, String::new()).await.map(drop);
         }
         Box::pin(self.client.create_account(request, &self.options))
             .await
@@ -173,8 +173,8 @@ impl Pair {
             consistency: None,
         };
         match Box::pin(self.client.get_item(request, &self.options)).await {
-            Err(error) if error.reason == "ITEM_NOT_FOUND" => Ok(self.found(None)),
-            result => Ok(self.found(result?.item)),
+            Err(error) if error.reason == "ITEM_NOT_FOUND" => Ok(self.items_answer(None)),
+            result => Ok(self.items_answer(result?.item)),
         }
     }
 
@@ -184,7 +184,7 @@ impl Pair {
             names: places.iter().map(|place| self.item(*place)).collect(),
             consistency: None,
         };
-        Ok(self.found(
+        Ok(self.items_answer(
             Box::pin(self.client.batch_get_items(request, &self.options))
                 .await?
                 .items,
@@ -192,7 +192,7 @@ impl Pair {
     }
 
     /// Reads a page of the items with a prefix from a key on, and advances the token.
-    pub(super) async fn page(
+    pub(super) async fn list_page(
         &self,
         (side, collection, prefix): (Side, Option<Collection>, &str),
         (start, descending): (&str, bool),
@@ -210,7 +210,7 @@ impl Pair {
         };
         let page = Box::pin(self.client.list_items(request, &self.options)).await?;
         *token = page.next_page_token;
-        Ok(self.found(page.items))
+        Ok(self.items_answer(page.items))
     }
 
     /// The display name as an item. `None`: the call failed, or the account is not active.
@@ -238,9 +238,9 @@ impl Pair {
         Some(ItemAnswer::Items(name.into_iter().collect()))
     }
 
-    fn found(&self, items: impl IntoIterator<Item = v1::Item>) -> ItemAnswer {
+    fn items_answer(&self, items: impl IntoIterator<Item = v1::Item>) -> ItemAnswer {
         let view = |item: v1::Item| {
-            let place = all_places().find(|place| self.item(*place) == item.name)?;
+            let place = all_items().find(|place| self.item(*place) == item.name)?;
             let value = match item.value? {
                 v1::item::Value::Data(data) => String::from_utf8(data.to_vec()).ok()?,
                 v1::item::Value::Json(text) => text,
@@ -268,7 +268,9 @@ impl Pair {
     /// Sends one change, or a batch of transactions, with these request ids.
     pub(super) async fn send(&self, calls: &[ItemCall], ids: &[String]) -> Vec<Option<ItemAnswer>> {
         if let ([call], [id]) = (calls, ids) {
-            return vec![known(Box::pin(self.change_items(call, id.clone())).await)];
+            return vec![definite_answer(
+                Box::pin(self.change_items(call, id.clone())).await,
+            )];
         }
         let transactions = calls.iter().zip(ids).filter_map(|(call, id)| match call {
             ItemCall::Transact(writes) => Some(self.transaction(writes, id.clone())),
@@ -279,12 +281,12 @@ impl Pair {
             transactions: transactions.collect(),
         };
         let answer = |result: v1::BatchTransactResult| match result.error {
-            Some(error) => known(Err(ClientError::of_item(error))),
-            None => Some(written(&result.response?.item_etag, None)),
+            Some(error) => definite_answer(Err(ClientError::of_item(error))),
+            None => Some(written_answer(&result.response?.item_etag, None)),
         };
         match Box::pin(self.client.batch_transact(request, &self.options)).await {
             Ok(response) => response.results.into_iter().map(answer).collect(),
-            Err(error) => vec![known(Err(error)); calls.len()],
+            Err(error) => vec![definite_answer(Err(error)); calls.len()],
         }
     }
 
@@ -302,11 +304,11 @@ impl Pair {
                     context,
                 };
                 client.delete_item(request, options).await?;
-                self.found(None)
+                self.items_answer(None)
             }
             ItemCall::Transact(writes) => {
                 let request = self.transaction(writes, request_id);
-                written(
+                written_answer(
                     &Box::pin(client.transact(request, options)).await?.item_etag,
                     None,
                 )
@@ -323,7 +325,7 @@ impl Pair {
                         options,
                     )
                     .await?;
-                self.found(None)
+                self.items_answer(None)
             }
             ItemCall::Take(_) | ItemCall::Update(..) => {
                 Box::pin(self.change_existing(call, false, request_id)).await?
@@ -340,7 +342,7 @@ impl Pair {
             }
             other => {
                 Box::pin(self.change_account(other, request_id)).await?;
-                self.found(None)
+                self.items_answer(None)
             }
         })
     }
@@ -360,11 +362,11 @@ impl Pair {
         }
         let ItemCall::Update(place, value, ttl_ms) = call else {
             let request = v1::TakeItemRequest {
-                name: name(call.takes()[0]),
+                name: name(call.takeable_items()[0]),
                 request_id,
                 context: None,
             };
-            return Ok(self.found(self.client.take_item(request, &self.options).await?.item));
+            return Ok(self.items_answer(self.client.take_item(request, &self.options).await?.item));
         };
         let request = v1::UpdateItemRequest {
             name: name(*place),
@@ -375,10 +377,13 @@ impl Pair {
             ..Default::default()
         };
         let updated = self.client.update_item(request, &self.options).await?;
-        Ok(written(&updated.etag, updated.expire_time.as_ref().map(millis)))
+        Ok(written_answer(
+            &updated.etag,
+            updated.expire_time.as_ref().map(millis),
+        ))
     }
 
-    async fn with_parts(
+    async fn transact_parts(
         &self,
         parts: Vec<v1::TransactionPart>,
         request_id: String,
@@ -423,8 +428,8 @@ impl Pair {
             expected: Some(AccountActive(true)),
             ..Default::default()
         });
-        let taken = self.with_parts(vec![taker, giver], request_id).await?.taken;
-        Ok(self.found(taken.into_iter().map(|item| v1::Item {
+        let taken = self.transact_parts(vec![taker, giver], request_id).await?.taken;
+        Ok(self.items_answer(taken.into_iter().map(|item| v1::Item {
             etag: "0".into(),
             ..item
         })))
@@ -462,7 +467,7 @@ impl Pair {
             }
         };
         let parts = vec![part(counters[0], -amount), part(counters[1], amount)];
-        let done = self.with_parts(parts, request_id).await?;
+        let done = self.transact_parts(parts, request_id).await?;
         let views = done.counters.iter().zip(&done.parts).map(|(sum, part)| ItemView {
             value: sum.to_string(),
             etag: part.item_etag.parse().ok(),
@@ -478,12 +483,12 @@ impl Pair {
             value: value.map(|value| v1::put_item_request::Value::Data(value.into_bytes().into())),
             ttl: ttl(writes.ttl_ms),
             etag: etag(&writes.conditions),
-            if_absent: writes.conditions.contains(&(place, Expected::Exists(false))),
+            if_absent: writes.conditions.contains(&(place, Precondition::Exists(false))),
             request_id,
             ..Default::default()
         };
         let put = self.client.put_item(request, &self.options).await?;
-        Ok(written(&put.etag, put.expire_time.as_ref().map(millis)))
+        Ok(written_answer(&put.etag, put.expire_time.as_ref().map(millis)))
     }
 
     pub(super) async fn increment(
@@ -501,7 +506,7 @@ impl Pair {
             ..Default::default()
         };
         let counter = self.client.increment_item(request, &self.options).await?;
-        Ok(self.found([v1::Item {
+        Ok(self.items_answer([v1::Item {
             session: None,
             name: match counter.account.as_str() {
                 "" => name,
@@ -528,10 +533,10 @@ impl Pair {
         }
         match *call {
             ItemCall::Hold(side, true) => {
-                send!(place_legal_hold, PlaceLegalHoldRequest, side, case_reference: CASE.into())
+                send!(place_legal_hold, PlaceLegalHoldRequest, side, case_reference: LEGAL_CASE.into())
             }
             ItemCall::Hold(side, false) => {
-                send!(lift_legal_hold, LiftLegalHoldRequest, side, case_reference: CASE.into())
+                send!(lift_legal_hold, LiftLegalHoldRequest, side, case_reference: LEGAL_CASE.into())
             }
             ItemCall::Purge(side) => send!(purge_account, PurgeAccountRequest, side, etag: String::new()),
             ItemCall::Merge => {
@@ -555,8 +560,8 @@ impl Pair {
                 collection: collection_id(collection),
                 key: self.key(KEYS[key]),
                 expected: Some(match expected {
-                    Expected::Exists(exists) => Condition::Exists(exists),
-                    Expected::Etag(etag) => Condition::Etag(etag.to_string()),
+                    Precondition::Exists(exists) => Condition::Exists(exists),
+                    Precondition::Etag(etag) => Condition::Etag(etag.to_string()),
                 }),
             });
         }
@@ -582,19 +587,19 @@ impl Pair {
     }
 }
 
-/// The default lifetime is left to the collection.
+/// The `ttl` of a request. It is omitted if it equals the collection's default.
 fn ttl(ttl_ms: Option<u64>) -> Option<prost_types::Duration> {
-    ttl_ms.filter(|ms| *ms != BRIEF_MS).map(duration)
+    ttl_ms.filter(|ms| *ms != BRIEF_TTL_MS).map(duration)
 }
 
-fn etag(conditions: &[(Place, Expected)]) -> String {
+fn etag(conditions: &[(Place, Precondition)]) -> String {
     match conditions {
-        [(_, Expected::Etag(etag))] => etag.to_string(),
+        [(_, Precondition::Etag(etag))] => etag.to_string(),
         _ => String::new(),
     }
 }
 
-/// The judge accepts no etag of 0.
-fn written(etag: &str, expire_ms: Option<u64>) -> ItemAnswer {
+/// The answer to a write. An invalid etag becomes 0, which the judge rejects.
+fn written_answer(etag: &str, expire_ms: Option<u64>) -> ItemAnswer {
     ItemAnswer::Written(etag.parse().unwrap_or(0), expire_ms)
 }

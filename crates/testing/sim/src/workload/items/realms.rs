@@ -1,4 +1,4 @@
-//! The realms of the items. Two last for the whole run. A third is created, filled up to its share
+//! The realms of the items. Two last for the whole run. A third is created, filled up to its quota
 //! and deleted, again and again under the same name.
 
 use std::collections::BTreeMap;
@@ -8,30 +8,30 @@ use holdfast_client::{CallOptions, Client, ClientError, v1};
 use prost_types::FieldMask;
 use tokio::time::{Instant, sleep};
 
-use super::calls::{BRIEF_MS, collection_id, places};
-use super::{PAUSE, Service};
-use crate::cluster::{Cluster, OPERATORS};
+use super::calls::{BRIEF_TTL_MS, collection_id, items_of_side};
+use super::{ItemClient, RETRY_DELAY};
+use crate::cluster::{Cluster, OPERATOR_CALLER};
 use crate::config::Configuration;
 use crate::history::{Collection, NO_ACCOUNT, Place};
 use crate::workload::convert::duration;
 use crate::workload::request::REALM;
 
-pub(super) const SECOND: &str = "realms/second";
-pub(super) const PASSING: &str = "realms/passing";
-/// The share of the third realm has room for fewer values than this, each of [`VALUE_BYTES`].
-const VALUES: usize = 5;
+pub(super) const SECOND_REALM: &str = "realms/second";
+pub(super) const TEMPORARY_REALM: &str = "realms/passing";
+/// The third realm's quota has room for fewer than this many values of [`VALUE_BYTES`].
+const QUOTA_VALUES: usize = 5;
 const VALUE_BYTES: usize = 200;
 
-/// Declares the collections, and creates the second realm. In some runs, that one has a rate which
-/// its clients exceed.
-pub(in crate::workload) async fn declare(
+/// Declares the collections, and creates the second realm. In some runs, that realm has a rate
+/// limit which its clients exceed.
+pub(in crate::workload) async fn declare_collections(
     client: &Client,
     configuration: &Configuration,
 ) -> Result<(), ClientError> {
     let options = CallOptions::deadline(Duration::from_secs(10));
     let collections = [
         (Collection::Aside, v1::OnMerge::SetAside, None),
-        (Collection::Brief, v1::OnMerge::Delete, Some(BRIEF_MS)),
+        (Collection::Brief, v1::OnMerge::Delete, Some(BRIEF_TTL_MS)),
         (Collection::Moved, v1::OnMerge::Move, None),
         (Collection::Credit, v1::OnMerge::SetAside, None),
         (Collection::Reserved, v1::OnMerge::SetAside, None),
@@ -70,7 +70,7 @@ pub(in crate::workload) async fn declare(
             collections: collections.into(),
             ..Default::default()
         };
-        let (realm, update_mask) = with_rules(REALM, config, &["collections"]);
+        let (realm, update_mask) = realm_with_config(REALM, config, &["collections"]);
         let request = v1::UpdateRealmRequest {
             realm,
             update_mask,
@@ -90,17 +90,17 @@ pub(in crate::workload) async fn declare(
     };
     let config = v1::RealmConfig {
         deletion_grace: Some(duration(4_000)),
-        caller_shares: BTreeMap::from([(OPERATORS.to_owned(), share)]),
+        caller_shares: BTreeMap::from([(OPERATOR_CALLER.to_owned(), share)]),
         ..Default::default()
     };
-    let request = creation(SECOND, config, &["deletion_grace", "caller_shares"]);
+    let request = create_realm_request(SECOND_REALM, config, &["deletion_grace", "caller_shares"]);
     match client.create_realm(request, &options).await {
         Err(error) if error.reason != "REALM_EXISTS" => Err(error),
         _ => Ok(()),
     }
 }
 
-fn with_rules(
+fn realm_with_config(
     name: &str,
     config: v1::RealmConfig,
     fields: &[&str],
@@ -115,8 +115,8 @@ fn with_rules(
 }
 
 /// Creates a realm with the rules of the first one, except for these fields.
-fn creation(name: &str, config: v1::RealmConfig, fields: &[&str]) -> v1::CreateRealmRequest {
-    let (realm, update_mask) = with_rules(name, config, fields);
+fn create_realm_request(name: &str, config: v1::RealmConfig, fields: &[&str]) -> v1::CreateRealmRequest {
+    let (realm, update_mask) = realm_with_config(name, config, fields);
     v1::CreateRealmRequest {
         realm,
         update_mask,
@@ -125,25 +125,29 @@ fn creation(name: &str, config: v1::RealmConfig, fields: &[&str]) -> v1::CreateR
     }
 }
 
-impl Service {
+impl ItemClient {
     /// Creates, fills and deletes the third realm until the time is over.
-    pub(super) async fn come_and_go(mut self, cluster: &Cluster) {
+    pub(super) async fn cycle_temporary_realm(mut self, cluster: &Cluster) {
         self.pair.number = 1;
         while Instant::now() < self.until {
             self.pair.client = cluster.operators_client();
             // The name is taken until the purge is complete.
             let _ = Box::pin(self.create_and_fill()).await;
             let request = v1::DeleteRealmRequest {
-                name: PASSING.into(),
-                confirm: PASSING.trim_start_matches("realms/").into(),
+                name: TEMPORARY_REALM.into(),
+                confirm: TEMPORARY_REALM.trim_start_matches("realms/").into(),
                 grace: Some(duration(0)),
                 ..Default::default()
             };
             let deleted = Box::pin(self.pair.client.delete_realm(request, &self.pair.options)).await;
-            if deleted.is_ok() && Box::pin(self.list_all()).await.is_ok_and(|count| count > 0) {
+            if deleted.is_ok()
+                && Box::pin(self.count_first_page())
+                    .await
+                    .is_ok_and(|count| count > 0)
+            {
                 self.recorder.violation("a deleted realm shows its items".into());
             }
-            sleep(PAUSE * 4).await;
+            sleep(RETRY_DELAY * 4).await;
         }
     }
 
@@ -151,16 +155,16 @@ impl Service {
         let (client, options) = (&self.pair.client, &self.pair.options);
         let share = v1::Share {
             requests_per_second_max: 0,
-            stored_bytes_max: (VALUES * VALUE_BYTES) as u64,
+            stored_bytes_max: (QUOTA_VALUES * VALUE_BYTES) as u64,
         };
         let config = v1::RealmConfig {
             share: Some(share),
             ..Default::default()
         };
         client
-            .create_realm(creation(PASSING, config, &["share"]), options)
+            .create_realm(create_realm_request(TEMPORARY_REALM, config, &["share"]), options)
             .await?;
-        if self.list_all().await? > 0 {
+        if self.count_first_page().await? > 0 {
             self.recorder.violation("a new realm has items of another".into());
         }
         self.pair.create(0).await?;
@@ -170,10 +174,10 @@ impl Service {
                 .increment(self.pair.item(counter), 1, Some(60_000), String::new()),
         )
         .await?;
-        for place in places(0)
+        for place in items_of_side(0)
             .rev()
             .filter(|place| place.1 != Collection::Brief)
-            .take(VALUES)
+            .take(QUOTA_VALUES)
         {
             let request = v1::PutItemRequest {
                 name: self.pair.item(place),
@@ -183,13 +187,13 @@ impl Service {
             client.put_item(request, options).await?;
         }
         self.recorder
-            .violation("a realm stores more than its share".into());
+            .violation("a realm stores more than its quota".into());
         Ok(())
     }
 
     /// The number of items on the first page of all in the realm.
-    async fn list_all(&self) -> Result<usize, ClientError> {
-        let parent = format!("{PASSING}/accounts/-/collections/-");
+    async fn count_first_page(&self) -> Result<usize, ClientError> {
+        let parent = format!("{TEMPORARY_REALM}/accounts/-/collections/-");
         let request = v1::ListItemsRequest {
             parent,
             include_realm_items: true,

@@ -4,7 +4,7 @@ use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
 
 use super::credentials::credential;
-use super::{Person, Side};
+use super::{LoginClient, Side};
 use crate::history::LoginFact;
 use crate::trace;
 
@@ -14,7 +14,7 @@ const PURPOSES: [v1::CodePurpose; 3] = [
     v1::CodePurpose::SetPassword,
 ];
 /// Clients redeem one of this many newest codes.
-const RECENT: usize = 4;
+const RECENT_CODES: usize = 4;
 
 /// A code that was sent to the email address of an account.
 #[derive(Clone)]
@@ -24,7 +24,7 @@ pub(super) struct Code {
     purpose: v1::CodePurpose,
 }
 
-impl Person {
+impl LoginClient {
     /// Asks for a code, and often for another one, as someone does whose mail is late.
     pub(super) async fn create_codes(&mut self, side: Side) -> Option<()> {
         let purpose = *self.dice.pick(&PURPOSES)?;
@@ -50,7 +50,7 @@ impl Person {
         let invoked = trace::now();
         let answer = self.client.create_verification_code(request, &self.options).await;
         let text = answer.ok()?.code;
-        self.note(invoked, side, LoginFact::CodeCreated { code: text.clone() });
+        self.record_fact(invoked, side, LoginFact::CodeCreated { code: text.clone() });
         let mut codes = self.pair.codes.lock();
         codes.push(Code { side, text, purpose });
         Some(())
@@ -61,7 +61,7 @@ impl Person {
         let Code { side, text, purpose } = {
             let codes = self.pair.codes.lock();
             self.dice
-                .pick(&codes[codes.len().saturating_sub(RECENT)..])?
+                .pick(&codes[codes.len().saturating_sub(RECENT_CODES)..])?
                 .clone()
         };
         let sets_password = purpose == v1::CodePurpose::SetPassword;
@@ -77,7 +77,7 @@ impl Person {
         let invoked = trace::now();
         let answer = self.client.redeem_verification_code(request, &self.options).await;
         match sets_password {
-            true => self.note_ending(side, invoked, "reset", &answer)?,
+            true => self.record_end(side, invoked, "reset", &answer)?,
             false => drop(answer.ok()?),
         }
         let redeemed = LoginFact::CodeRedeemed {
@@ -85,36 +85,36 @@ impl Person {
             purpose: purpose.as_str_name().to_owned(),
             sets_password,
         };
-        self.note(invoked, side, redeemed);
+        self.record_fact(invoked, side, redeemed);
         Some(())
     }
 
-    /// `kept`: the key of a session that stays.
+    /// Replaces the account's password. `kept`: the key of a session that must not end.
     pub(super) async fn change_password(&mut self, side: Side, kept: Option<String>) -> Option<()> {
         let id = self.read_password(side).await?.credential_id;
-        let (kept_session, ends) = self.keeping(kept);
+        let (kept_session, ends) = self.kept_session(kept);
         let request = v1::ReplaceCredentialRequest {
             kept_session: kept_session.clone(),
-            ..self.new_password_for(side, id)
+            ..self.new_password_request(side, id)
         };
         let (invoked, account) = (trace::now(), self.pair.account(side));
         let answer = self.client.replace_credential(request, &self.options).await;
         self.sessions
-            .note_required(&account, invoked, kept_session, &answer);
+            .record_required(&account, invoked, kept_session, &answer);
         self.sessions
-            .note_ending(&account, invoked, "new password", ends, &answer);
+            .record_end(&account, invoked, "new password", ends, &answer);
         answer.ok()?;
-        self.note(invoked, side, LoginFact::PasswordChanged);
+        self.record_fact(invoked, side, LoginFact::PasswordChanged);
         Some(())
     }
 
     pub(super) async fn read_password(&mut self, side: Side) -> Option<v1::Credential> {
-        self.read(side).await?;
+        self.read_login_record(side).await?;
         let is_password = |one: &&v1::Credential| matches!(one.value, Some(Value::PasswordHash(_)));
         self.read[side].iter().find(is_password).cloned()
     }
 
-    pub(super) fn new_password_for(
+    pub(super) fn new_password_request(
         &mut self,
         side: Side,
         credential_id: String,

@@ -7,53 +7,53 @@ use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
 use holdfast_client::v1::record_login_request::Used;
 
-use super::{Pair, Person, Side};
+use super::{AccountPair, LoginClient, Side};
 use crate::history::LoginFact;
 use crate::trace;
 
 /// The number of values of each kind in an account's pool.
-const VARIANTS: u64 = 2;
-/// The number of codes in a set. The next set has all but the first, at other positions.
-const SET: u64 = 3;
+const SECRETS_PER_KIND: u64 = 2;
+/// The number of recovery codes in a set. The next set has all but the first, at other positions.
+const CODES_PER_SET: u64 = 3;
 
 /// The kinds of credential that a login uses up.
 #[derive(Clone, Copy)]
-enum Kind {
+enum CredentialKind {
     RecoveryCodes,
     Passkey,
     Totp,
 }
 
 /// A hash in the form of Argon2. `mark`: ten letters or digits.
-fn hash(mark: &str) -> String {
+fn fake_argon2_hash(mark: &str) -> String {
     format!("$argon2id$v=19$m=19456,t=2,p=1$c2FsdA{mark}$c3RhbmQtaW4gZm9yIGEgaGFzaA")
 }
 
-impl Pair {
-    /// What all secrets of an account contain, and no others.
-    fn origin(&self, side: Side) -> String {
+impl AccountPair {
+    /// A tag that all secrets of this account contain, and no secret of another account.
+    fn secret_tag(&self, side: Side) -> String {
         format!("p{:05}s{side}", self.number)
     }
 
     /// A value from the pool of an account, as if it had never been used.
-    fn value(&self, side: Side, kind: Kind, variant: u64) -> Value {
-        let mark = |number: u64| format!("{}n{number}", self.origin(side));
+    fn pooled_secret(&self, side: Side, kind: CredentialKind, variant: u64) -> Value {
+        let mark = |number: u64| format!("{}n{number}", self.secret_tag(side));
         match kind {
-            Kind::RecoveryCodes => {
+            CredentialKind::RecoveryCodes => {
                 let code = |number| v1::RecoveryCode {
-                    hash: hash(&mark(number)),
+                    hash: fake_argon2_hash(&mark(number)),
                     use_time: None,
                 };
-                let codes = (variant..variant + SET).map(code).collect();
+                let codes = (variant..variant + CODES_PER_SET).map(code).collect();
                 Value::RecoveryCodes(v1::RecoveryCodes { codes })
             }
-            Kind::Passkey => Value::Passkey(v1::Passkey {
+            CredentialKind::Passkey => Value::Passkey(v1::Passkey {
                 raw_id: format!("passkey-{}", mark(variant)).into_bytes().into(),
-                // The shortest thing that looks like a COSE key: a map with a key type.
+                // The shortest value that looks like a COSE key: a map with a key type.
                 public_key: vec![0xa1, 1, 2].into(),
                 ..v1::Passkey::default()
             }),
-            Kind::Totp => Value::Totp(v1::Totp {
+            CredentialKind::Totp => Value::Totp(v1::Totp {
                 secret: format!("authenticator-{}", mark(variant)).into_bytes().into(),
                 ..v1::Totp::default()
             }),
@@ -61,14 +61,14 @@ impl Pair {
     }
 
     /// The kind of a value, and the account from whose pool it is. `None` for a password.
-    fn source(&self, value: &Value) -> Option<(Kind, Side)> {
+    fn kind_and_owner(&self, value: &Value) -> Option<(CredentialKind, Side)> {
         let (kind, secret) = match value {
-            Value::RecoveryCodes(set) => (Kind::RecoveryCodes, set.codes.first()?.hash.clone()),
-            Value::Passkey(passkey) => (Kind::Passkey, text(&passkey.raw_id)),
-            Value::Totp(totp) => (Kind::Totp, text(&totp.secret)),
+            Value::RecoveryCodes(set) => (CredentialKind::RecoveryCodes, set.codes.first()?.hash.clone()),
+            Value::Passkey(passkey) => (CredentialKind::Passkey, text(&passkey.raw_id)),
+            Value::Totp(totp) => (CredentialKind::Totp, text(&totp.secret)),
             Value::PasswordHash(_) => return None,
         };
-        Some((kind, Side::from(secret.contains(&self.origin(1)))))
+        Some((kind, Side::from(secret.contains(&self.secret_tag(1)))))
     }
 }
 
@@ -76,29 +76,34 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-impl Person {
+impl LoginClient {
     /// Adds a password and most other kinds. Without recovery codes, an account gets those of the
     /// other one in a merge.
     pub(super) async fn add_first_credentials(&mut self, side: Side) -> Option<()> {
         let password = Value::PasswordHash(self.new_password());
-        self.add(side, password).await?;
-        for kind in [Kind::RecoveryCodes, Kind::Passkey, Kind::Totp] {
+        self.add_secret(side, password).await?;
+        for kind in [
+            CredentialKind::RecoveryCodes,
+            CredentialKind::Passkey,
+            CredentialKind::Totp,
+        ] {
             if self.dice.percent(70) {
-                self.add(side, self.pair.value(side, kind, 0)).await?;
+                self.add_secret(side, self.pair.pooled_secret(side, kind, 0))
+                    .await?;
             }
         }
         Some(())
     }
 
     pub(super) fn new_password(&mut self) -> v1::PasswordHash {
-        let hash = hash(&format!("{:010x}", self.dice.below(1 << 40)));
+        let hash = fake_argon2_hash(&format!("{:010x}", self.dice.below(1 << 40)));
         v1::PasswordHash { hash }
     }
 
     /// Logs in with a credential, whether the record says that it is used up or not. Counters and
     /// time steps rise so slowly with `step` that they often repeat.
     pub(super) async fn log_in(&mut self, side: Side, step: u64) -> Option<()> {
-        let credential = self.pick(side).await?;
+        let credential = self.pick_credential(side).await?;
         let (credential_id, etag) = (credential.credential_id, credential.etag);
         let count = 1 + step / 12 + self.dice.below(3);
         let (used, secret, mark) = match credential.value? {
@@ -143,28 +148,30 @@ impl Person {
             ..v1::RecordLoginRequest::default()
         };
         let invoked = trace::now();
-        Box::pin(self.record(side, request)).await?;
-        self.note(invoked, side, LoginFact::Used { secret, mark });
+        Box::pin(self.send_login(side, request)).await?;
+        self.record_fact(invoked, side, LoginFact::Used { secret, mark });
         Some(())
     }
 
     /// Writes a credential back as it was read, or replaces it by a value from the same pool.
     pub(super) async fn replace_credential(&mut self, side: Side) -> Option<()> {
-        let credential = self.pick(side).await?;
+        let credential = self.pick_credential(side).await?;
         let mut value = credential.value?;
         if self.dice.percent(60) {
-            let (kind, owner) = self.pair.source(&value)?;
-            value = self.pair.value(owner, kind, self.dice.below(VARIANTS));
+            let (kind, owner) = self.pair.kind_and_owner(&value)?;
+            value = self
+                .pair
+                .pooled_secret(owner, kind, self.dice.below(SECRETS_PER_KIND));
         }
-        self.replace(side, credential.credential_id, value).await
+        self.replace_secret(side, credential.credential_id, value).await
     }
 
     /// Revokes a credential. The account that it came from then gets one from its pool, after the
-    /// merge is undone if there is one. `kept`: the key of a session that stays.
+    /// merge is undone if there is one. `kept`: the key of a session that must not end.
     pub(super) async fn revoke_and_add(&mut self, side: Side, kept: Option<String>) -> Option<()> {
-        let credential = self.pick(side).await?;
-        let (kind, owner) = self.pair.source(&credential.value?)?;
-        let (kept_session, ends) = self.keeping(kept);
+        let credential = self.pick_credential(side).await?;
+        let (kind, owner) = self.pair.kind_and_owner(&credential.value?)?;
+        let (kept_session, ends) = self.kept_session(kept);
         let request = v1::RevokeCredentialRequest {
             name: self.name(side),
             credential_id: credential.credential_id,
@@ -176,28 +183,30 @@ impl Person {
         let (invoked, account) = (trace::now(), self.pair.account(side));
         let answer = self.client.revoke_credential(request, &self.options).await;
         self.sessions
-            .note_required(&account, invoked, kept_session, &answer);
+            .record_required(&account, invoked, kept_session, &answer);
         self.sessions
-            .note_ending(&account, invoked, "revocation", ends, &answer);
+            .record_end(&account, invoked, "revocation", ends, &answer);
         answer.ok()?;
         if owner != side {
             self.merge_or_undo().await?;
         }
-        let value = self.pair.value(owner, kind, self.dice.below(VARIANTS));
-        self.add(owner, value).await
+        let value = self
+            .pair
+            .pooled_secret(owner, kind, self.dice.below(SECRETS_PER_KIND));
+        self.add_secret(owner, value).await
     }
 
     /// A credential of the account other than its password, often from an earlier read.
-    async fn pick(&mut self, side: Side) -> Option<v1::Credential> {
+    async fn pick_credential(&mut self, side: Side) -> Option<v1::Credential> {
         if self.read[side].is_empty() || self.dice.percent(60) {
-            self.read(side).await?;
+            self.read_login_record(side).await?;
         }
         let is_used_up = |one: &&v1::Credential| !matches!(one.value, Some(Value::PasswordHash(_)));
         let credentials: Vec<_> = self.read[side].iter().filter(is_used_up).collect();
         self.dice.pick(&credentials).map(|one| (*one).clone())
     }
 
-    async fn add(&mut self, side: Side, value: Value) -> Option<()> {
+    async fn add_secret(&mut self, side: Side, value: Value) -> Option<()> {
         let request = v1::AddCredentialRequest {
             name: self.name(side),
             credential: Some(credential(value)),
@@ -214,7 +223,7 @@ impl Person {
             .map(drop)
     }
 
-    async fn replace(&mut self, side: Side, credential_id: String, value: Value) -> Option<()> {
+    async fn replace_secret(&mut self, side: Side, credential_id: String, value: Value) -> Option<()> {
         let request = v1::ReplaceCredentialRequest {
             name: self.name(side),
             credential_id,
@@ -225,8 +234,8 @@ impl Person {
         let (invoked, cause) = (trace::now(), "replacement");
         match self.client.replace_credential(request, &self.options).await {
             // The credential may have had this secret already.
-            Ok(_) => self.note_success(side, invoked, cause, false),
-            failed => self.note_ending(side, invoked, cause, &failed)?,
+            Ok(_) => self.record_successful_end(side, invoked, cause, false),
+            failed => self.record_end(side, invoked, cause, &failed)?,
         }
         Some(())
     }

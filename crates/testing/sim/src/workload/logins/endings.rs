@@ -7,27 +7,31 @@ use holdfast_client::v1::identifier_change::Change;
 use holdfast_client::{ClientError, v1};
 use tokio::time::{Instant, sleep};
 
-use super::{LOCKOUT, Person, Side};
-use crate::history::{Ends, LoginFact, SessionFact, Ticket};
+use super::{LOCKOUT_CODE, LoginClient, Side};
+use crate::history::{EndScope, LoginFact, SessionFact, Ticket};
 use crate::trace;
 use crate::workload::request::REALM;
 use crate::workload::sessions::COLLECTION;
 
-/// The number of steps while the other clients work on the pair, and after they have left.
-const STEPS: u64 = 100;
-const LAST_STEPS: u64 = 15;
+/// The number of steps while the other clients work on the pair. [`FINAL_STEPS`] follow after those
+/// clients have finished.
+const CONCURRENT_STEPS: u64 = 100;
+const FINAL_STEPS: u64 = 15;
 const ISSUER: &str = "https://id.example.net";
 
-/// What the codes of all bans of one account begin with.
+/// The prefix of the codes of all bans of one account.
 fn ban_prefix(side: Side) -> String {
     format!("ban_{side}_")
 }
 
-impl Person {
-    /// The session that a change keeps, as a request names it and as the judge does. Half of them
-    /// are required.
-    pub(super) fn keeping(&mut self, key: Option<String>) -> (Option<v1::KeptSession>, Ends) {
-        let ends = key.clone().map(Ticket::Session).map_or(Ends::All, Ends::AllBut);
+impl LoginClient {
+    /// The session that a change keeps: as a field of the request, and as the scope that the judge
+    /// expects to end. In half of the cases, the request requires that session to be valid.
+    pub(super) fn kept_session(&mut self, key: Option<String>) -> (Option<v1::KeptSession>, EndScope) {
+        let ends = key
+            .clone()
+            .map(Ticket::Session)
+            .map_or(EndScope::All, EndScope::AllBut);
         let kept = key.map(|key| v1::KeptSession {
             collection: COLLECTION.into(),
             key,
@@ -36,9 +40,10 @@ impl Person {
         (kept, ends)
     }
 
-    /// The judge of logins expects its own sessions to stay, so only the last steps may delete.
+    /// Uses sessions, and makes changes that end them. Only the final steps may delete accounts,
+    /// because the judge of logins expects its own sessions to stay.
     pub(super) async fn use_sessions(&mut self, may_delete: bool, until: Instant) {
-        for _ in 0..if may_delete { LAST_STEPS } else { STEPS } {
+        for _ in 0..if may_delete { FINAL_STEPS } else { CONCURRENT_STEPS } {
             if Instant::now() >= until {
                 return;
             }
@@ -46,17 +51,18 @@ impl Person {
             let id = self.pair.account(side);
             if self.dice.percent(80) {
                 Box::pin(self.use_session(side, &id)).await;
-            } else if Box::pin(self.change(side, may_delete)).await.is_some() {
-                self.sessions.check(&id).await;
+            } else if Box::pin(self.change_account(side, may_delete)).await.is_some() {
+                self.sessions.check_session(&id).await;
             }
             sleep(Duration::from_millis(self.dice.between(1, 50))).await;
         }
     }
 
-    /// The judge of logins knows which accounts are restricted, and so may get no session.
+    /// Takes one action with sessions. A new session is also recorded for the judge of logins,
+    /// which checks that no restricted account gets one.
     async fn use_session(&mut self, side: Side, id: &str) -> Option<()> {
         let invoked = trace::now();
-        let Some(key) = self.sessions.step(id).await else {
+        let Some(key) = self.sessions.random_action(id).await else {
             // The other clients soon cause a lockout, which would last for the rest of the run.
             self.dice.percent(10).then_some(())?;
             return Box::pin(self.lift_restrictions(side)).await;
@@ -66,11 +72,11 @@ impl Person {
             succeeded: true,
             has_session: true,
         };
-        self.note(invoked, side, completed);
+        self.record_fact(invoked, side, completed);
         Some(())
     }
 
-    async fn change(&mut self, side: Side, may_delete: bool) -> Option<()> {
+    async fn change_account(&mut self, side: Side, may_delete: bool) -> Option<()> {
         let kept = self.sessions.recent_session(&self.pair.account(side));
         match self.dice.below(24) {
             0..=15 if may_delete => Box::pin(self.delete(side)).await,
@@ -81,14 +87,14 @@ impl Person {
             11 => Box::pin(self.end_sessions(side, kept)).await,
             12 | 13 => Box::pin(self.link_and_unlink(side)).await,
             14 if self.pair.may_end_realm && self.dice.percent(30) => {
-                Box::pin(self.end_realm(side, kept)).await
+                Box::pin(self.end_realm_sessions(side, kept)).await
             }
             _ => Box::pin(self.lift_restrictions(side)).await,
         }
     }
 
-    /// Each ban has its own code, so it is always a new restriction. Most are lifted at once, or
-    /// few logins would succeed.
+    /// Bans an account. Each ban has its own code, so it is always a new restriction. Most are
+    /// lifted at once, or few logins would succeed.
     async fn ban(&mut self, side: Side) -> Option<()> {
         let request = v1::AddRestrictionRequest {
             name: self.name(side),
@@ -98,8 +104,8 @@ impl Person {
         };
         let invoked = trace::now();
         let answer = self.client.add_restriction(request, &self.options).await;
-        self.note_ending(side, invoked, "ban", &answer)?;
-        self.sessions.check(&self.pair.account(side)).await;
+        self.record_end(side, invoked, "ban", &answer)?;
+        self.sessions.check_session(&self.pair.account(side)).await;
         if self.dice.percent(80) {
             Box::pin(self.lift_restrictions(side)).await?;
         }
@@ -134,7 +140,7 @@ impl Person {
         let request = v1::ReplaceCredentialRequest {
             etag: password.etag,
             same_password: true,
-            ..self.new_password_for(side, password.credential_id)
+            ..self.new_password_request(side, password.credential_id)
         };
         self.client
             .replace_credential(request, &self.options)
@@ -145,7 +151,7 @@ impl Person {
 
     async fn end_sessions(&mut self, side: Side, kept: Option<String>) -> Option<()> {
         let kept = kept.filter(|_| self.dice.percent(50));
-        let (kept_session, ends) = self.keeping(kept);
+        let (kept_session, ends) = self.kept_session(kept);
         let request = v1::EndSessionsRequest {
             name: self.name(side),
             request_id: self.request_id(),
@@ -155,12 +161,13 @@ impl Person {
         let (invoked, id) = (trace::now(), self.pair.account(side));
         let answer = self.client.end_sessions(request, &self.options).await;
         self.sessions
-            .note_ending(&id, invoked, "EndSessions", ends, &answer);
+            .record_end(&id, invoked, "EndSessions", ends, &answer);
         answer.ok().map(drop)
     }
 
-    /// Checks a session before and after, because this ending writes none of the session's rows.
-    async fn end_realm(&mut self, side: Side, session: Option<String>) -> Option<()> {
+    /// Ends all sessions of the realm. Checks a session before and after, because that call writes
+    /// none of the session's rows.
+    async fn end_realm_sessions(&mut self, side: Side, session: Option<String>) -> Option<()> {
         let id = self.pair.account(side);
         if let Some(key) = &session {
             Box::pin(self.sessions.look_up(&id, key)).await;
@@ -173,14 +180,14 @@ impl Person {
         let invoked = trace::now();
         let answer = self.client.end_realm_sessions(request, &self.options).await;
         self.sessions
-            .note_ending("", invoked, "EndRealmSessions", Ends::All, &answer);
+            .record_end("", invoked, "EndRealmSessions", EndScope::All, &answer);
         if let Some(key) = &session {
             Box::pin(self.sessions.look_up(&id, key)).await;
         }
         answer.ok().map(drop)
     }
 
-    /// An external identifier ends sessions only when it leaves.
+    /// Adds an external identifier, and removes it again. Only the removal ends sessions.
     async fn link_and_unlink(&mut self, side: Side) -> Option<()> {
         let (kind, value) = (v1::IdentifierKind::External.into(), self.request_id());
         let added = Change::Add(v1::Identifier {
@@ -190,7 +197,7 @@ impl Person {
             ..Default::default()
         });
         self.change_identifier(side, added).await.ok()?;
-        self.sessions.check(&self.pair.account(side)).await;
+        self.sessions.check_session(&self.pair.account(side)).await;
         let removed = Change::Remove(v1::IdentifierReference {
             kind,
             issuer: ISSUER.into(),
@@ -199,7 +206,7 @@ impl Person {
         });
         let invoked = trace::now();
         let answer = self.change_identifier(side, removed).await;
-        self.note_ending(side, invoked, "unlinked identifier", &answer)
+        self.record_end(side, invoked, "unlinked identifier", &answer)
     }
 
     async fn change_identifier(&mut self, side: Side, change: Change) -> Result<(), ClientError> {
@@ -215,7 +222,7 @@ impl Person {
             .map(drop)
     }
 
-    /// Purges the account, or deletes it and takes that back.
+    /// Purges the account, or deletes and undeletes it.
     async fn delete(&mut self, side: Side) -> Option<()> {
         let (invoked, name, request_id) = (trace::now(), self.name(side), self.request_id());
         if self.dice.percent(30) {
@@ -229,7 +236,7 @@ impl Person {
                 ..Default::default()
             };
             let answer = self.client.purge_account(request, &self.options).await;
-            return self.note_ending(side, invoked, "purge", &answer);
+            return self.record_end(side, invoked, "purge", &answer);
         }
         let request = v1::DeleteAccountRequest {
             name: name.clone(),
@@ -237,8 +244,8 @@ impl Person {
             ..Default::default()
         };
         let answer = self.client.delete_account(request, &self.options).await;
-        self.note_ending(side, invoked, "deletion", &answer)?;
-        self.sessions.check(&self.pair.account(side)).await;
+        self.record_end(side, invoked, "deletion", &answer)?;
+        self.sessions.check_session(&self.pair.account(side)).await;
         let request = v1::UndeleteAccountRequest {
             name,
             request_id: self.request_id(),
@@ -253,29 +260,31 @@ impl Person {
 
     /// A merge ends the survivor's sessions only if it brings a ban. `restrictions` are those that
     /// the survivor had right after it, if the answer shows them.
-    pub(super) fn note_survivor(&self, invoked: u64, restrictions: Option<&[v1::Restriction]>) {
+    pub(super) fn record_survivor_ban(&self, invoked: u64, restrictions: Option<&[v1::Restriction]>) {
         let has = |is_chosen: &dyn Fn(&str) -> bool| {
             restrictions.map(|all| all.iter().any(|one| is_chosen(&one.code)))
         };
-        // Its own bans may have come back, since an undo gives them to both accounts.
-        if has(&|code| code != LOCKOUT) != Some(false) {
+        // The survivor's own bans may have come back, because undoing a merge gives them to both
+        // accounts.
+        if has(&|code| code != LOCKOUT_CODE) != Some(false) {
             let is_certain = has(&|code| code.starts_with(&ban_prefix(1))) == Some(true);
-            self.note_success(0, invoked, "merge with a ban", is_certain);
+            self.record_successful_end(0, invoked, "merge with a ban", is_certain);
         }
     }
 
     /// Records a call that has succeeded, and has certainly or perhaps ended the sessions.
-    pub(super) fn note_success(&self, side: Side, invoked: u64, cause: &str, is_certain: bool) {
+    pub(super) fn record_successful_end(&self, side: Side, invoked: u64, cause: &str, is_certain: bool) {
         let ended = SessionFact::Ended {
             cause: cause.into(),
-            ends: Ends::All,
+            ends: EndScope::All,
             is_certain,
         };
-        self.sessions.note(&self.pair.account(side), invoked, ended);
+        self.sessions
+            .record_fact(&self.pair.account(side), invoked, ended);
     }
 
     /// Records a call that ends all sessions of an account. `None`: it has failed.
-    pub(super) fn note_ending<T>(
+    pub(super) fn record_end<T>(
         &self,
         side: Side,
         invoked: u64,
@@ -283,7 +292,8 @@ impl Person {
         answer: &Result<T, ClientError>,
     ) -> Option<()> {
         let id = self.pair.account(side);
-        self.sessions.note_ending(&id, invoked, cause, Ends::All, answer);
+        self.sessions
+            .record_end(&id, invoked, cause, EndScope::All, answer);
         answer.is_ok().then_some(())
     }
 }

@@ -1,5 +1,6 @@
-//! Logins that store a session in an ordinary collection, which the store does not end. Its keys
-//! are unique and move with a merge, so a lookup finds each one whatever has happened since.
+//! Logins that store a session in a plain collection, where the server does not end it. The
+//! collection's keys are unique and move with a merge, so a lookup finds each one whatever has
+//! happened since.
 
 use std::time::Duration;
 
@@ -7,24 +8,24 @@ use holdfast_client::v1::complete_login_request::Used as Factor;
 use holdfast_client::v1::record_login_request::Used;
 use holdfast_client::{CallOptions, Client, ClientError, v1};
 
-use super::{Person, Side};
+use super::{LoginClient, Side};
 use crate::history::LoginFact;
 use crate::trace;
 use crate::workload::request::REALM;
 
-const SESSIONS: &str = "sessions";
+const SESSION_COLLECTION: &str = "sessions";
 
-/// Adds the collection of these sessions to those of the realm.
-pub(in crate::workload) async fn declare(client: &Client) -> Result<(), ClientError> {
+/// Adds the collection of these sessions to the realm.
+pub(in crate::workload) async fn declare_collection(client: &Client) -> Result<(), ClientError> {
     let rules = v1::Collection {
         unique_keys: Some(true),
         on_merge: v1::OnMerge::Move.into(),
         ..Default::default()
     };
-    add_collection(client, SESSIONS, rules).await
+    add_collection(client, SESSION_COLLECTION, rules).await
 }
 
-/// Adds a collection to the realm, unless it has it.
+/// Adds a collection to the realm, unless the realm already has it.
 pub(super) async fn add_collection(
     client: &Client,
     id: &str,
@@ -55,9 +56,9 @@ pub(super) async fn add_collection(
     client.update_realm(request, &options).await.map(drop)
 }
 
-impl Person {
+impl LoginClient {
     /// Records a login, in half of the cases with a session. `None`: the call has failed.
-    pub(super) async fn record(&mut self, side: Side, login: v1::RecordLoginRequest) -> Option<()> {
+    pub(super) async fn send_login(&mut self, side: Side, login: v1::RecordLoginRequest) -> Option<()> {
         if self.dice.percent(50) {
             return self
                 .client
@@ -92,7 +93,7 @@ impl Person {
             }),
             password,
             session: Some(v1::LoginSession {
-                collection: SESSIONS.into(),
+                collection: SESSION_COLLECTION.into(),
                 key: key.clone(),
                 value: Some(v1::login_session::Value::Json("1".into())),
                 ..Default::default()
@@ -105,7 +106,7 @@ impl Person {
             && let Some(has_session) = self.has_session(key).await
         {
             let succeeded = is_success && answer.is_ok();
-            self.note(
+            self.record_fact(
                 invoked,
                 side,
                 LoginFact::Completed {
@@ -120,7 +121,7 @@ impl Person {
     async fn has_session(&self, key: String) -> Option<bool> {
         let request = v1::LookupItemRequest {
             parent: REALM.into(),
-            collection: SESSIONS.into(),
+            collection: SESSION_COLLECTION.into(),
             key,
             ..Default::default()
         };

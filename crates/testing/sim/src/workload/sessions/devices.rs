@@ -5,63 +5,64 @@ use std::time::Duration;
 
 use holdfast_client::{ClientError, Outcome, v1};
 
-use super::{ABSENT, Service};
-use crate::history::{DeviceFact, Ends, SessionEvent, SessionFact, Ticket};
-use crate::judges::sessions::devices::{ABSOLUTE_MS, LIMIT};
+use super::{ENDED_REASONS, SessionClient};
+use crate::history::{DeviceFact, EndScope, SessionEvent, SessionFact, Ticket};
+use crate::judges::sessions::devices::{ABSOLUTE_TIMEOUT_MS, SESSIONS_MAX};
 use crate::trace;
 use crate::workload::convert::duration;
 
 /// The idle timeout of these sessions, in milliseconds.
-const IDLE_MS: u64 = 2_500;
+const IDLE_TIMEOUT_MS: u64 = 2_500;
 
-/// The collection.
+/// The name of the collection for the sessions of devices.
 pub(crate) const DEVICES: &str = "devices";
-/// Follows the name of a device in the keys that its rotations make.
-const ROTATED: char = '.';
+/// Separates the device's name from the rest of the key, in the keys of rotated sessions.
+const ROTATION_SEPARATOR: char = '.';
 /// The pause between two checks of a session in steady use.
 const USE_PAUSE_MS: u64 = 300;
 
 /// The rules of [`DEVICES`].
-pub(crate) fn rules() -> v1::Collection {
+pub(crate) fn collection_rules() -> v1::Collection {
     v1::Collection {
         sessions: Some(true),
-        default_ttl: Some(duration(IDLE_MS)),
-        ttl_max: Some(duration(ABSOLUTE_MS)),
-        items_max: LIMIT as u64,
+        default_ttl: Some(duration(IDLE_TIMEOUT_MS)),
+        ttl_max: Some(duration(ABSOLUTE_TIMEOUT_MS)),
+        items_max: SESSIONS_MAX as u64,
         evict_oldest: Some(true),
         ..Default::default()
     }
 }
 
-/// A time in an answer.
+/// Converts a timestamp in an answer to milliseconds since the Unix epoch.
 pub(crate) fn millis(time: Option<prost_types::Timestamp>) -> u64 {
     let time = time.unwrap_or_default();
     time.seconds.cast_unsigned() * 1_000 + u64::from(time.nanos.cast_unsigned() / 1_000_000)
 }
 
-/// The device of a key, or of the name that ends with it.
+/// The device that a session belongs to, given the session's key or resource name.
 pub(super) fn device_of(name: &str) -> &str {
     let key = name.rsplit('/').next().unwrap_or(name);
-    key.split(ROTATED).next().unwrap_or(key)
+    key.split(ROTATION_SEPARATOR).next().unwrap_or(key)
 }
 
-/// When a call has ended. `None`: it had no effect.
-fn returned<T>(answer: &Result<T, ClientError>) -> Option<u64> {
+/// The time at which a call returned, or `u64::MAX` if its outcome is unknown. `None` if the call
+/// had no effect.
+fn return_time<T>(answer: &Result<T, ClientError>) -> Option<u64> {
     match answer {
         Ok(_) => Some(trace::now()),
         Err(error) => (error.outcome != Outcome::NotApplied).then_some(u64::MAX),
     }
 }
 
-impl Service {
-    /// Does one thing with the devices of an account.
+impl SessionClient {
+    /// Takes one random action with the device sessions of an account.
     pub(super) async fn use_device(&mut self, id: &str) -> Option<()> {
         let keys = self.known.lock().get(id).map(|known| known.devices.clone());
         let choice = self.dice.below(20);
-        // One more than an account may have, so that evicted sessions are checked.
+        // One session more than an account may have, so that evicted sessions are checked.
         let recent = keys
             .as_deref()
-            .map(|keys| &keys[keys.len().saturating_sub(LIMIT + 1)..]);
+            .map(|keys| &keys[keys.len().saturating_sub(SESSIONS_MAX + 1)..]);
         let Some(key) = recent
             .and_then(|keys| self.dice.pick(keys))
             .filter(|_| choice >= 3)
@@ -78,23 +79,23 @@ impl Service {
         }
     }
 
-    /// Logs in once too often. Then keeps one session after the other in use until it ends. On an
-    /// account that others change, hardly any session lives that long.
-    pub(crate) async fn use_devices_in_peace(&mut self, id: &str) {
+    /// Logs in once more than the limit allows. Then keeps one session after the other in use until
+    /// it ends. On an account that others change, hardly any session lives that long.
+    pub(crate) async fn use_devices_undisturbed(&mut self, id: &str) {
         let mut keys = Vec::new();
-        for _ in 0..=LIMIT {
+        for _ in 0..=SESSIONS_MAX {
             keys.extend(Box::pin(self.add_device(id)).await);
         }
         for key in &keys {
-            self.check_in(id, DEVICES, key).await;
+            self.read_session(id, DEVICES, key).await;
         }
-        for _ in 0..LIMIT {
+        for _ in 0..SESSIONS_MAX {
             let Some(key) = Box::pin(self.add_device(id)).await else {
                 continue;
             };
-            for _ in 0..=ABSOLUTE_MS / USE_PAUSE_MS {
+            for _ in 0..=ABSOLUTE_TIMEOUT_MS / USE_PAUSE_MS {
                 tokio::time::sleep(Duration::from_millis(USE_PAUSE_MS)).await;
-                let Some((_, slide)) = self.check_in(id, DEVICES, &key).await else {
+                let Some((_, slide)) = self.read_session(id, DEVICES, &key).await else {
                     break;
                 };
                 self.slide(id, slide).await;
@@ -102,33 +103,37 @@ impl Service {
         }
     }
 
-    /// Returns the session's key.
+    /// Logs in on a new device. Returns the session's key.
     async fn add_device(&mut self, id: &str) -> Option<String> {
         let (stamp, key) = (self.read_stamp(id).await?, self.request_id());
         // The judge of logins would not expect a CompleteLogin.
         let write = v1::ItemWrite {
             collection: DEVICES.into(),
             is_login: true,
-            ..super::put(&key, &stamp)
+            ..super::session_write(&key, &stamp)
         };
         let invoked = trace::now();
         let answer = self.transact(id, vec![write]).await;
-        let time = (invoked, returned(&answer)?);
+        let time = (invoked, return_time(&answer)?);
         let found = match answer {
-            Ok(()) => self.find(DEVICES, &key).await.ok().and_then(|found| found.item),
+            Ok(()) => self
+                .lookup_item(DEVICES, &key)
+                .await
+                .ok()
+                .and_then(|found| found.item),
             Err(_) => None,
         };
         let start = found
             .and_then(|item| item.session)
             .map(|session| millis(session.start_time));
-        self.note_device(id, &key, time, DeviceFact::Began(start));
-        let until = start? + IDLE_MS;
-        self.note_grant(id, &key, time, until);
-        self.note_key(id, time, key.clone(), Ticket::Stamp(stamp));
+        self.record_device(id, &key, time, DeviceFact::Began(start));
+        let until = start? + IDLE_TIMEOUT_MS;
+        self.record_expiry(id, &key, time, until);
+        self.record_key(id, time, key.clone(), Ticket::Stamp(stamp));
         Some(key)
     }
 
-    async fn find(&self, collection: &str, key: &str) -> Result<v1::LookupItemResponse, ClientError> {
+    async fn lookup_item(&self, collection: &str, key: &str) -> Result<v1::LookupItemResponse, ClientError> {
         let request = v1::LookupItemRequest {
             parent: self.realm.into(),
             collection: collection.into(),
@@ -138,29 +143,30 @@ impl Service {
         self.client.lookup_item(request, &self.options).await
     }
 
-    /// Returns the session, and the slide that may follow.
-    async fn check_in(
+    /// Looks up a session, and records the result. Returns the session, and a request that slides
+    /// it.
+    async fn read_session(
         &self,
         id: &str,
         collection: &str,
         key: &str,
     ) -> Option<(v1::Session, v1::SlideSessionRequest)> {
         let (invoked, ticket) = (trace::now(), Ticket::Session(key.into()));
-        let answer = self.find(collection, key).await;
+        let answer = self.lookup_item(collection, key).await;
         let (time, is_device) = ((invoked, trace::now()), collection == DEVICES);
-        self.note_use(
+        self.record_use(
             id,
             invoked,
             &ticket,
             &answer,
-            if is_device { &[] } else { &ABSENT },
+            if is_device { &[] } else { &ENDED_REASONS },
         );
         if is_device
             && answer
                 .as_ref()
                 .is_err_and(|error| error.reason == "ITEM_NOT_FOUND")
         {
-            self.note_device(id, key, time, DeviceFact::Missed(ticket));
+            self.record_device(id, key, time, DeviceFact::Missed(ticket));
         }
         let found = answer.ok()?;
         let item = found.item?;
@@ -172,7 +178,7 @@ impl Service {
                 expire_ms: millis(item.expire_time),
                 check_ms: millis(found.check_time),
             };
-            self.note_device(id, key, time, fact);
+            self.record_device(id, key, time, fact);
         }
         let slide = v1::SlideSessionRequest {
             name: item.name,
@@ -185,7 +191,7 @@ impl Service {
 
     /// Checks a session, and slides it now or only later.
     pub(super) async fn check_and_slide(&mut self, id: &str, collection: &str, key: &str) -> Option<()> {
-        let (_, slide) = self.check_in(id, collection, key).await?;
+        let (_, slide) = self.read_session(id, collection, key).await?;
         self.known
             .lock()
             .entry(id.into())
@@ -204,22 +210,23 @@ impl Service {
 
     async fn slide(&mut self, id: &str, mut request: v1::SlideSessionRequest) -> Option<()> {
         request.request_id = self.request_id();
-        let (name, until) = (request.name.clone(), millis(request.check_time) + IDLE_MS);
+        let (name, until) = (request.name.clone(), millis(request.check_time) + IDLE_TIMEOUT_MS);
         let invoked = trace::now();
         let answer = self.client.slide_session(request, &self.options).await;
         let ticket = Ticket::Session(name.rsplit('/').next()?.into());
-        self.note_use(id, invoked, &ticket, &answer, &[]);
+        self.record_use(id, invoked, &ticket, &answer, &[]);
         name.contains(DEVICES).then_some(())?;
-        // A slide has no record. So a copy may take effect although another one was refused.
-        self.note_device(id, &name, (invoked, u64::MAX), DeviceFact::Asked(until));
+        // A slide is not recorded under its request id. So one duplicate may take effect although
+        // another one was refused.
+        self.record_device(id, &name, (invoked, u64::MAX), DeviceFact::Asked(until));
         let promised = DeviceFact::Promised(millis(answer.ok()?.expire_time));
-        self.note_device(id, &name, (invoked, trace::now()), promised);
+        self.record_device(id, &name, (invoked, trace::now()), promised);
         Some(())
     }
 
-    /// Returns the new key.
+    /// Rotates a device's session. Returns the new key.
     async fn rotate_device(&mut self, id: &str, old: &str) -> Option<String> {
-        let key = format!("{}{ROTATED}{}", device_of(old), self.request_id());
+        let key = format!("{}{ROTATION_SEPARATOR}{}", device_of(old), self.request_id());
         let request = v1::RotateSessionRequest {
             name: format!("{}/collections/{DEVICES}/items/{old}", self.name("-")),
             new_key: key.clone(),
@@ -228,17 +235,17 @@ impl Service {
         };
         let (invoked, old) = (trace::now(), Ticket::Session(old.into()));
         let answer = self.client.rotate_session(request, &self.options).await;
-        self.note_use(id, invoked, &old, &answer, &[]);
-        self.note_ending(id, invoked, "rotation", Ends::Only(old.clone()), &answer);
+        self.record_use(id, invoked, &old, &answer, &[]);
+        self.record_end(id, invoked, "rotation", EndScope::Only(old.clone()), &answer);
         let time = (invoked, trace::now());
-        self.note_grant(id, &key, time, millis(answer.ok()?.expire_time));
-        self.note_key(id, time, key.clone(), old);
+        self.record_expiry(id, &key, time, millis(answer.ok()?.expire_time));
+        self.record_key(id, time, key.clone(), old);
         Some(key)
     }
 
     /// Ends a session by its ID while its device rotates it.
     async fn end_device(&mut self, id: &str, key: &str) -> Option<()> {
-        let (session, _) = self.check_in(id, DEVICES, key).await?;
+        let (session, _) = self.read_session(id, DEVICES, key).await?;
         let request = v1::EndSessionRequest {
             parent: format!("{}/collections/{DEVICES}", self.name(id)),
             session_id: session.id,
@@ -246,10 +253,10 @@ impl Service {
             context: None,
         };
         let (client, options, invoked) = (self.client.clone(), self.options.clone(), trace::now());
-        let end = async { returned(&client.end_session(request, &options).await) };
+        let end = async { return_time(&client.end_session(request, &options).await) };
         let (ended, rotated) = futures::join!(Box::pin(end), Box::pin(self.rotate_device(id, key)));
-        self.note_device(id, key, (invoked, ended?), DeviceFact::Ended);
-        self.check_in(id, DEVICES, &rotated?).await.map(drop)
+        self.record_device(id, key, (invoked, ended?), DeviceFact::Ended);
+        self.read_session(id, DEVICES, &rotated?).await.map(drop)
     }
 
     async fn list_devices(&self, id: &str) -> Option<()> {
@@ -265,13 +272,13 @@ impl Service {
             .ok()?
             .items
             .len();
-        self.note_device(id, "", (invoked, trace::now()), DeviceFact::Listed(count));
+        self.record_device(id, "", (invoked, trace::now()), DeviceFact::Listed(count));
         Some(())
     }
 
-    fn note_key(&self, id: &str, (invoked, returned): (u64, u64), key: String, from: Ticket) {
+    fn record_key(&self, id: &str, (invoked, returned): (u64, u64), key: String, from: Ticket) {
         let session = Ticket::Session(key.clone());
-        self.recorder.session(SessionEvent {
+        self.recorder.record_session(SessionEvent {
             invoked,
             returned,
             account: id.into(),
@@ -280,14 +287,14 @@ impl Service {
         self.known.lock().entry(id.into()).or_default().devices.push(key);
     }
 
-    fn note_grant(&self, id: &str, key: &str, time: (u64, u64), until: u64) {
-        self.note_device(id, key, time, DeviceFact::Asked(until));
-        self.note_device(id, key, time, DeviceFact::Promised(until));
+    fn record_expiry(&self, id: &str, key: &str, time: (u64, u64), until: u64) {
+        self.record_device(id, key, time, DeviceFact::Asked(until));
+        self.record_device(id, key, time, DeviceFact::Promised(until));
     }
 
-    fn note_device(&self, id: &str, key: &str, (invoked, returned): (u64, u64), fact: DeviceFact) {
+    fn record_device(&self, id: &str, key: &str, (invoked, returned): (u64, u64), fact: DeviceFact) {
         let device = device_of(key).to_owned();
-        self.recorder.session(SessionEvent {
+        self.recorder.record_session(SessionEvent {
             invoked,
             returned,
             account: id.into(),

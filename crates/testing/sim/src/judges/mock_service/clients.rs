@@ -1,4 +1,4 @@
-//! The clients of the miniature service, and their random calls.
+//! The clients of the mock service, and their random calls.
 
 use super::{Bug, Service};
 use crate::history::*;
@@ -12,12 +12,12 @@ pub(crate) struct Run {
 
 /// A run of the correct service.
 pub(crate) fn random_run(seed: u64, calls: usize) -> Run {
-    run_with(None, seed, calls)
+    run_with_bug(None, seed, calls)
 }
 
 /// A run with this many calls by five clients, on a few accounts and identifiers. At the end, every
 /// account is read.
-pub(crate) fn run_with(bug: Option<Bug>, seed: u64, calls: usize) -> Run {
+pub(crate) fn run_with_bug(bug: Option<Bug>, seed: u64, calls: usize) -> Run {
     let mut random = Random::new(seed);
     let mut service = Service {
         bug,
@@ -25,11 +25,11 @@ pub(crate) fn run_with(bug: Option<Bug>, seed: u64, calls: usize) -> Run {
     };
     let mut done: Vec<Operation> = Vec::new();
     let mut end = 0;
-    for Planned {
+    for PlannedCall {
         executed,
         lost,
         mut operation,
-    } in plan(&mut random, calls, bug.is_none())
+    } in plan_calls(&mut random, calls, bug.is_none())
     {
         end = end.max(executed).max(operation.returned.unwrap_or(0));
         if lost {
@@ -37,7 +37,7 @@ pub(crate) fn run_with(bug: Option<Bug>, seed: u64, calls: usize) -> Run {
                 service.run(&operation, executed, &mut random);
             }
         } else {
-            weaken(&mut operation, &done, &mut random);
+            weaken_consistency(&mut operation, &done, &mut random);
             operation.outcome = service.run(&operation, executed, &mut random);
         }
         done.push(operation);
@@ -67,7 +67,7 @@ pub(crate) fn run_with(bug: Option<Bug>, seed: u64, calls: usize) -> Run {
 }
 
 /// A call, and when it is executed.
-struct Planned {
+struct PlannedCall {
     executed: u64,
     /// The client gets no answer. The service may not get the call either.
     lost: bool,
@@ -78,9 +78,9 @@ const ACCOUNTS: [&str; 4] = ["a", "b", "c", "d"];
 
 /// The calls, in the order of their execution. A service with a bug gets no calls of
 /// LifecycleService, so that more of the calls that reveal bugs fit into a run.
-fn plan(random: &mut Random, calls: usize, with_lifecycle: bool) -> Vec<Planned> {
+fn plan_calls(random: &mut Random, calls: usize, with_lifecycle: bool) -> Vec<PlannedCall> {
     let mut clients = [0_u64; 5];
-    let mut plan: Vec<Planned> = Vec::new();
+    let mut plan: Vec<PlannedCall> = Vec::new();
     for id in 1..=calls as u64 {
         let client = random.below(clients.len() as u64) as usize;
         let invoked = clients[client] + random.below(20_000_000) + 1;
@@ -92,13 +92,13 @@ fn plan(random: &mut Random, calls: usize, with_lifecycle: bool) -> Vec<Planned>
             false => random_input(random, id),
         };
         let is_named =
-            |input: &Input| input.changes().is_some() && !matches!(input, Input::ImportItem { .. });
+            |input: &Input| input.changed_account().is_some() && !matches!(input, Input::ImportItem { .. });
         let mut request_id = is_named(&input).then(|| format!("r{id}"));
-        let changes = input.changes().is_some();
+        let changes = input.changed_account().is_some();
         let earlier: Vec<&Operation> = plan
             .iter()
             .map(|planned| &planned.operation)
-            .filter(|other| other.input.changes().is_some())
+            .filter(|other| other.input.changed_account().is_some())
             .collect();
         if changes && !earlier.is_empty() && random.chance(15) {
             let other = *random.pick(&earlier);
@@ -110,7 +110,7 @@ fn plan(random: &mut Random, calls: usize, with_lifecycle: bool) -> Vec<Planned>
         if lost && random.chance(50) {
             executed += random.below(60_000_000);
         }
-        plan.push(Planned {
+        plan.push(PlannedCall {
             executed,
             lost,
             operation: Operation {
@@ -129,7 +129,7 @@ fn plan(random: &mut Random, calls: usize, with_lifecycle: bool) -> Vec<Planned>
 }
 
 /// Makes some reads stale, and some use the token of an earlier answer.
-fn weaken(operation: &mut Operation, done: &[Operation], random: &mut Random) {
+fn weaken_consistency(operation: &mut Operation, done: &[Operation], random: &mut Random) {
     let (Input::Get { consistency, .. } | Input::BatchGet { consistency, .. }) = &mut operation.input else {
         return;
     };

@@ -1,5 +1,5 @@
 //! The calls after the faults. A probe checks whether the cluster serves requests again. At the
-//! end, old requests are repeated, and everything is read from every node.
+//! end, old requests are retried, and everything is read from every node.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -8,75 +8,74 @@ use std::time::Duration;
 use holdfast_client::Near;
 use tokio::time::{Instant, sleep};
 
-use super::call::{Caller, Freshness, Order, Via};
+use super::call::{Caller, Freshness, ListOrder, Route};
 use super::dice::Dice;
-use super::repeats::Late;
-use super::request::{Mutation, Typed, request_id};
-use super::worker::found;
-use super::world::World;
-use super::{Endpoint, Recorder, endpoint, nodes};
+use super::pool::AccountPool;
+use super::request::{Mutation, TypedIdentifier, request_id};
+use super::retries::DeferredRetry;
+use super::worker::is_found;
+use super::{Endpoint, Recorder, endpoint, endpoints_of};
 use crate::cluster::Cluster;
 use crate::config::RealmRules;
 use crate::history::{Input, Outcome, Output};
 
 /// The deadline of a call.
-const DEADLINE: Duration = Duration::from_secs(10);
+const CALL_DEADLINE: Duration = Duration::from_secs(10);
 /// How often a read is attempted.
-const ATTEMPTS: u32 = 4;
+const READ_ATTEMPTS_MAX: u32 = 4;
 /// The pause between two attempts.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The number of concurrent readers per node.
-const READERS: usize = 4;
+const READERS_PER_NODE: usize = 4;
 /// The number of accounts in one batch.
-const BATCH: usize = 50;
+const BATCH_SIZE: usize = 50;
 /// The number of accounts on one page.
-const PAGE: i32 = 500;
+const PAGE_SIZE: i32 = 500;
 /// The client number of the probe.
-const PROBE: u32 = 999;
+const PROBE_CLIENT: u32 = 999;
 /// The first client number of the final readers. The others follow, by node and reader.
-const READER: u32 = 1_000;
+const FIRST_READER_CLIENT: u32 = 1_000;
 
 /// Waits until the cluster creates an account and returns it in a linearizable read. Returns the
 /// account's id.
 ///
 /// # Errors
 /// The last outcome, if that did not happen in time.
-pub async fn probe(
-    cluster: &Arc<Cluster>,
-    recorder: &Recorder,
-    patience: Duration,
-) -> Result<String, String> {
-    let endpoints = nodes(cluster).into_iter().map(|node| node.client).collect();
-    let caller = caller(PROBE, endpoints, recorder)?;
+pub async fn probe(cluster: &Arc<Cluster>, recorder: &Recorder, timeout: Duration) -> Result<String, String> {
+    let endpoints = endpoints_of(cluster)
+        .into_iter()
+        .map(|node| node.client)
+        .collect();
+    let caller = new_caller(PROBE_CLIENT, endpoints, recorder)?;
     let work = cluster.operators_machine().spawn(async move {
-        let until = Instant::now() + patience;
-        let mut dice = Dice::new(caller.recorder.count() as u64, u64::from(PROBE));
+        let until = Instant::now() + timeout;
+        let mut dice = Dice::new(caller.recorder.count() as u64, u64::from(PROBE_CLIENT));
         loop {
             let account = format!("probe.{}", caller.recorder.count());
-            let fingerprint = caller.recorder.fingerprint(PROBE);
+            let fingerprint = caller.recorder.next_fingerprint(PROBE_CLIENT);
             let mutation = Mutation::create(request_id(&mut dice, 0), account.clone(), fingerprint, &[]);
-            let mut outcome = caller.mutate(&mutation, &Via::Client).await;
-            if found(&outcome) {
+            let mut outcome = caller.mutate(&mutation, &Route::Client).await;
+            if is_found(&outcome) {
                 outcome = caller
-                    .get(&account, &Freshness::linearizable(), &Via::Client)
+                    .get(&account, &Freshness::linearizable(), &Route::Client)
                     .await;
             }
             match outcome {
-                outcome if found(&outcome) => return Ok(account),
+                outcome if is_found(&outcome) => return Ok(account),
                 outcome if Instant::now() >= until => {
                     return Err(format!(
                         "no write and read within {} ms: {outcome:?}",
-                        patience.as_millis()
+                        timeout.as_millis()
                     ));
                 }
-                _ => sleep(PAUSE).await,
+                _ => sleep(RETRY_DELAY).await,
             }
         }
     });
     work.await.map_err(|error| error.to_string())?
 }
 
-/// Repeats requests that clients sent long ago, and makes linearizable reads of every account and
+/// Retries requests that clients sent long ago, and makes linearizable reads of every account and
 /// identifier in the history from each voter. All calls are added to the history. A voter that does
 /// not answer is a violation.
 ///
@@ -85,7 +84,7 @@ pub async fn final_reads(cluster: &Arc<Cluster>, recorder: &Recorder, rules: &Re
     let live: Vec<Endpoint> = cluster.voters().into_iter().map(endpoint).collect();
     let work = cluster
         .operators_machine()
-        .spawn(read_everywhere(live, recorder.clone(), rules.search));
+        .spawn(read_from_all_nodes(live, recorder.clone(), rules.search));
     match work.await {
         Ok(problems) => problems
             .into_iter()
@@ -94,37 +93,42 @@ pub async fn final_reads(cluster: &Arc<Cluster>, recorder: &Recorder, rules: &Re
     }
 }
 
-async fn read_everywhere(live: Vec<Endpoint>, recorder: Recorder, search: bool) -> Vec<String> {
+async fn read_from_all_nodes(live: Vec<Endpoint>, recorder: Recorder, search: bool) -> Vec<String> {
     let addresses: Vec<String> = live.iter().map(|node| node.client.clone()).collect();
     let mut problems = Vec::new();
-    for Late { client, mutation } in recorder.late() {
-        match caller(client, addresses.clone(), &recorder) {
-            Ok(caller) => drop(caller.mutate(&mutation, &Via::Client).await),
+    for DeferredRetry { client, mutation } in recorder.deferred_retries() {
+        match new_caller(client, addresses.clone(), &recorder) {
+            Ok(caller) => drop(caller.mutate(&mutation, &Route::Client).await),
             Err(why) => problems.push(why),
         }
     }
-    let (accounts, identifiers) = mentioned(&recorder);
-    let batches: Vec<Vec<String>> = accounts.chunks(BATCH).map(<[String]>::to_vec).collect();
+    let (accounts, identifiers) = keys_in_history(&recorder);
+    let batches: Vec<Vec<String>> = accounts.chunks(BATCH_SIZE).map(<[String]>::to_vec).collect();
     let mut readers = Vec::new();
     for node in live {
-        for reader in 0..READERS {
-            let part = Part {
-                batches: batches.iter().skip(reader).step_by(READERS).cloned().collect(),
+        for reader in 0..READERS_PER_NODE {
+            let part = ReaderTasks {
+                batches: batches
+                    .iter()
+                    .skip(reader)
+                    .step_by(READERS_PER_NODE)
+                    .cloned()
+                    .collect(),
                 lookups: identifiers
                     .iter()
                     .skip(reader)
-                    .step_by(READERS)
+                    .step_by(READERS_PER_NODE)
                     .cloned()
                     .collect(),
                 list: match reader {
-                    0 => Some(Order::Any),
-                    1 if search => Some(Order::CreateTime),
+                    0 => Some(ListOrder::Any),
+                    1 if search => Some(ListOrder::CreateTime),
                     _ => None,
                 },
             };
-            let number = READER + node.node as u32 * 10 + reader as u32;
-            match caller(number, addresses.clone(), &recorder) {
-                Ok(caller) => readers.push(tokio::spawn(read_all(caller, node.clone(), part))),
+            let number = FIRST_READER_CLIENT + node.node as u32 * 10 + reader as u32;
+            match new_caller(number, addresses.clone(), &recorder) {
+                Ok(caller) => readers.push(tokio::spawn(run_reader(caller, node.clone(), part))),
                 Err(why) => problems.push(why),
             }
         }
@@ -138,55 +142,55 @@ async fn read_everywhere(live: Vec<Endpoint>, recorder: Recorder, search: bool) 
     problems
 }
 
-fn caller(number: u32, endpoints: Vec<String>, recorder: &Recorder) -> Result<Caller, String> {
+fn new_caller(number: u32, endpoints: Vec<String>, recorder: &Recorder) -> Result<Caller, String> {
     Caller::new(
         number,
         endpoints,
         Near::default(),
-        DEADLINE,
+        CALL_DEADLINE,
         recorder.clone(),
-        World::new(1, 0, 1),
+        AccountPool::new(1, 0, 1),
     )
 }
 
 /// The reads that one reader makes from a node.
-struct Part {
+struct ReaderTasks {
     batches: Vec<Vec<String>>,
     lookups: Vec<String>,
-    list: Option<Order>,
+    list: Option<ListOrder>,
 }
 
 /// A read that the node must answer.
 enum Read {
     Batch(Vec<String>),
     Get(String),
-    Lookup(Typed),
+    Lookup(TypedIdentifier),
     Page {
         scan: u64,
         page: u32,
-        order: Order,
+        order: ListOrder,
         token: String,
     },
 }
 
-async fn read_all(caller: Caller, node: Endpoint, part: Part) -> Vec<String> {
+async fn run_reader(caller: Caller, node: Endpoint, part: ReaderTasks) -> Vec<String> {
     let mut dice = Dice::new(0, node.node);
-    let via = Via::Node(node);
+    let via = Route::Node(node);
     let mut todo: VecDeque<Read> = part.batches.into_iter().map(Read::Batch).collect();
     todo.extend(
         part.lookups
             .iter()
-            .map(|canonical| Read::Lookup(Typed::new(canonical, &mut dice))),
+            .map(|canonical| Read::Lookup(TypedIdentifier::new(canonical, &mut dice))),
     );
     todo.extend(part.list.map(|order| Read::Page {
-        scan: caller.recorder.scan(),
+        scan: caller.recorder.next_scan_id(),
         page: 0,
         order,
         token: String::new(),
     }));
     let mut failed = Vec::new();
     while let Some(read) = todo.pop_front() {
-        let (outcome, next) = insist(&caller, &read, &via).await;
+        let (outcome, next) = read_with_retries(&caller, &read, &via).await;
         match outcome {
             Outcome::Ok {
                 output: Output::Batch { not_found, .. },
@@ -217,21 +221,21 @@ async fn read_all(caller: Caller, node: Endpoint, part: Part) -> Vec<String> {
     failed
 }
 
-/// Repeats a read until it succeeds, up to [`ATTEMPTS`] times. The second value is the token of the
-/// next page, if there is one.
-async fn insist(caller: &Caller, read: &Read, via: &Via) -> (Outcome, Option<String>) {
-    let mut answer = ask(caller, read, via).await;
-    for _ in 1..ATTEMPTS {
+/// Retries a read until it succeeds, up to [`READ_ATTEMPTS_MAX`] times. The second value is the
+/// token of the next page, if there is one.
+async fn read_with_retries(caller: &Caller, read: &Read, via: &Route) -> (Outcome, Option<String>) {
+    let mut answer = read_once(caller, read, via).await;
+    for _ in 1..READ_ATTEMPTS_MAX {
         if matches!(answer.0, Outcome::Ok { .. }) {
             break;
         }
-        sleep(PAUSE).await;
-        answer = ask(caller, read, via).await;
+        sleep(RETRY_DELAY).await;
+        answer = read_once(caller, read, via).await;
     }
     answer
 }
 
-async fn ask(caller: &Caller, read: &Read, via: &Via) -> (Outcome, Option<String>) {
+async fn read_once(caller: &Caller, read: &Read, via: &Route) -> (Outcome, Option<String>) {
     let fresh = Freshness::linearizable();
     match read {
         Read::Batch(accounts) => (caller.batch_get(accounts, &fresh, via).await, None),
@@ -243,15 +247,15 @@ async fn ask(caller: &Caller, read: &Read, via: &Via) -> (Outcome, Option<String
             order,
             token,
         } => {
-            let asked = (PAGE, token.clone());
-            let (outcome, next) = caller.page((*scan, *page), *order, asked, &fresh, via).await;
+            let asked = (PAGE_SIZE, token.clone());
+            let (outcome, next) = caller.list_page((*scan, *page), *order, asked, &fresh, via).await;
             (outcome, (!next.is_empty()).then_some(next))
         }
     }
 }
 
 /// Every account and identifier in the history.
-fn mentioned(recorder: &Recorder) -> (Vec<String>, Vec<String>) {
+fn keys_in_history(recorder: &Recorder) -> (Vec<String>, Vec<String>) {
     let (mut accounts, mut identifiers) = (BTreeSet::new(), BTreeSet::new());
     for operation in recorder.history().operations {
         match operation.input {

@@ -1,6 +1,6 @@
 //! The accounts and identifiers that clients compete for, and what the clients know about them.
 //!
-//! An account's id is never reused after a purge, so each place in the pool has generations: `h2.0`
+//! An account's id is never reused after a purge, so each entry of the pool has generations: `h2.0`
 //! is followed by `h2.1`. What clients know about accounts only helps them to send requests that
 //! often succeed. The judges do not use it.
 
@@ -14,18 +14,18 @@ use crate::config::Action;
 use crate::history::{AccountView, Output, Reason, State};
 
 /// The number of tokens that are kept for reads from other nodes.
-const TOKENS: usize = 32;
-/// How many places are checked to find an account of a certain kind.
-const LOOKS: usize = 24;
+const TOKENS_MAX: usize = 32;
+/// How many entries of the pool are checked to find an account of a certain kind.
+const SEARCH_ATTEMPTS_MAX: usize = 24;
 
-/// State that all clients share.
+/// The accounts, identifiers and consistency tokens that all clients share.
 #[derive(Debug, Clone)]
-pub(super) struct World(Arc<Mutex<Inner>>);
+pub(super) struct AccountPool(Arc<Mutex<Inner>>);
 
 #[derive(Debug)]
 struct Inner {
-    /// The hot accounts come first.
-    places: Vec<Place>,
+    /// The accounts of the pool. The hot ones come first.
+    entries: Vec<PoolEntry>,
     hot: usize,
     /// Canonical identifiers.
     identifiers: Vec<String>,
@@ -34,7 +34,7 @@ struct Inner {
 }
 
 #[derive(Debug, Default)]
-struct Place {
+struct PoolEntry {
     generation: u32,
     /// The newest state of this generation that any client has seen.
     seen: Option<AccountView>,
@@ -43,9 +43,9 @@ struct Place {
 /// A consistency token and its origin.
 #[derive(Debug, Clone)]
 pub(super) struct Token {
-    /// The operation whose answer contained it.
+    /// The operation whose answer contained the token.
     pub(super) operation: u64,
-    /// The log index in it.
+    /// The log index in the token.
     pub(super) position: u64,
     /// The account in that answer, if there was exactly one.
     pub(super) account: Option<String>,
@@ -56,21 +56,21 @@ pub(super) struct Token {
 /// How often an action was tried, and how often its main call succeeded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Attempts.
+    /// How often the action was tried.
     pub tried: u64,
-    /// Successes.
+    /// How often the action's main call succeeded.
     pub done: u64,
 }
 
-impl World {
+impl AccountPool {
     pub(super) fn new(hot_accounts: u32, tail_accounts: u32, identifiers: u32) -> Self {
         let hot = hot_accounts.max(1) as usize;
-        let mut places = Vec::new();
-        places.resize_with(hot + tail_accounts as usize, Place::default);
-        World(Arc::new(Mutex::new(Inner {
-            places,
+        let mut entries = Vec::new();
+        entries.resize_with(hot + tail_accounts as usize, PoolEntry::default);
+        AccountPool(Arc::new(Mutex::new(Inner {
+            entries,
             hot,
-            identifiers: (0..identifiers.max(1)).map(contested).collect(),
+            identifiers: (0..identifiers.max(1)).map(contested_identifier).collect(),
             tokens: VecDeque::new(),
             tallies: BTreeMap::new(),
         })))
@@ -79,19 +79,19 @@ impl World {
     /// Any account. Sometimes one of an earlier generation.
     pub(super) fn account(&self, dice: &mut Dice, hot_share: f64) -> String {
         let inner = self.lock();
-        let at = inner.draw(dice, hot_share);
-        let generation = inner.places[at].generation;
+        let at = inner.draw_index(dice, hot_share);
+        let generation = inner.entries[at].generation;
         let past = u32::from(generation > 0 && dice.percent(5));
-        inner.name(at, generation - past)
+        inner.account_id(at, generation - past)
     }
 
     /// An account that no client has seen yet, if one is found quickly.
-    pub(super) fn unseen(&self, dice: &mut Dice, hot_share: f64) -> Option<String> {
+    pub(super) fn unseen_account(&self, dice: &mut Dice, hot_share: f64) -> Option<String> {
         self.search(dice, hot_share, |seen| seen.is_none())
     }
 
     /// An account that was last seen in this state, if one is found quickly.
-    pub(super) fn in_state(&self, dice: &mut Dice, hot_share: f64, state: State) -> Option<String> {
+    pub(super) fn account_in_state(&self, dice: &mut Dice, hot_share: f64, state: State) -> Option<String> {
         self.search(dice, hot_share, |seen| {
             seen.is_some_and(|seen| seen.state == state)
         })
@@ -104,18 +104,18 @@ impl World {
         wanted: impl Fn(Option<&AccountView>) -> bool,
     ) -> Option<String> {
         let inner = self.lock();
-        (0..LOOKS).find_map(|_| {
-            let at = inner.draw(dice, hot_share);
-            let place = &inner.places[at];
-            wanted(place.seen.as_ref()).then(|| inner.name(at, place.generation))
+        (0..SEARCH_ATTEMPTS_MAX).find_map(|_| {
+            let at = inner.draw_index(dice, hot_share);
+            let entry = &inner.entries[at];
+            wanted(entry.seen.as_ref()).then(|| inner.account_id(at, entry.generation))
         })
     }
 
     /// The last known state of an account.
-    pub(super) fn seen(&self, account: &str) -> Option<AccountView> {
+    pub(super) fn last_seen(&self, account: &str) -> Option<AccountView> {
         let inner = self.lock();
-        let at = inner.find(account)?;
-        inner.places[at].seen.clone()
+        let at = inner.index_of(account)?;
+        inner.entries[at].seen.clone()
     }
 
     /// An identifier that all clients compete for.
@@ -126,9 +126,9 @@ impl World {
     }
 
     /// Keeps a token for all clients.
-    pub(super) fn keep(&self, token: Token) {
+    pub(super) fn keep_token(&self, token: Token) {
         let mut inner = self.lock();
-        if inner.tokens.len() == TOKENS {
+        if inner.tokens.len() == TOKENS_MAX {
             inner.tokens.pop_front();
         }
         inner.tokens.push_back(token);
@@ -147,22 +147,22 @@ impl World {
     }
 
     /// Updates the known state from an answer about `account`.
-    pub(super) fn answered(&self, account: Option<&str>, output: &Output) {
+    pub(super) fn record_answer(&self, account: Option<&str>, output: &Output) {
         let mut inner = self.lock();
         match (output, account) {
-            (Output::Changed { account, .. } | Output::Account(account), _) => inner.learn(account),
+            (Output::Changed { account, .. } | Output::Account(account), _) => inner.update_view(account),
             (Output::Batch { accounts, .. } | Output::Page { accounts, .. }, _) => {
-                accounts.iter().for_each(|account| inner.learn(account));
+                accounts.iter().for_each(|account| inner.update_view(account));
             }
-            (Output::Purged, Some(account)) => inner.purged(account),
+            (Output::Purged, Some(account)) => inner.next_generation(account),
             (Output::Touched { .. } | Output::Imported { .. } | Output::NotFound | Output::Purged, _) => {}
         }
     }
 
     /// Updates the known state from a refusal.
-    pub(super) fn refused(&self, account: &str, reason: &Reason) {
+    pub(super) fn record_refusal(&self, account: &str, reason: &Reason) {
         if *reason == Reason::AccountPurged {
-            self.lock().purged(account);
+            self.lock().next_generation(account);
         }
     }
 
@@ -185,51 +185,51 @@ impl World {
 }
 
 impl Inner {
-    fn draw(&self, dice: &mut Dice, hot_share: f64) -> usize {
-        let tail = self.places.len() - self.hot;
+    fn draw_index(&self, dice: &mut Dice, hot_share: f64) -> usize {
+        let tail = self.entries.len() - self.hot;
         match tail {
             0 => dice.below(self.hot as u64) as usize,
-            _ if dice.share(hot_share) => dice.below(self.hot as u64) as usize,
+            _ if dice.chance(hot_share) => dice.below(self.hot as u64) as usize,
             _ => self.hot + dice.below(tail as u64) as usize,
         }
     }
 
-    fn name(&self, at: usize, generation: u32) -> String {
+    fn account_id(&self, at: usize, generation: u32) -> String {
         let kind = if at < self.hot { 'h' } else { 't' };
         format!("{kind}{at}.{generation}")
     }
 
-    /// The place whose present generation has this account id.
-    fn find(&self, account: &str) -> Option<usize> {
-        let (place, generation) = account.get(1..)?.split_once('.')?;
-        let (at, generation) = (place.parse::<usize>().ok()?, generation.parse::<u32>().ok()?);
-        (self.places.get(at)?.generation == generation).then_some(at)
+    /// The index of the entry whose current generation has this account id.
+    fn index_of(&self, account: &str) -> Option<usize> {
+        let (entry, generation) = account.get(1..)?.split_once('.')?;
+        let (at, generation) = (entry.parse::<usize>().ok()?, generation.parse::<u32>().ok()?);
+        (self.entries.get(at)?.generation == generation).then_some(at)
     }
 
-    fn learn(&mut self, account: &AccountView) {
-        let Some(at) = self.find(&account.account) else {
+    fn update_view(&mut self, account: &AccountView) {
+        let Some(at) = self.index_of(&account.account) else {
             return;
         };
         if account.state == State::Deleted {
-            return self.purged(&account.account);
+            return self.next_generation(&account.account);
         }
-        let seen = &mut self.places[at].seen;
+        let seen = &mut self.entries[at].seen;
         if seen.as_ref().is_none_or(|seen| seen.revision <= account.revision) {
             *seen = Some(account.clone());
         }
     }
 
-    fn purged(&mut self, account: &str) {
-        if let Some(at) = self.find(account) {
-            let place = &mut self.places[at];
-            place.generation += 1;
-            place.seen = None;
+    fn next_generation(&mut self, account: &str) {
+        if let Some(at) = self.index_of(account) {
+            let entry = &mut self.entries[at];
+            entry.generation += 1;
+            entry.seen = None;
         }
     }
 }
 
 /// The canonical form of the `n`-th identifier that all clients compete for.
-pub(super) fn contested(n: u32) -> String {
+pub(super) fn contested_identifier(n: u32) -> String {
     match n % 4 {
         0 | 1 => format!("user{n}@example.com"),
         2 => format!("name{n}"),

@@ -6,25 +6,25 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tonic::network::{self, Said};
+use tonic::network::{self, MessageKind};
 
 use crate::cluster::Cluster;
 use crate::fail_stop::FailStop;
 use crate::trace;
 
 /// The number of messages that are kept. Most runs send fewer.
-const KEPT_MAX: usize = 200_000;
+const MESSAGES_MAX: usize = 200_000;
 
-static LATEST: Mutex<VecDeque<(u64, network::Overheard)>> = Mutex::new(VecDeque::new());
+static LATEST_MESSAGES: Mutex<VecDeque<(u64, network::SentMessage)>> = Mutex::new(VecDeque::new());
 
 /// Starts listening.
 pub(crate) fn listen(cluster: &Arc<Cluster>, fail_stop: &Arc<FailStop>) {
     let (cluster, fail_stop) = (Arc::clone(cluster), Arc::clone(fail_stop));
-    network::overhear(move |overheard| {
-        fail_stop.heard(&cluster, &overheard);
-        cluster.suspects().heard(&cluster, &overheard);
-        let mut latest = LATEST.lock();
-        if latest.len() == KEPT_MAX {
+    network::set_listener(move |overheard| {
+        fail_stop.check_message(&cluster, &overheard);
+        cluster.suspects().check_message(&cluster, &overheard);
+        let mut latest = LATEST_MESSAGES.lock();
+        if latest.len() == MESSAGES_MAX {
             latest.pop_front();
         }
         latest.push_back((trace::now(), overheard));
@@ -33,8 +33,8 @@ pub(crate) fn listen(cluster: &Arc<Cluster>, fail_stop: &Arc<FailStop>) {
 
 /// Removes and returns the messages kept, formatted like lines of the trace. Machines are named by
 /// the simulator's numbers.
-pub(crate) fn take() -> Vec<String> {
-    let Some(mut latest) = LATEST.try_lock() else {
+pub(crate) fn take_lines() -> Vec<String> {
+    let Some(mut latest) = LATEST_MESSAGES.try_lock() else {
         return vec!["the messages are lost, because the run panicked while it recorded one".to_owned()];
     };
     let lines = std::mem::take(&mut *latest).into_iter().map(|(at, overheard)| {
@@ -46,10 +46,10 @@ pub(crate) fn take() -> Vec<String> {
         );
         // Writing to a string does not fail.
         let _ = match overheard.said {
-            Said::Asks => write!(line, "asks"),
-            Said::AsksMore => write!(line, "asks more"),
-            Said::Answers => write!(line, "answers"),
-            Said::Refuses(code) => write!(line, "refuses: {code:?}"),
+            MessageKind::Asks => write!(line, "asks"),
+            MessageKind::AsksMore => write!(line, "asks more"),
+            MessageKind::Answers => write!(line, "answers"),
+            MessageKind::Refuses(code) => write!(line, "refuses: {code:?}"),
         };
         line
     });

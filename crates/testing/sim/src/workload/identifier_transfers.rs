@@ -5,22 +5,22 @@ use holdfast_accounts::recorded_id;
 use holdfast_client::v1;
 use holdfast_types::RequestId;
 
-use super::call::{Caller, Freshness, Via};
-use super::convert::{self, Place, failed_mutation};
-use super::record::Call;
-use super::request::{Change, Mutation, Typed, name, reason, request_id};
-use super::worker::{Worker, found};
+use super::call::{Caller, Freshness, Route};
+use super::convert::{self, IdentifierEdit, failed_mutation};
+use super::record::CallId;
+use super::request::{Change, Mutation, TypedIdentifier, account_name, reason_context, request_id};
+use super::worker::{Worker, is_found};
 use crate::history::{ChangeKind, Input, Outcome, Output, Reason};
 
 impl Worker {
     /// Finds the account that has an identifier, and moves the identifier to another account in one
     /// step.
     pub(super) async fn transfer_identifier(&mut self) -> bool {
-        let identifier = self.caller.world.identifier(&mut self.dice);
-        let typed = Typed::new(&identifier, &mut self.dice);
-        let via = self.via();
+        let identifier = self.caller.pool.identifier(&mut self.dice);
+        let typed = TypedIdentifier::new(&identifier, &mut self.dice);
+        let via = self.choose_route();
         let holder = self.caller.lookup(&typed, &Freshness::linearizable(), &via).await;
-        let to = self.account().await;
+        let to = self.likely_account().await;
         let Outcome::Ok {
             output: Output::Account(from),
             ..
@@ -36,7 +36,7 @@ impl Worker {
         let done = self.caller.transfer(id, &from.account, &to, &typed).await;
         // The answer does not contain the account that lost the identifier.
         self.caller
-            .get(&from.account, &Freshness::linearizable(), &Via::Client)
+            .get(&from.account, &Freshness::linearizable(), &Route::Client)
             .await;
         done
     }
@@ -45,13 +45,13 @@ impl Worker {
     /// the account gives up the identifier, which is released so that another account can take it.
     /// No other client knows these accounts.
     pub(super) async fn verify_identifier(&mut self) -> bool {
-        let fingerprint = self.caller.recorder.fingerprint(self.caller.number);
+        let fingerprint = self.caller.recorder.next_fingerprint(self.caller.number);
         let (account, heir) = (format!("v-{fingerprint}"), format!("w-{fingerprint}"));
-        let email = Typed::new(&format!("{account}@example.org"), &mut self.dice);
+        let email = TypedIdentifier::new(&format!("{account}@example.org"), &mut self.dice);
         let email = std::slice::from_ref(&email);
         let id = request_id(&mut self.dice, 0);
         let creation = Mutation::create(id, account.clone(), fingerprint, email);
-        if !found(&self.caller.mutate(&creation, &Via::Client).await) {
+        if !is_found(&self.caller.mutate(&creation, &Route::Client).await) {
             return false;
         }
         let id = request_id(&mut self.dice, 0);
@@ -61,13 +61,13 @@ impl Worker {
         let is_verified = self.redeem_twice(&account, &code).await;
         let id = request_id(&mut self.dice, 0);
         let removal = Mutation::change(id, account.clone(), &[Change::Remove(email[0].clone())], None);
-        if found(&self.caller.mutate(&removal, &Via::Client).await) {
+        if is_found(&self.caller.mutate(&removal, &Route::Client).await) {
             let id = request_id(&mut self.dice, 0);
-            let is_released = self.caller.release(id, &account, &email[0]).await;
-            let fingerprint = self.caller.recorder.fingerprint(self.caller.number);
+            let is_released = self.caller.release_identifier(id, &account, &email[0]).await;
+            let fingerprint = self.caller.recorder.next_fingerprint(self.caller.number);
             let id = request_id(&mut self.dice, 0);
             let creation = Mutation::create(id, heir, fingerprint, email);
-            let taken = self.caller.mutate(&creation, &Via::Client).await;
+            let taken = self.caller.mutate(&creation, &Route::Client).await;
             if is_released
                 && matches!(
                     taken,
@@ -89,7 +89,7 @@ impl Worker {
         let ids = [(); 2].map(|()| request_id(&mut self.dice, 0));
         let redemptions = ids.map(|id| {
             let (caller, account, code) = (self.caller.clone(), account.to_owned(), code.to_owned());
-            tokio::spawn(async move { caller.redeem(id, &account, code).await })
+            tokio::spawn(async move { caller.redeem_code(id, &account, code).await })
         });
         let mut successes = 0;
         for redemption in redemptions {
@@ -105,7 +105,7 @@ impl Worker {
 
 impl Caller {
     /// Moves an identifier, and records what this does to each of the two accounts.
-    async fn transfer(&self, id: RequestId, from: &str, to: &str, typed: &Typed) -> bool {
+    async fn transfer(&self, id: RequestId, from: &str, to: &str, typed: &TypedIdentifier) -> bool {
         let identifier = typed.canonical.clone();
         let lose = Input::Lose {
             account: from.to_owned(),
@@ -117,58 +117,58 @@ impl Caller {
             add: vec![identifier.clone()],
             remove: Vec::new(),
         };
-        let loss = self.recorder.invoked(self.number, Some(id), lose);
-        let gain = self.recorder.invoked(self.number, Some(id), take);
+        let loss = self.recorder.begin_call(self.number, Some(id), lose);
+        let gain = self.recorder.begin_call(self.number, Some(id), take);
         let request = v1::ChangeIdentifiersRequest {
-            name: name(to),
+            name: account_name(to),
             changes: vec![v1::IdentifierChange {
                 change: Some(v1::identifier_change::Change::Move(v1::IdentifierMove {
                     identifier: Some(typed.to_reference()),
-                    from_account: name(from),
+                    from_account: account_name(from),
                 })),
             }],
             request_id: id.to_string(),
-            context: reason(id),
+            context: reason_context(id),
             ..v1::ChangeIdentifiersRequest::default()
         };
         let options = self.options();
         let answer = self
-            .patiently(Box::pin(self.client.change_identifiers(request, &options)))
+            .with_hang_check(Box::pin(self.client.change_identifiers(request, &options)))
             .await;
         let (lost, gained) = match answer {
             // The answer does not contain the revision of the account that lost the identifier.
             Ok(answer) => (
                 Outcome::Unknown,
-                self.changed(gain, answer.account, answer.revision, &answer.consistency_token),
+                self.change_outcome(gain, answer.account, answer.revision, &answer.consistency_token),
             ),
             Err(error) => {
-                let place = Place {
+                let edit = IdentifierEdit {
                     add: Some(identifier.clone()),
                     remove: Some(identifier),
                 };
-                refusals(failed_mutation(&error, &[place]))
+                split_failure(failed_mutation(&error, &[edit]))
             }
         };
-        self.recorder.returned(loss, lost);
-        found(&self.finish(gain, Some(to), gained))
+        self.recorder.end_call(loss, lost);
+        is_found(&self.finish_call(gain, Some(to), gained))
     }
 
     /// Creates a code to verify an identifier.
-    async fn create_code(&self, id: RequestId, account: &str, typed: &Typed) -> Option<String> {
+    async fn create_code(&self, id: RequestId, account: &str, typed: &TypedIdentifier) -> Option<String> {
         // The code is derived from the request id, so the change log has another id for the
         // request.
-        let call = self.touch(recorded_id(id), account, ChangeKind::VerificationRequested);
+        let call = self.record_touch(recorded_id(id), account, ChangeKind::VerificationRequested);
         let request = v1::CreateVerificationCodeRequest {
-            name: name(account),
+            name: account_name(account),
             identifier: Some(typed.to_reference()),
             method: "email_link".into(),
             request_id: id.to_string(),
-            context: reason(id),
+            context: reason_context(id),
             ..v1::CreateVerificationCodeRequest::default()
         };
         let options = self.options();
         let answer = self
-            .patiently(Box::pin(self.client.create_verification_code(request, &options)))
+            .with_hang_check(Box::pin(self.client.create_verification_code(request, &options)))
             .await;
         let (outcome, code) = match answer {
             Ok(answer) => {
@@ -176,78 +176,80 @@ impl Caller {
                     revision: answer.revision,
                 };
                 (
-                    self.ok(call, output, &answer.consistency_token),
+                    self.record_success(call, output, &answer.consistency_token),
                     Some(answer.code),
                 )
             }
             Err(error) => (failed_mutation(&error, &[]), None),
         };
-        self.finish(call, Some(account), outcome);
+        self.finish_call(call, Some(account), outcome);
         code
     }
 
     /// Redeems a code.
-    async fn redeem(&self, id: RequestId, account: &str, code: String) -> bool {
-        let call = self.touch(id, account, ChangeKind::IdentifiersChanged);
+    async fn redeem_code(&self, id: RequestId, account: &str, code: String) -> bool {
+        let call = self.record_touch(id, account, ChangeKind::IdentifiersChanged);
         let request = v1::RedeemVerificationCodeRequest {
-            name: name(account),
+            name: account_name(account),
             code,
             request_id: id.to_string(),
-            context: reason(id),
+            context: reason_context(id),
             ..v1::RedeemVerificationCodeRequest::default()
         };
         let options = self.options();
         let answer = self
-            .patiently(Box::pin(self.client.redeem_verification_code(request, &options)))
+            .with_hang_check(Box::pin(self.client.redeem_verification_code(request, &options)))
             .await;
         let outcome = match answer {
-            Ok(answer) => self.changed(call, answer.account, answer.revision, &answer.consistency_token),
+            Ok(answer) => {
+                self.change_outcome(call, answer.account, answer.revision, &answer.consistency_token)
+            }
             Err(error) => failed_mutation(&error, &[]),
         };
-        found(&self.finish(call, Some(account), outcome))
+        is_found(&self.finish_call(call, Some(account), outcome))
     }
 
     /// Releases an identifier that this account has given up.
-    async fn release(&self, id: RequestId, account: &str, typed: &Typed) -> bool {
-        let call = self.touch(id, account, ChangeKind::IdentifierReleased);
+    async fn release_identifier(&self, id: RequestId, account: &str, typed: &TypedIdentifier) -> bool {
+        let call = self.record_touch(id, account, ChangeKind::IdentifierReleased);
         let request = v1::ReleaseIdentifierRequest {
-            name: name(account),
+            name: account_name(account),
             identifier: Some(typed.to_reference()),
             request_id: id.to_string(),
-            context: reason(id),
+            context: reason_context(id),
         };
         let options = self.options();
         let answer = self
-            .patiently(Box::pin(self.client.release_identifier(request, &options)))
+            .with_hang_check(Box::pin(self.client.release_identifier(request, &options)))
             .await;
         let outcome = match answer {
             Ok(answer) => {
                 let output = Output::Touched {
                     revision: answer.revision,
                 };
-                self.ok(call, output, &answer.consistency_token)
+                self.record_success(call, output, &answer.consistency_token)
             }
             Err(error) => failed_mutation(&error, &[]),
         };
-        found(&self.finish(call, Some(account), outcome))
+        is_found(&self.finish_call(call, Some(account), outcome))
     }
 
-    fn touch(&self, id: RequestId, account: &str, kind: ChangeKind) -> Call {
+    fn record_touch(&self, id: RequestId, account: &str, kind: ChangeKind) -> CallId {
         let account = account.to_owned();
         self.recorder
-            .invoked(self.number, Some(id), Input::Touch { account, kind })
+            .begin_call(self.number, Some(id), Input::Touch { account, kind })
     }
 
     /// The outcome of a mutation whose answer contains the account.
-    pub(super) fn changed(
+    pub(super) fn change_outcome(
         &self,
-        call: Call,
+        call: CallId,
         account: Option<v1::Account>,
         revision: u64,
         token: &[u8],
     ) -> Outcome {
         match account.as_ref().and_then(convert::view) {
-            Some(account) => self.ok(call, Output::Changed { revision, account }, token),
+            Some(account) => self.record_success(call, Output::Changed { revision, account }, token),
             None => self.invalid_answer(call),
         }
     }
@@ -255,7 +257,7 @@ impl Caller {
 
 /// What a failed move or merge means for the account that would have lost the identifier, and for
 /// the one that would have got it. Each refusal is about one of them.
-pub(super) fn refusals(outcome: Outcome) -> (Outcome, Outcome) {
+pub(super) fn split_failure(outcome: Outcome) -> (Outcome, Outcome) {
     let other = |reason: &str| Outcome::DefinitelyNot(Reason::Other(reason.to_owned()));
     match outcome {
         Outcome::DefinitelyNot(Reason::IdentifierNotFound { .. }) => (outcome, other("IDENTIFIER_NOT_FOUND")),

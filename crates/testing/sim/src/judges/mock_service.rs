@@ -1,19 +1,20 @@
-//! A miniature service that is correct, or has one planted bug. It is used to test the judges.
+//! A small in-memory account service that is correct, or has one planted bug. It is used to test
+//! the judges.
 //!
 //! It executes one call at a time. It keeps the rows of every log index, so that a stale read can
 //! return old ones. In [`random_run`], five clients use it. Some answers are lost, some requests
-//! are repeated, and some are executed long after the client has given up.
+//! are retried, and some are executed long after the client has given up.
 
 mod clients;
 
 use std::collections::BTreeMap;
 
-pub(crate) use self::clients::{Run, random_run, run_with};
-use super::model::{self, Account, No, Present, Verdict};
+pub(crate) use self::clients::{Run, random_run, run_with_bug};
+use super::model::{self, Account, Evaluation, Present, Refusal};
 use super::testing::Random;
 use crate::history::*;
 
-/// The rules of the miniature service, in milliseconds.
+/// The rules of the mock service, in milliseconds.
 pub(crate) const RULES: Rules = Rules {
     clock_error_ms: 0,
     quarantine_ms: 40,
@@ -52,9 +53,9 @@ pub(crate) enum Bug {
     TornAnswer,
     /// Some changes are acknowledged but not made.
     LostWrite,
-    /// Some repeated requests are executed again.
+    /// Some retried requests are executed again.
     DoubleEffect,
-    /// Refusals are not recorded, so a repetition may succeed.
+    /// Refusals are not recorded, so a retry may succeed.
     RefusalForgotten,
     /// A change is made, but the answer is a refusal.
     NoButDone,
@@ -98,17 +99,17 @@ impl Service {
     /// rows.
     fn run(&mut self, operation: &Operation, at: u64, random: &mut Random) -> Outcome {
         let now_ms = EPOCH_MS + at / 1_000_000;
-        self.purge(at, now_ms);
+        self.purge_due_accounts(at, now_ms);
         if random.chance(20) {
             self.end_restrictions(at, now_ms);
         }
-        match operation.input.changes() {
+        match operation.input.changed_account() {
             Some(account) => self.mutate(account, operation, at, random),
             None => self.read(operation, at, random),
         }
     }
 
-    fn purge(&mut self, at: u64, now_ms: u64) {
+    fn purge_due_accounts(&mut self, at: u64, now_ms: u64) {
         let due: Vec<String> = self
             .rows()
             .accounts
@@ -133,7 +134,7 @@ impl Service {
 
     fn end_restrictions(&mut self, at: u64, now_ms: u64) {
         for (account, row) in self.rows().accounts {
-            let Some(after) = model::restriction_ended(&row.account) else {
+            let Some(after) = model::after_restriction_end(&row.account) else {
                 continue;
             };
             let mut rows = self.rows();
@@ -170,7 +171,7 @@ impl Service {
         }
     }
 
-    fn has(&self, bug: Bug) -> bool {
+    fn has_bug(&self, bug: Bug) -> bool {
         self.bug == Some(bug)
     }
 
@@ -181,21 +182,21 @@ impl Service {
             _ => operation.request_id.clone().unwrap_or_default(),
         };
         let key = (account.to_owned(), id.clone());
-        let again = self.has(Bug::DoubleEffect) && random.chance(50);
-        let forgotten = |result: &Result<_, Reason>| self.has(Bug::RefusalForgotten) && result.is_err();
+        let again = self.has_bug(Bug::DoubleEffect) && random.chance(50);
+        let forgotten = |result: &Result<_, Reason>| self.has_bug(Bug::RefusalForgotten) && result.is_err();
         let record = self
             .records
             .get(&key)
             .filter(|result| !again && !forgotten(result));
         let result = match record.cloned() {
             Some(result) => result,
-            None => match self.carry_out(account, input, id, at, random) {
+            None => match self.apply_mutation(account, input, id, at, random) {
                 Err(reason @ Reason::EtagMismatch { .. }) => return Outcome::DefinitelyNot(reason),
                 result => result,
             },
         };
         self.records.insert(key, result.clone());
-        if self.has(Bug::NoButDone) && random.chance(10) {
+        if self.has_bug(Bug::NoButDone) && random.chance(10) {
             return Outcome::DefinitelyNot(Reason::Other("OVERLOADED".into()));
         }
         match result {
@@ -207,14 +208,14 @@ impl Service {
             Ok((revision, _)) => Outcome::Ok {
                 output: Output::Changed {
                     revision,
-                    account: show(account, &self.rows().accounts[account]),
+                    account: account_view(account, &self.rows().accounts[account]),
                 },
                 position: Some(self.index()),
             },
         }
     }
 
-    fn carry_out(
+    fn apply_mutation(
         &mut self,
         account: &str,
         input: &Input,
@@ -241,7 +242,7 @@ impl Service {
             self.commit(at, rows, account, None, None);
             return Ok((revision, ImportAction::Skipped));
         }
-        if !self.has(Bug::ClaimKept) {
+        if !self.has_bug(Bug::ClaimKept) {
             move_claims(&mut rows, account, &before, &after, now_ms);
         }
         let created = before == Account::Absent;
@@ -265,7 +266,7 @@ impl Service {
             update_time_ms: now_ms,
             purge_time_ms,
         };
-        if self.has(Bug::LostWrite) && !created && random.chance(20) {
+        if self.has_bug(Bug::LostWrite) && !created && random.chance(20) {
             return Ok((revision, ImportAction::Updated));
         }
         rows.accounts.insert(account.to_owned(), row);
@@ -279,16 +280,16 @@ impl Service {
     }
 
     /// Draws the version of the rows that a read returns. 0 is the empty one.
-    fn version(&self, consistency: Consistency, at: u64, random: &mut Random) -> usize {
+    fn draw_version(&self, consistency: Consistency, at: u64, random: &mut Random) -> usize {
         let least = match consistency {
-            Consistency::Linearizable if self.has(Bug::StaleRead) => 0,
+            Consistency::Linearizable if self.has_bug(Bug::StaleRead) => 0,
             Consistency::Linearizable => self.versions.len(),
-            Consistency::Stale { max_ms: Some(_) } if self.has(Bug::BoundIgnored) => 0,
+            Consistency::Stale { max_ms: Some(_) } if self.has_bug(Bug::BoundIgnored) => 0,
             Consistency::Stale { max_ms } => {
                 let oldest = max_ms.map_or(0, |max| at.saturating_sub(max * 1_000_000));
                 self.versions.partition_point(|(time, _)| *time <= oldest)
             }
-            Consistency::AtLeast { .. } if self.has(Bug::TokenIgnored) => 0,
+            Consistency::AtLeast { .. } if self.has_bug(Bug::TokenIgnored) => 0,
             Consistency::AtLeast { position, .. } => position as usize,
         };
         least + random.below((self.versions.len() - least) as u64 + 1) as usize
@@ -296,11 +297,11 @@ impl Service {
 
     fn read(&self, operation: &Operation, at: u64, random: &mut Random) -> Outcome {
         let consistency = operation.input.consistency().expect("a read");
-        let version = self.version(consistency, at, random);
+        let version = self.draw_version(consistency, at, random);
         let empty = Rows::default();
         let rows = version.checked_sub(1).map_or(&empty, |at| &self.versions[at].1);
         // Every other account comes from earlier rows.
-        let torn = match self.has(Bug::TornAnswer) {
+        let torn = match self.has_bug(Bug::TornAnswer) {
             true => version.checked_sub(1 + random.below(4) as usize),
             false => None,
         };
@@ -314,14 +315,16 @@ impl Service {
         let one = |account: &str| match row(account) {
             None => Output::NotFound,
             Some(row) if row.account == Account::Purged => Output::Purged,
-            Some(row) => Output::Account(show(account, row)),
+            Some(row) => Output::Account(account_view(account, row)),
         };
         let listed = || {
             let there = rows
                 .accounts
                 .iter()
                 .filter(|(_, row)| row.account != Account::Purged);
-            there.map(|(account, row)| show(account, row)).collect::<Vec<_>>()
+            there
+                .map(|(account, row)| account_view(account, row))
+                .collect::<Vec<_>>()
         };
         let output = match &operation.input {
             Input::Get { account, .. } => one(account),
@@ -350,7 +353,7 @@ impl Service {
         };
         let position = match output {
             Output::NotFound | Output::Purged => None,
-            _ if self.has(Bug::TokenAhead) => Some(self.index()),
+            _ if self.has_bug(Bug::TokenAhead) => Some(self.index()),
             _ => Some(version as u64),
         };
         Outcome::Ok { output, position }
@@ -360,12 +363,15 @@ impl Service {
         let last = self
             .versions
             .len()
-            .checked_sub(if self.has(Bug::EndForgotten) { 6 } else { 1 });
+            .checked_sub(if self.has_bug(Bug::EndForgotten) { 6 } else { 1 });
         let rows = last
             .and_then(|at| self.versions.get(at))
             .map(|(_, rows)| rows.clone());
         let rows = rows.unwrap_or_default();
-        let accounts = rows.accounts.iter().map(|(account, row)| show(account, row));
+        let accounts = rows
+            .accounts
+            .iter()
+            .map(|(account, row)| account_view(account, row));
         let claims = rows.claims.iter().map(|(identifier, (owner, until))| ClaimView {
             identifier: Some(identifier.clone()),
             owner: owner.clone(),
@@ -393,36 +399,40 @@ impl Service {
         now_ms: u64,
     ) -> Result<Account, Reason> {
         let mut input = input.clone();
-        if let (true, Input::Update { if_etag, .. }) = (self.has(Bug::EtagIgnored), &mut input) {
+        if let (true, Input::Update { if_etag, .. }) = (self.has_bug(Bug::EtagIgnored), &mut input) {
             *if_etag = None;
         }
         let after = match model::evaluate(before, &input) {
-            Verdict::Becomes(after) => after,
-            Verdict::Stays => before.clone(),
-            Verdict::No(No::Exists) => return Err(Reason::AccountExists),
-            Verdict::No(No::NotFound) => return Err(Reason::AccountNotFound),
-            Verdict::No(No::Purged) => return Err(Reason::AccountPurged),
-            Verdict::No(No::Forbidden) => return Err(Reason::StateForbids { state: None }),
-            Verdict::No(No::Unrestricted) => return Err(Reason::RestrictionNotFound),
-            Verdict::No(No::NotHeld) => return Err(Reason::LegalHoldNotFound),
-            Verdict::No(No::Held) => return Err(Reason::LegalHold),
-            Verdict::No(No::Etag) => {
+            Evaluation::Becomes(after) => after,
+            Evaluation::Stays => before.clone(),
+            Evaluation::No(Refusal::Exists) => return Err(Reason::AccountExists),
+            Evaluation::No(Refusal::NotFound) => return Err(Reason::AccountNotFound),
+            Evaluation::No(Refusal::Purged) => return Err(Reason::AccountPurged),
+            Evaluation::No(Refusal::Forbidden) => return Err(Reason::StateForbids { state: None }),
+            Evaluation::No(Refusal::Unrestricted) => return Err(Reason::RestrictionNotFound),
+            Evaluation::No(Refusal::NotHeld) => return Err(Reason::LegalHoldNotFound),
+            Evaluation::No(Refusal::Held) => return Err(Reason::LegalHold),
+            Evaluation::No(Refusal::Etag) => {
                 return Err(Reason::EtagMismatch {
                     current: before.revision(),
                 });
             }
-            Verdict::No(No::Identifiers) => {
-                let own = input.adds().iter().find(|one| before.holds(one)).cloned();
+            Evaluation::No(Refusal::Identifiers) => {
+                let own = input
+                    .added_identifiers()
+                    .iter()
+                    .find(|one| before.has_identifier(one))
+                    .cloned();
                 return Err(match own {
                     Some(_) => Reason::IdentifierUnavailable { identifier: own },
                     None => Reason::IdentifierNotFound { identifier: None },
                 });
             }
         };
-        let taken = input.adds().iter().find(|one| {
+        let taken = input.added_identifiers().iter().find(|one| {
             rows.claims.get(*one).is_some_and(|(owner, until)| match until {
-                None => !before.holds(one) && !self.has(Bug::IdentifierShared),
-                Some(until) => owner != account && now_ms < *until && !self.has(Bug::QuarantineSkipped),
+                None => !before.has_identifier(one) && !self.has_bug(Bug::IdentifierShared),
+                Some(until) => owner != account && now_ms < *until && !self.has_bug(Bug::QuarantineSkipped),
             })
         });
         match taken {
@@ -449,7 +459,7 @@ fn move_claims(rows: &mut Rows, account: &str, before: &Account, after: &Account
     }
 }
 
-fn show(account: &str, row: &Row) -> AccountView {
+fn account_view(account: &str, row: &Row) -> AccountView {
     let (restricted, held) = match &row.account {
         Account::Present(present) => (present.restricted, present.held),
         Account::Absent | Account::Purged => (false, false),

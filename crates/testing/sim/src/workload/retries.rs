@@ -1,25 +1,25 @@
-//! Repeated requests: many times at once, and long after the answer.
+//! Retries of requests: many times at once, and long after the answer.
 
 use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::call::Via;
+use super::call::Route;
 use super::request::{Mutation, future_request_id};
-use super::worker::{Step, Worker, found};
+use super::worker::{FollowUp, Worker, is_found};
 
-/// A request to repeat at the end of the run. The judges check that all its calls together had at
+/// A request to retry at the end of the run. The judges check that all its calls together had at
 /// most one effect.
 #[derive(Debug, Clone)]
-pub(super) struct Late {
-    /// The client that sent it first.
+pub(super) struct DeferredRetry {
+    /// The client that first sent the request.
     pub(super) client: u32,
     pub(super) mutation: Mutation,
 }
 
-impl Late {
+impl DeferredRetry {
     pub(super) fn new(client: u32, mutation: Mutation) -> Self {
-        Late { client, mutation }
+        DeferredRetry { client, mutation }
     }
 }
 
@@ -29,7 +29,11 @@ impl Worker {
         let mutation = self.any_mutation(0).await;
         let mut copies = Vec::new();
         for copy in 0..self.dice.between(3, 8) {
-            let via = if copy == 0 { Via::Client } else { self.somewhere() };
+            let via = if copy == 0 {
+                Route::Client
+            } else {
+                self.any_node_route()
+            };
             let delay = Duration::from_millis(match self.dice.below(3) {
                 0 => 0,
                 1 => self.dice.between(0, 30),
@@ -43,12 +47,12 @@ impl Worker {
         }
         let mut done = false;
         for copy in copies {
-            done |= copy.await.is_ok_and(|outcome| found(&outcome));
+            done |= copy.await.is_ok_and(|outcome| is_found(&outcome));
         }
         done
     }
 
-    /// Sends a request, and repeats it seconds after its answer, either while the service remembers
+    /// Sends a request, and retries it seconds after its answer, either while the service remembers
     /// the request id or when the id may have expired. Sometimes the id is also reused with
     /// different content, and sometimes an id from the future is sent.
     pub(super) async fn late_duplicate(&mut self) -> bool {
@@ -57,10 +61,10 @@ impl Worker {
         let window_ms = self.rules.request_window_ms;
         if self.dice.percent(10) {
             // The other end of the window: the id of a client whose clock is far ahead.
-            let account = self.account().await;
+            let account = self.likely_account().await;
             let ahead_ms = self.dice.between(1_000, 600_000);
             let id = future_request_id(&mut self.dice, ahead_ms);
-            let fingerprint = self.caller.recorder.fingerprint(self.caller.number);
+            let fingerprint = self.caller.recorder.next_fingerprint(self.caller.number);
             let early = Mutation::update(id, account, fingerprint, None);
             self.send(&early).await;
         }
@@ -71,12 +75,12 @@ impl Worker {
         let mutation = self.any_mutation(age_ms).await;
         let done = self.send(&mutation).await;
         if done && self.dice.percent(30) {
-            let via = self.somewhere();
-            self.caller.reuse(&mutation, &via).await;
+            let via = self.any_node_route();
+            self.caller.reuse_request_id(&mutation, &via).await;
         }
         for _ in 0..self.dice.between(1, 3) {
             let after_ms = self.dice.between(100, 12_000);
-            self.put_off(after_ms, Step::Again(Box::new(mutation.clone())));
+            self.postpone(after_ms, FollowUp::Again(Box::new(mutation.clone())));
         }
         done
     }

@@ -1,0 +1,127 @@
+//! Reads people through the API, and gives them to their judge.
+
+use futures::future::try_join_all;
+use holdfast_client::v1;
+
+use super::calls::{call, collection_name};
+use super::{JudgeResult, LifeContext, eventually};
+use crate::judges::person::{Account, ErasureStage, Person, Possession};
+use crate::privacy::{PURPOSE, REALM, account_name};
+use crate::trace;
+
+impl LifeContext<'_> {
+    pub(super) async fn judge_person(&self, who: usize) -> JudgeResult {
+        let [first, second] = self.person(who).ids;
+        let ((first, _), (second, is_merged)) = (
+            self.read_account(&first).await?,
+            self.read_account(&second).await?,
+        );
+        self.results.borrow_mut().checked += 1;
+        self.people.borrow_mut()[who].judge(&[first, second], is_merged, trace::now_ms())
+    }
+
+    pub(super) async fn judge_everyone(&self) -> JudgeResult {
+        let everyone = self.filter_people(|_| true).into_iter();
+        try_join_all(everyone.map(|who| self.judge_person(who)))
+            .await
+            .map(drop)
+    }
+
+    /// Each request for deletion must end in a purge, unless the account is held.
+    pub(super) async fn await_purges(&self) -> JudgeResult {
+        for who in self.filter_people(Person::awaits_purge) {
+            self.await_purge(who).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn await_purge(&self, who: usize) -> JudgeResult {
+        let what = format!("the deletion of {:?} ends in a purge", self.person(who).ids);
+        let is_purged = async || {
+            self.judge_person(who)
+                .await
+                .map(|()| !self.person(who).awaits_purge())
+        };
+        eventually("nothing forgotten", &what, is_purged).await
+    }
+
+    /// An account, and whether it is merged.
+    async fn read_account(&self, id: &str) -> JudgeResult<(Account, bool)> {
+        let found = call!(
+            self,
+            get_account,
+            GetAccountRequest {
+                name: account_name(id)
+            }
+        );
+        let found = found.and_then(|found| found.account).unwrap_or_default();
+        let mut account = Account {
+            stage: match found.state() {
+                v1::AccountState::Active | v1::AccountState::Suspended => ErasureStage::Active,
+                v1::AccountState::PendingDeletion => ErasureStage::Pending,
+                _ => ErasureStage::Gone,
+            },
+            is_held: !found.legal_holds.is_empty(),
+            ..Account::default()
+        };
+        if account.stage == ErasureStage::Active {
+            let keys = self.read_purpose_keys(id).await?.into_iter();
+            account
+                .things
+                .extend(keys.map(|key| Possession::Key(key.id.into())));
+            let listed = call!(
+                self,
+                list_credentials,
+                ListCredentialsRequest {
+                    name: account_name(id)
+                }
+            );
+            let credentials = listed.unwrap_or_default().credentials.into_iter();
+            account
+                .things
+                .extend(credentials.map(|one| Possession::Credential(one.credential_id)));
+            account.things.extend(self.read_items(id).await?);
+        }
+        Ok((account, found.state() == v1::AccountState::Merged))
+    }
+
+    async fn read_items(&self, id: &str) -> JudgeResult<Vec<Possession>> {
+        let (mut items, mut token) = (Vec::new(), String::new());
+        loop {
+            let page = call!(
+                self,
+                list_items,
+                ListItemsRequest {
+                    parent: collection_name(id),
+                    page_token: token
+                }
+            );
+            let page = page.unwrap_or_default();
+            // An item's value repeats its key. The value is compared, because that also tests its
+            // decryption.
+            items.extend(page.items.into_iter().map(|item| match item.value {
+                Some(v1::item::Value::Data(value)) => {
+                    Possession::Item(String::from_utf8_lossy(&value).into())
+                }
+                other => Possession::Item(format!("{other:?}")),
+            }));
+            token = page.next_page_token;
+            if token.is_empty() {
+                return Ok(items);
+            }
+        }
+    }
+
+    pub(super) async fn read_purpose_keys(&self, id: &str) -> JudgeResult<Vec<v1::PurposeKey>> {
+        let found = call!(
+            self,
+            batch_get_purpose_keys,
+            BatchGetPurposeKeysRequest {
+                parent: REALM.into(),
+                names: vec![account_name(id)],
+                purpose: PURPOSE.into()
+            }
+        );
+        Ok(found.unwrap_or_default().keys)
+    }
+}
