@@ -40,7 +40,7 @@ static ALLOCATOR_OPTIONS: &[u8; 128] =
 
 /// A replicated database for customer accounts.
 #[derive(Debug, Parser)]
-#[command(name = "holdfast", version, about, after_help = exit::HELP, arg_required_else_help = true)]
+#[command(name = "holdfast", version, about, after_help = exit::EXIT_CODES_HELP, arg_required_else_help = true)]
 struct Cli {
     #[command(flatten)]
     global: args::Global,
@@ -136,8 +136,8 @@ fn main() -> std::process::ExitCode {
 
 fn run_against_cluster(global: &args::Global, command: &Command) -> Result<(), Failure> {
     let mut builder = match command {
-        Command::Bench(bench) => commands::bench::runtime(bench),
-        Command::Move(command) if command.compares_all() => tokio::runtime::Builder::new_multi_thread(),
+        Command::Bench(bench) => commands::bench::runtime_builder(bench),
+        Command::Move(command) if command.needs_all_cores() => tokio::runtime::Builder::new_multi_thread(),
         _ => tokio::runtime::Builder::new_current_thread(),
     };
     let runtime = builder

@@ -1,5 +1,5 @@
-//! Checks the examples on the pages: `holdfast` accepts the commands, the configurations are valid,
-//! and the accounts can be imported. `cargo xtask test tour` also runs the commands.
+//! Checks the examples in the documentation: `holdfast` accepts the commands, the configurations
+//! are valid, and the accounts can be imported. `cargo xtask test tour` also runs the commands.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use crate::Cli;
 use crate::serve::settings;
 
 /// README.md, CHANGELOG.md and the pages in `docs/`, with their text.
-fn pages() -> Vec<(PathBuf, String)> {
+fn doc_pages() -> Vec<(PathBuf, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut waiting = vec![
         root.join("README.md"),
@@ -34,13 +34,13 @@ fn pages() -> Vec<(PathBuf, String)> {
 }
 
 /// The code blocks of a page in one language.
-fn blocks<'p>(page: &'p str, language: &'static str) -> impl Iterator<Item = &'p str> {
+fn code_blocks<'p>(page: &'p str, language: &'static str) -> impl Iterator<Item = &'p str> {
     let all = page.split("\n```").skip(1).step_by(2);
     all.filter_map(move |block| block.strip_prefix(language)?.strip_prefix('\n'))
 }
 
 /// The commands of a shell script that run `holdfast`, as words.
-fn commands(script: &str) -> Vec<Vec<String>> {
+fn holdfast_commands(script: &str) -> Vec<Vec<String>> {
     let script = script.replace("\\\n", " ").replace(';', " ; ");
     let script = script.replace("$TIME", "2026-01-31T14:32:10Z");
     let script = script.replace("$OLD", "5f1f8f5e-8a8d-4f5b-9a57-1f2f4a6f7d11");
@@ -59,7 +59,7 @@ fn commands(script: &str) -> Vec<Vec<String>> {
 }
 
 /// Whether a command was refused only because something is missing at its end.
-fn is_beginning(error: &clap::Error) -> bool {
+fn is_incomplete_command(error: &clap::Error) -> bool {
     match error.kind() {
         ErrorKind::DisplayHelp
         | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
@@ -76,8 +76,8 @@ fn is_beginning(error: &clap::Error) -> bool {
 #[test]
 fn every_command_in_a_code_block_is_accepted() {
     let mut accepted = 0;
-    for (path, page) in pages() {
-        for command in blocks(&page, "sh").flat_map(commands) {
+    for (path, page) in doc_pages() {
+        for command in code_blocks(&page, "sh").flat_map(holdfast_commands) {
             let shown = command.join(" ");
             match Cli::try_parse_from(command) {
                 Err(error) if error.kind() != ErrorKind::DisplayHelp => {
@@ -90,17 +90,21 @@ fn every_command_in_a_code_block_is_accepted() {
     assert!(accepted > 30, "only {accepted} commands were found");
 }
 
-/// Sentences often name only the beginning of a command, as in `holdfast import --from`.
+/// Prose often names only the beginning of a command, as in `holdfast import --from`.
 #[test]
 fn every_command_in_a_sentence_exists() {
     let mut found = 0;
-    for (path, page) in pages() {
+    for (path, page) in doc_pages() {
         let prose = page.split("\n```").step_by(2);
         let code = prose.flat_map(|text| text.split('`').skip(1).step_by(2));
-        for command in code.flat_map(commands) {
+        for command in code.flat_map(holdfast_commands) {
             let shown = command.join(" ");
             if let Err(error) = Cli::try_parse_from(command) {
-                assert!(is_beginning(&error), "{}: {shown}: {error}", path.display());
+                assert!(
+                    is_incomplete_command(&error),
+                    "{}: {shown}: {error}",
+                    path.display()
+                );
             }
             found += 1;
         }
@@ -113,8 +117,8 @@ fn every_configuration_is_valid() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("node.toml");
     let mut valid = 0;
-    for (path, page) in pages() {
-        for block in blocks(&page, "toml") {
+    for (path, page) in doc_pages() {
+        for block in code_blocks(&page, "toml") {
             let source = config::File::from_str(block, config::FileFormat::Toml);
             let parsed = config::Config::builder().add_source(source).build();
             assert!(parsed.is_ok(), "{}: {parsed:?}", path.display());
@@ -136,11 +140,13 @@ fn every_configuration_is_valid() {
 fn the_accounts_on_the_page_about_imports_can_be_imported() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("accounts");
-    let mut pages = pages().into_iter();
+    let mut pages = doc_pages().into_iter();
     let (_, page) = pages
         .find(|(path, _)| path.ends_with("docs/import-export.md"))
         .unwrap();
-    let accounts: Vec<&str> = blocks(&page, "json").chain(blocks(&page, "csv")).collect();
+    let accounts: Vec<&str> = code_blocks(&page, "json")
+        .chain(code_blocks(&page, "csv"))
+        .collect();
     assert_eq!(accounts.len(), 2);
     for account in accounts {
         fs::write(&file, account).unwrap();
@@ -154,7 +160,7 @@ fn a_script_is_split_into_its_commands() {
     let script =
         "holdfast account get \"a b\" \\\n  --stale 5s   # ann's\nchown holdfast x; holdfast export - > a &";
     assert_eq!(
-        commands(script),
+        holdfast_commands(script),
         [
             vec!["holdfast", "account", "get", "a b", "--stale", "5s"],
             vec!["holdfast", "export", "-"]

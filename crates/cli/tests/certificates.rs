@@ -28,7 +28,7 @@ fn a_file_without_a_certificate_is_named() {
     ] {
         let output = holdfast(&[&["account", "get", "a"][..], &options].concat());
         let said = text(&output.stderr);
-        assert_eq!(code(&output), 2, "{said}");
+        assert_eq!(exit_code(&output), 2, "{said}");
         assert!(said.contains("notes.txt") && said.contains(words), "{said}");
     }
 }
@@ -44,9 +44,9 @@ fn options_of_tls_need_each_other_wherever_they_stand() {
         ("account get a --tls-cert c --tls-key k", "need --tls-ca"),
         ("account get a --tls-ca a --tls-key k", "need each other"),
     ] {
-        let output = holdfast(&[&line.split(' ').collect::<Vec<_>>()[..], &UNREACHABLE].concat());
+        let output = holdfast(&[&line.split(' ').collect::<Vec<_>>()[..], &DEAD_ENDPOINTS].concat());
         let said = text(&output.stderr);
-        assert!(code(&output) != 0 && said.contains(words), "{line}: {said}");
+        assert!(exit_code(&output) != 0 && said.contains(words), "{line}: {said}");
     }
 }
 
@@ -57,24 +57,24 @@ fn the_key_of_another_certificate_is_named() {
     for create in [&["create-ca"][..], &["create-client", "shop"]] {
         let directory = ["--dir", directory.path().to_str().unwrap()];
         let created = holdfast(&[&["cert"][..], create, &directory].concat());
-        assert_eq!(code(&created), 0, "{}", text(&created.stderr));
+        assert_eq!(exit_code(&created), 0, "{}", text(&created.stderr));
     }
     let (ca, cert) = (path("ca.pem"), path("shop.pem"));
     let get = |key: &str| {
         let key = path(key);
         let tls = ["--tls-ca", &ca, "--tls-cert", &cert, "--tls-key", &key];
         let get = ["account", "get", "a", "--timeout", "200ms"];
-        holdfast(&[&get[..], &tls, &UNREACHABLE].concat())
+        holdfast(&[&get[..], &tls, &DEAD_ENDPOINTS].concat())
     };
     let wrong = get("ca.key");
     let said = text(&wrong.stderr);
-    assert_eq!(code(&wrong), 2, "{said}");
+    assert_eq!(exit_code(&wrong), 2, "{said}");
     assert!(
         said.contains("ca.key is the key of another certificate"),
         "{said}"
     );
     let right = get("shop.key");
-    assert_eq!(code(&right), 5, "{}", text(&right.stderr));
+    assert_eq!(exit_code(&right), 5, "{}", text(&right.stderr));
 }
 
 #[test]
@@ -87,14 +87,14 @@ fn certificates_are_created_once_and_only_from_sound_input() {
     let fails = |args: &[&str], exit: i32, words: &str| {
         let output = cert(args);
         let message = text(&output.stderr);
-        assert_eq!(code(&output), exit, "{args:?}: {message}");
+        assert_eq!(exit_code(&output), exit, "{args:?}: {message}");
         assert!(message.contains(words), "{args:?}: {message}");
     };
     fails(&["create-node", "hf1.internal"], 2, "holdfast cert create-ca");
     fails(&["create-ca", "--valid", "soon"], 2, "soon");
 
     let created = cert(&["create-ca", "--valid", "400d"]);
-    assert_eq!(code(&created), 0, "{}", text(&created.stderr));
+    assert_eq!(exit_code(&created), 0, "{}", text(&created.stderr));
     assert!(text(&created.stdout).contains("\nca = \"/"));
     fails(&["create-ca"], 4, "ca.pem exists");
 
@@ -115,7 +115,7 @@ fn certificates_are_created_once_and_only_from_sound_input() {
     }
 
     let created = cert(&["create-node", "hf1", "10.0.0.11"]);
-    assert_eq!(code(&created), 0, "{}", text(&created.stderr));
+    assert_eq!(exit_code(&created), 0, "{}", text(&created.stderr));
     let section = text(&created.stdout);
     for line in [
         "[tls]",
@@ -137,10 +137,10 @@ fn certificates_are_created_once_and_only_from_sound_input() {
     let key = directory.path().join("shop.key");
     let other_key = ["create-client", "crm", "--ca-key", key.to_str().unwrap()];
     fails(&other_key, 2, "no certificate for the key");
-    // A certificate that is no authority.
+    // A certificate that is not a CA.
     let shop = directory.path().join("shop.pem");
     let no_authority = [&other_key[..], &["--ca", shop.to_str().unwrap()]].concat();
-    fails(&no_authority, 2, "not the certificate of an authority");
+    fails(&no_authority, 2, "not the certificate of a CA");
 
     for file in std::fs::read_dir(directory.path()).unwrap() {
         let mode = file.unwrap().metadata().unwrap().permissions().mode();

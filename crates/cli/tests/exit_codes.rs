@@ -7,12 +7,12 @@ use super::*;
 #[test]
 fn help_lists_the_exit_codes() {
     let help = holdfast(&["--help"]);
-    assert_eq!(code(&help), 0);
+    assert_eq!(exit_code(&help), 0);
     let help = text(&help.stdout);
     for words in ["Exit codes:", "6  outcome unknown", "serve", "import", "export"] {
         assert!(help.contains(words), "{words} is missing in\n{help}");
     }
-    assert_eq!(code(&holdfast(&["--version"])), 0);
+    assert_eq!(exit_code(&holdfast(&["--version"])), 0);
 }
 
 #[test]
@@ -42,13 +42,13 @@ fn a_wrong_command_is_2() {
     ];
     for line in lines {
         let output = holdfast(line);
-        assert_eq!(code(&output), 2, "{line:?}: {}", text(&output.stderr));
+        assert_eq!(exit_code(&output), 2, "{line:?}: {}", text(&output.stderr));
         assert!(output.stdout.is_empty(), "{line:?} has no result");
     }
 }
 
 /// If a script passes an unset variable as the value of an option, the option must not count as
-/// absent. It may be a condition, or protect against repetition.
+/// absent. It may be a precondition, or a request ID that prevents duplicates.
 #[test]
 fn an_empty_condition_is_not_the_same_as_none() {
     let lines: [&[&str]; 14] = [
@@ -76,9 +76,9 @@ fn an_empty_condition_is_not_the_same_as_none() {
         &["backup", "verify", "backups", ""],
     ];
     for line in lines {
-        let output = holdfast(&[line, &UNREACHABLE, &["--timeout", "200ms"]].concat());
+        let output = holdfast(&[line, &DEAD_ENDPOINTS, &["--timeout", "200ms"]].concat());
         let said = text(&output.stderr);
-        assert_eq!(code(&output), 2, "{line:?}: {said}");
+        assert_eq!(exit_code(&output), 2, "{line:?}: {said}");
         assert!(said.contains("the value is empty"), "{line:?}: {said}");
     }
 }
@@ -94,7 +94,7 @@ fn an_invalid_endpoint_is_2_at_once() {
         for option in ["--endpoints", "--admin-endpoints"] {
             let output = holdfast(&["account", "get", "a", option, address]);
             let said = text(&output.stderr);
-            assert_eq!(code(&output), 2, "{said}");
+            assert_eq!(exit_code(&output), 2, "{said}");
             assert!(said.contains(address) && said.contains(words), "{said}");
         }
     }
@@ -125,7 +125,7 @@ fn a_destination_is_checked_without_repeating_its_password() {
     for (options, expected, words) in lines {
         let output = holdfast(&[&["watch", "--timeout", "200ms"][..], options].concat());
         let message = text(&output.stderr);
-        assert_eq!(code(&output), expected, "{options:?}: {message}");
+        assert_eq!(exit_code(&output), expected, "{options:?}: {message}");
         assert!(message.contains(words), "{options:?}: {message}");
         assert!(!message.contains("secret"), "{message}");
     }
@@ -134,17 +134,17 @@ fn a_destination_is_checked_without_repeating_its_password() {
 #[test]
 fn a_node_is_named_by_its_id_or_its_admin_address() {
     for command in ["drain", "snapshot"] {
-        let output = holdfast(&[&["cluster", command, "foo"][..], &UNREACHABLE].concat());
+        let output = holdfast(&[&["cluster", command, "foo"][..], &DEAD_ENDPOINTS].concat());
         let said = text(&output.stderr);
-        assert_eq!(code(&output), 2, "{said}");
+        assert_eq!(exit_code(&output), 2, "{said}");
         assert!(
             said.contains("foo") && said.contains("use the node's id"),
             "{said}"
         );
 
-        let output = without_a_node(&["cluster", command, "127.0.0.1:1", "--timeout", "300ms"]);
+        let output = run_without_cluster(&["cluster", command, "127.0.0.1:1", "--timeout", "300ms"]);
         let said = text(&output.stderr);
-        assert_eq!(code(&output), 5, "{said}");
+        assert_eq!(exit_code(&output), 5, "{said}");
         assert!(
             said.contains("127.0.0.1:1 is its admin address") && !said.contains("--endpoints"),
             "{said}"
@@ -165,9 +165,9 @@ fn nobody_there_is_5_within_the_time_out() {
     ];
     for line in lines {
         let began = Instant::now();
-        let output = without_a_node(&[line, &["--timeout", "300ms"]].concat());
-        assert_eq!(code(&output), 5, "{line:?}: {}", text(&output.stderr));
-        // Without the option, most of these commands wait for ten seconds.
+        let output = run_without_cluster(&[line, &["--timeout", "300ms"]].concat());
+        assert_eq!(exit_code(&output), 5, "{line:?}: {}", text(&output.stderr));
+        // Without `--timeout`, most of these commands wait for ten seconds.
         assert!(began.elapsed() < Duration::from_secs(8), "{line:?}");
         assert!(
             text(&output.stderr).contains("hint:"),
@@ -184,9 +184,9 @@ fn a_secret_on_the_command_line_is_not_repeated() {
         &["credential", "add", "ann", "b9401c10", "--kind", "password-hash"],
     ];
     for line in lines {
-        let output = holdfast(&[line, &UNREACHABLE].concat());
+        let output = holdfast(&[line, &DEAD_ENDPOINTS].concat());
         let said = text(&output.stderr);
-        assert_eq!(code(&output), 2, "{said}");
+        assert_eq!(exit_code(&output), 2, "{said}");
         assert!(said.contains("--from") && !said.contains("b9401c10"), "{said}");
     }
 }
@@ -199,7 +199,7 @@ fn messages_that_cannot_be_written_do_not_change_the_exit_code() {
     for line in [&["account", "get", "a"][..], &["import", "-"]] {
         for stderr in [Stdio::from(full()), Stdio::from(closed())] {
             let status = Command::new(env!("CARGO_BIN_EXE_holdfast"))
-                .args([line, &UNREACHABLE, &["--timeout", "300ms"]].concat())
+                .args([line, &DEAD_ENDPOINTS, &["--timeout", "300ms"]].concat())
                 .stdin(Stdio::null())
                 .stderr(stderr)
                 .status()
@@ -221,7 +221,7 @@ fn errors_are_json_where_json_was_asked_for() {
         "--output",
         "json",
     ];
-    let output = without_a_node(&line);
+    let output = run_without_cluster(&line);
     let error: serde_json::Value =
         serde_json::from_str(text(&output.stderr).lines().last().unwrap()).unwrap();
     let error = &error["error"];
@@ -265,7 +265,7 @@ fn fields_are_chosen_only_where_they_can_be_shown() {
     for (line, words) in lines {
         let output = holdfast(line);
         let said = text(&output.stderr);
-        assert_eq!(code(&output), 2, "{line:?}: {said}");
+        assert_eq!(exit_code(&output), 2, "{line:?}: {said}");
         assert!(said.contains(words), "{said}");
     }
 }
@@ -287,7 +287,7 @@ fn an_interrupted_change_can_be_repeated_with_its_request_id() {
     let output = create.wait_with_output().unwrap();
     drop(connection);
     let said = text(&output.stderr);
-    assert_eq!(code(&output), 130, "{said}");
+    assert_eq!(exit_code(&output), 130, "{said}");
     assert!(
         said.contains("interrupted") && said.contains("with `--request-id 0"),
         "{said}"

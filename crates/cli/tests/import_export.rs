@@ -12,11 +12,11 @@ fn a_dry_run_reports_what_has_no_place_without_a_cluster() {
     std::fs::write(&path, user).unwrap();
     let import = |options: &[&str]| {
         let file = ["import", path.to_str().unwrap(), "--dry-run"];
-        holdfast(&[&file[..], options, &UNREACHABLE[..]].concat())
+        holdfast(&[&file[..], options, &DEAD_ENDPOINTS[..]].concat())
     };
     let planned = import(&["--from", "auth0"]);
     let report = text(&planned.stdout);
-    assert_eq!(code(&planned), 0, "{}", text(&planned.stderr));
+    assert_eq!(exit_code(&planned), 0, "{}", text(&planned.stderr));
     for words in ["1 to create", "last_ip", "000.00.000.0", "nothing was written"] {
         assert!(report.contains(words), "{words} is missing in\n{report}");
     }
@@ -33,7 +33,7 @@ fn a_dry_run_reports_what_has_no_place_without_a_cluster() {
     ] {
         let refused = import(options);
         let message = text(&refused.stderr);
-        assert_eq!(code(&refused), 2, "{options:?}: {message}");
+        assert_eq!(exit_code(&refused), 2, "{options:?}: {message}");
         assert!(message.contains(words), "{options:?}: {message}");
     }
 }
@@ -49,7 +49,7 @@ fn an_export_refuses_columns_that_do_not_exist_or_do_not_apply() {
     for (options, words) in lines {
         let output = holdfast(&[&["export"][..], options].concat());
         let message = text(&output.stderr);
-        assert_eq!(code(&output), 2, "{options:?}: {message}");
+        assert_eq!(exit_code(&output), 2, "{options:?}: {message}");
         assert!(message.contains(words), "{options:?}: {message}");
     }
 }
@@ -63,9 +63,9 @@ fn a_copy_that_was_deleted_without_its_position_is_reported() {
     let line = ["watch", &copy, "--cursor-file", &cursor, "--timeout", "200ms"];
     for (snapshot, is_warned) in [("--accounts", false), ("--snapshot", true)] {
         let _ = std::fs::remove_file(&copy);
-        let output = holdfast(&[&line[..], &[snapshot], &UNREACHABLE].concat());
+        let output = holdfast(&[&line[..], &[snapshot], &DEAD_ENDPOINTS].concat());
         let said = text(&output.stderr);
-        assert_eq!(code(&output), 5, "{said}");
+        assert_eq!(exit_code(&output), 5, "{said}");
         assert_eq!(said.contains("delete that file, too"), is_warned, "{said}");
     }
 }
@@ -75,9 +75,9 @@ fn an_export_without_a_cluster_is_attempted_once() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("accounts.jsonl");
     let line = ["export", file.to_str().unwrap(), "--timeout", "300ms"];
-    let output = holdfast(&[&line[..], &UNREACHABLE].concat());
+    let output = holdfast(&[&line[..], &DEAD_ENDPOINTS].concat());
     let said = text(&output.stderr);
-    assert_eq!(code(&output), 5, "{said}");
+    assert_eq!(exit_code(&output), 5, "{said}");
     assert!(!said.contains("starting again"), "{said}");
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
 }
@@ -93,7 +93,7 @@ fn an_export_warns_of_a_name_that_means_another_format() {
     ] {
         let file = directory.path().join(name).display().to_string();
         let line = ["export", &file, "--format", format, "--timeout", "200ms"];
-        let said = text(&holdfast(&[&line[..], &UNREACHABLE].concat()).stderr);
+        let said = text(&holdfast(&[&line[..], &DEAD_ENDPOINTS].concat()).stderr);
         assert_eq!(said.contains("add --format csv"), is_warned, "{said}");
     }
 }
@@ -105,8 +105,8 @@ fn a_directory_is_no_file_and_nothing_is_left_beside_it() {
     std::fs::create_dir(&directory).unwrap();
     let directory = directory.to_str().unwrap();
     for line in [&["import", directory][..], &["export", "--out", directory]] {
-        let output = holdfast(&[line, &UNREACHABLE, &["--timeout", "200ms"]].concat());
-        assert_eq!(code(&output), 2, "{line:?}: {}", text(&output.stderr));
+        let output = holdfast(&[line, &DEAD_ENDPOINTS, &["--timeout", "200ms"]].concat());
+        assert_eq!(exit_code(&output), 2, "{line:?}: {}", text(&output.stderr));
         assert!(
             text(&output.stderr).contains("is a directory; name the"),
             "{line:?}: {}",
@@ -122,12 +122,12 @@ fn a_failed_import_keeps_its_id() {
     let file = directory.path().join("accounts.jsonl");
     std::fs::write(&file, "{\"account_id\":\"a\"}\n").unwrap();
     let line = ["import", file.to_str().unwrap(), "--timeout", "200ms"];
-    let first = holdfast(&[&line[..], &UNREACHABLE].concat());
-    assert_eq!(code(&first), 5, "{}", text(&first.stderr));
+    let first = holdfast(&[&line[..], &DEAD_ENDPOINTS].concat());
+    assert_eq!(exit_code(&first), 5, "{}", text(&first.stderr));
     let reminder = std::fs::read_to_string(directory.path().join("accounts.jsonl.import-id")).unwrap();
     let id = reminder.split_whitespace().next().unwrap();
     assert!(text(&first.stderr).contains(id), "{}", text(&first.stderr));
-    let again = holdfast(&[&line[..], &UNREACHABLE].concat());
+    let again = holdfast(&[&line[..], &DEAD_ENDPOINTS].concat());
     assert!(
         text(&again.stderr).contains(id),
         "running it again resumes: {}",
@@ -149,22 +149,31 @@ fn a_file_that_holds_no_accounts_is_named_once() {
         (b"id,display_name\n1,Ann\n2,Zo\xeb\n", "--encoding windows-1252"),
     ] {
         std::fs::write(&path, content).unwrap();
-        let output = holdfast(&[&["import", name][..], &UNREACHABLE].concat());
+        let output = holdfast(&[&["import", name][..], &DEAD_ENDPOINTS].concat());
         let said = text(&output.stderr);
-        assert_eq!(code(&output), 2, "{said}");
+        assert_eq!(exit_code(&output), 2, "{said}");
         assert!(said.contains(words) && said.lines().count() <= 3, "{said}");
     }
     std::fs::write(&path, "id,display_name\n1,Zoë\n").unwrap();
-    let output = holdfast(&[&["import", name, "--encoding", "windows-1252"][..], &UNREACHABLE].concat());
+    let output = holdfast(
+        &[
+            &["import", name, "--encoding", "windows-1252"][..],
+            &DEAD_ENDPOINTS,
+        ]
+        .concat(),
+    );
     let said = text(&output.stderr);
-    assert!(code(&output) == 2 && said.contains("omit --encoding"), "{said}");
+    assert!(
+        exit_code(&output) == 2 && said.contains("omit --encoding"),
+        "{said}"
+    );
     std::fs::write(&path, "{}\n").unwrap();
     let output = holdfast(&["import", name, "--restore", "--mode", "upsert"]);
-    assert_eq!(code(&output), 2, "{}", text(&output.stderr));
+    assert_eq!(exit_code(&output), 2, "{}", text(&output.stderr));
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
 }
 
-/// A row is rarely a complete account, so it must not replace one by mistake.
+/// A CSV row is rarely a complete account, so it must not replace an account by mistake.
 #[test]
 fn a_table_replaces_accounts_only_on_purpose() {
     let directory = tempfile::tempdir().unwrap();
@@ -195,9 +204,9 @@ fn a_table_replaces_accounts_only_on_purpose() {
     for (table, options, expected, words) in cases {
         std::fs::write(&path, table).unwrap();
         let line = ["import", name, "--timeout", "200ms"];
-        let output = holdfast(&[&line[..], &UNREACHABLE, options].concat());
+        let output = holdfast(&[&line[..], &DEAD_ENDPOINTS, options].concat());
         let said = text(&output.stderr);
-        assert_eq!(code(&output), expected, "{options:?}: {said}");
+        assert_eq!(exit_code(&output), expected, "{options:?}: {said}");
         assert!(said.contains(words), "{said}");
     }
 }
@@ -208,7 +217,7 @@ fn a_restore_from_a_pipe_says_that_the_rules_are_missing() {
         (&["import", "-", "--restore"][..], true),
         (&["import", "-"], false),
     ] {
-        let output = holdfast(&[line, &UNREACHABLE, &["--timeout", "200ms"]].concat());
+        let output = holdfast(&[line, &DEAD_ENDPOINTS, &["--timeout", "200ms"]].concat());
         let said = text(&output.stderr);
         assert_eq!(
             said.contains("rules of realms/default are not restored"),
@@ -222,7 +231,7 @@ fn a_restore_from_a_pipe_says_that_the_rules_are_missing() {
 fn an_interrupted_import_does_not_wait_for_its_input() {
     let mut import = Command::new(env!("CARGO_BIN_EXE_holdfast"))
         .args(["import", "-", "--timeout", "1m"])
-        .args(UNREACHABLE)
+        .args(DEAD_ENDPOINTS)
         .stdin(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()

@@ -22,7 +22,7 @@ fn holdfast_with_input(args: &[&str], input: Stdio) -> Output {
     command.args(args).stdin(input).output().unwrap()
 }
 
-fn code(output: &Output) -> i32 {
+fn exit_code(output: &Output) -> i32 {
     output.status.code().unwrap()
 }
 
@@ -31,12 +31,13 @@ fn text(bytes: &[u8]) -> String {
 }
 
 /// Runs a command that reaches no node. On a busy machine, the deadline may pass during its last
-/// attempt, and then the outcome of a change is unknown (6). In that case, the command is repeated.
-fn without_a_node(line: &[&str]) -> Output {
-    let line = [line, &UNREACHABLE].concat();
+/// attempt, and then the outcome of a change is unknown (exit code 6). In that case, the command is
+/// retried.
+fn run_without_cluster(line: &[&str]) -> Output {
+    let line = [line, &DEAD_ENDPOINTS].concat();
     let mut output = holdfast(&line);
     for _ in 0..4 {
-        if code(&output) == 6 {
+        if exit_code(&output) == 6 {
             output = holdfast(&line);
         }
     }
@@ -44,7 +45,7 @@ fn without_a_node(line: &[&str]) -> Output {
 }
 
 /// Endpoints where nothing listens.
-const UNREACHABLE: [&str; 4] = [
+const DEAD_ENDPOINTS: [&str; 4] = [
     "--endpoints",
     "127.0.0.1:1,127.0.0.1:2",
     "--admin-endpoints",

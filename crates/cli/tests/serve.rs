@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::*;
 
-fn config(directory: &Path, listen: &str) -> String {
+fn write_config(directory: &Path, listen: &str) -> String {
     let path = directory.join("node.toml");
     let text = format!(
         "[node]\nid = 1\ndata_dir = \"{}\"\n[cluster]\nid = \"8c1f1e0c-6d0b-4b57-9a42-6f3f0d2f5a10\"\n\
@@ -18,14 +18,14 @@ fn config(directory: &Path, listen: &str) -> String {
 #[test]
 fn a_configuration_is_checked_without_starting_anything() {
     let directory = tempfile::tempdir().unwrap();
-    let path = config(directory.path(), "127.0.0.1");
+    let path = write_config(directory.path(), "127.0.0.1");
     let fine = holdfast(&["serve", "--check-config", "--config", &path]);
-    assert_eq!(code(&fine), 0, "{}", text(&fine.stderr));
+    assert_eq!(exit_code(&fine), 0, "{}", text(&fine.stderr));
     assert!(text(&fine.stdout).contains("configuration is valid"));
 
     let settings = std::fs::File::open(&path).unwrap();
     let piped = holdfast_with_input(&["serve", "--check-config", "--config", "-"], settings.into());
-    assert_eq!(code(&piped), 0, "{}", text(&piped.stderr));
+    assert_eq!(exit_code(&piped), 0, "{}", text(&piped.stderr));
 
     let wrong = holdfast(&[
         "serve",
@@ -35,7 +35,7 @@ fn a_configuration_is_checked_without_starting_anything() {
         "--set",
         "raft.heartbeat_ms=0",
     ]);
-    assert_eq!(code(&wrong), 2);
+    assert_eq!(exit_code(&wrong), 2);
     assert!(
         text(&wrong.stderr).contains("raft.heartbeat_ms"),
         "{}",
@@ -51,7 +51,7 @@ fn a_configuration_is_checked_without_starting_anything() {
         "--data-dir",
         "~/holdfast",
     ]);
-    assert_eq!(code(&literal), 2);
+    assert_eq!(exit_code(&literal), 2);
     assert!(
         text(&literal.stderr).contains("node.data_dir: ~/holdfast"),
         "{}",
@@ -64,7 +64,7 @@ fn a_configuration_is_checked_without_starting_anything() {
     );
     std::fs::write(&path, settings).unwrap();
     let missing = holdfast(&["serve", "--check-config", "--config", &path]);
-    assert_eq!(code(&missing), 2);
+    assert_eq!(exit_code(&missing), 2);
     assert!(
         text(&missing.stderr).contains("tls.cert (/nowhere/node.pem)"),
         "{}",
@@ -76,7 +76,7 @@ fn a_configuration_is_checked_without_starting_anything() {
 fn a_first_serve_without_a_configuration_says_what_to_do() {
     let refused = holdfast(&["serve"]);
     let said = text(&refused.stderr);
-    assert_eq!(code(&refused), 2, "{said}");
+    assert_eq!(exit_code(&refused), 2, "{said}");
     for words in ["node.id", "holdfast demo", "docs/configuration.md"] {
         assert!(said.contains(words), "{words} is missing in\n{said}");
     }
@@ -85,11 +85,11 @@ fn a_first_serve_without_a_configuration_says_what_to_do() {
 #[test]
 fn an_unknown_log_level_is_a_mistake_in_the_configuration() {
     let directory = tempfile::tempdir().unwrap();
-    let path = config(directory.path(), "127.0.0.1");
+    let path = write_config(directory.path(), "127.0.0.1");
     for (level, expected) in [("warning", 0), ("verbose", 2), ("holdfast=loud", 2)] {
         let output = holdfast(&["serve", "--check-config", "--config", &path, "--log-level", level]);
         let said = text(&output.stderr);
-        assert_eq!(code(&output), expected, "{level}: {said}");
+        assert_eq!(exit_code(&output), expected, "{level}: {said}");
         assert_eq!(said.contains("log.level: unknown level"), expected == 2, "{said}");
     }
 }
@@ -97,28 +97,28 @@ fn an_unknown_log_level_is_a_mistake_in_the_configuration() {
 #[test]
 fn open_ports_without_tls_need_an_explicit_word() {
     let directory = tempfile::tempdir().unwrap();
-    let path = config(directory.path(), "0.0.0.0");
+    let path = write_config(directory.path(), "0.0.0.0");
     let refused = holdfast(&["serve", "--config", &path]);
-    assert_eq!(code(&refused), 2);
+    assert_eq!(exit_code(&refused), 2);
     assert!(
         text(&refused.stderr).contains("--insecure"),
         "{}",
         text(&refused.stderr)
     );
     let allowed = holdfast(&["serve", "--check-config", "--insecure", "--config", &path]);
-    assert_eq!(code(&allowed), 0, "{}", text(&allowed.stderr));
+    assert_eq!(exit_code(&allowed), 0, "{}", text(&allowed.stderr));
 }
 
 #[test]
 fn a_data_directory_that_cannot_be_made_is_a_mistake_in_the_configuration() {
     let directory = tempfile::tempdir().unwrap();
-    let path = config(directory.path(), "127.0.0.1");
+    let path = write_config(directory.path(), "127.0.0.1");
     std::fs::write(directory.path().join("file"), "").unwrap();
     let below_a_file = directory.path().join("file/data");
     for data_dir in [below_a_file.to_str().unwrap(), "/proc/holdfast"] {
         let refused = holdfast(&["serve", "--config", &path, "--data-dir", data_dir]);
         let said = text(&refused.stderr);
-        assert_eq!(code(&refused), 2, "{said}");
+        assert_eq!(exit_code(&refused), 2, "{said}");
         assert!(
             said.contains("node.data_dir") && said.contains(data_dir),
             "{said}"

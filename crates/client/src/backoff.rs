@@ -38,14 +38,14 @@ impl Backoff {
 
 /// A random number in `0.0..1.0`, from the operating system or, in a simulation, from the
 /// simulator. If there is none, 0.5: a wait without jitter is better than a failed call.
-pub(crate) fn draw() -> f64 {
+pub(crate) fn random_fraction() -> f64 {
     let bits = getrandom::u32().unwrap_or(u32::MAX / 2);
     f64::from(bits) / (f64::from(u32::MAX) + 1.0)
 }
 
 /// A random number in `0..len`, or 0 if `len` is 0.
-pub(crate) fn draw_index(len: usize) -> usize {
-    (draw() * len as f64) as usize
+pub(crate) fn random_index(len: usize) -> usize {
+    (random_fraction() * len as f64) as usize
 }
 
 #[cfg(test)]
@@ -69,7 +69,7 @@ mod tests {
         assert_eq!(backoff.wait(3, 0.0), Duration::ZERO);
         assert_eq!(backoff.wait(3, 0.5), Duration::from_millis(100));
         for _ in 0..100 {
-            assert!((0.0..1.0).contains(&draw()));
+            assert!((0.0..1.0).contains(&random_fraction()));
         }
     }
 }

@@ -5,7 +5,7 @@ use holdfast_api::v1::batched_change::Change;
 use holdfast_api::v1::item_service_client::ItemServiceClient;
 
 use crate::call::Effect;
-use crate::client::{ANSWER_BYTES_MAX, Client};
+use crate::client::{Client, RESPONSE_BYTES_MAX};
 use crate::config::CallOptions;
 use crate::error::ClientError;
 use crate::methods::account_service;
@@ -23,7 +23,7 @@ fn request_id_of(change: &mut Change) -> &mut String {
 }
 
 /// Fills in an empty request id. Returns whether it was empty.
-fn draw_id(id: &mut String) -> bool {
+fn ensure_request_id(id: &mut String) -> bool {
     let drawn = id.is_empty();
     if drawn {
         *id = new_request_id().to_string();
@@ -41,7 +41,7 @@ impl Client {
     ) -> Result<v1::BatchChangeAccountsResponse, ClientError> {
         let mut drawn = true;
         for change in request.changes.iter_mut().filter_map(|one| one.change.as_mut()) {
-            drawn &= draw_id(request_id_of(change));
+            drawn &= ensure_request_id(request_id_of(change));
         }
         let effect = Effect::Once {
             request_id: None,
@@ -63,13 +63,13 @@ impl Client {
     ) -> Result<v1::BatchTransactResponse, ClientError> {
         let mut drawn = true;
         for transaction in &mut request.transactions {
-            drawn &= draw_id(&mut transaction.request_id);
+            drawn &= ensure_request_id(&mut transaction.request_id);
         }
         let request_id = None;
         let call = self.call(options, Effect::Once { request_id, drawn });
         call.run(request, |channel, request| async move {
             let stub = ItemServiceClient::new(channel);
-            stub.max_decoding_message_size(ANSWER_BYTES_MAX)
+            stub.max_decoding_message_size(RESPONSE_BYTES_MAX)
                 .batch_transact(request)
                 .await
         })

@@ -13,12 +13,12 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use crate::backoff;
+use crate::batching::BatchableCall;
 use crate::config::{CallOptions, ClientConfig};
 use crate::endpoints::{Endpoints, canonical_address};
 use crate::error::{ClientError, Outcome};
-use crate::gathering::Batched;
-use crate::near::{self, Attempt, Nearby};
-use crate::parties::WRONG_CLUSTER;
+use crate::identity::WRONG_CLUSTER;
+use crate::near::{self, Attempt, NearbyNodes};
 use crate::retry::{Progress, RetryPolicy, Step};
 use crate::trace::Trace;
 
@@ -43,12 +43,12 @@ pub(crate) enum Effect {
     Plain,
 }
 
-/// How one method is called.
+/// One call: its endpoints, options, timeouts and retry behavior.
 pub(crate) struct Call<'a> {
     pub(crate) config: &'a ClientConfig,
     pub(crate) endpoints: &'a Endpoints,
     /// The nodes that are tried before `endpoints`.
-    pub(crate) nearby: Option<&'a Nearby>,
+    pub(crate) nearby: Option<&'a NearbyNodes>,
     pub(crate) options: &'a CallOptions,
     pub(crate) effect: Effect,
     /// Maximum length of an attempt. `None` means that an attempt may take until the deadline, for
@@ -61,13 +61,13 @@ pub(crate) struct Call<'a> {
 }
 
 /// An attempt that has failed.
-pub(crate) struct Failed {
+pub(crate) struct FailedAttempt {
     pub(crate) address: String,
     pub(crate) status: Status,
 }
 
 /// Minimum time before the deadline for another attempt.
-const ATTEMPT_MIN: Duration = Duration::from_millis(2);
+const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(2);
 
 impl Call<'_> {
     /// Repeats `send` until it succeeds, retrying cannot help, or the deadline is too close.
@@ -83,7 +83,7 @@ impl Call<'_> {
     /// Like [`run`](Self::run). The first attempt may be a part of a batch.
     pub(crate) async fn run_with<M, R, F, S>(
         &self,
-        mut batched: Option<Batched<'_, R>>,
+        mut batched: Option<BatchableCall<'_, R>>,
         message: M,
         send: S,
     ) -> Result<R, ClientError>
@@ -99,7 +99,7 @@ impl Call<'_> {
         let (mut unknown, mut is_renewed) = (false, false);
         let mut error = loop {
             let now = Instant::now();
-            let limit = self.attempt_limit(deadline.saturating_duration_since(now), attempts);
+            let limit = self.next_attempt_timeout(deadline.saturating_duration_since(now), attempts);
             attempts += 1;
             let answer = match batched.take() {
                 Some(batched) => batched.send(limit, now + limit, trace).await,
@@ -109,28 +109,28 @@ impl Call<'_> {
                 Some(answer) => (answer, None),
                 None => {
                     let left = limit.saturating_sub(now.elapsed());
-                    let request = match self.request(message.clone(), left, trace) {
+                    let request = match self.build_request(message.clone(), left, trace) {
                         Ok(request) => request,
                         Err(error) => break error,
                     };
-                    let (target, near) = near::choose(self.nearby, self.endpoints, 1);
+                    let (target, near) = near::choose_node(self.nearby, self.endpoints, 1);
                     let answer = tokio::time::timeout(left, send(target.channel, request)).await;
                     let answer = answer.unwrap_or_else(|_| Err(no_response(&target.address, limit)));
-                    (self.hear(answer, target.address), near)
+                    (self.observe_response(answer, target.address), near)
                 }
             };
-            let Failed { address, status } = match answer {
+            let FailedAttempt { address, status } = match answer {
                 Ok(response) => {
-                    near.into_iter().for_each(|near| near.end(false));
+                    near.into_iter().for_each(|near| near.record_result(false));
                     return Ok(response);
                 }
                 Err(failed) => failed,
             };
 
-            let error = error_of(self.endpoints, &status, &address);
-            self.judge(near, &error, &address);
-            let hint = text(status.metadata(), LEADER_HINT).or_else(|| self.hint_in(&error));
-            let news = learn(self.endpoints, &error, hint, &address);
+            let error = status_to_error(self.endpoints, &status, &address);
+            self.record_node_health(near, &error, &address);
+            let hint = metadata_text(status.metadata(), LEADER_HINT).or_else(|| self.leader_hint_in(&error));
+            let news = record_failure(self.endpoints, &error, hint, &address);
             let progress = Progress {
                 attempts,
                 free_moves: (self.endpoints.len() as u32 - 1).saturating_sub(moves),
@@ -140,29 +140,31 @@ impl Call<'_> {
             if unknown && self.effect == Effect::Plain {
                 break error;
             }
-            if self.endpoints.parties().renews_token_after(&error)
+            if self.endpoints.identity().renews_token_after(&error)
                 && !std::mem::replace(&mut is_renewed, true)
             {
                 continue;
             }
-            if let Step::Retry { wait, elsewhere } = self.policy().step(&error, progress, backoff::draw()) {
+            if let Step::Retry { wait, elsewhere } =
+                self.policy().step(&error, progress, backoff::random_fraction())
+            {
                 moves += u32::from(elsewhere);
-                // A newly named leader has not been tried yet, so do not wait. From the third
-                // attempt on, wait anyway, because nodes may name each other.
+                // A newly hinted leader has not been tried yet, so skip the backoff. From the third
+                // attempt on, wait anyway, because nodes may redirect to each other.
                 let is_untried = elsewhere && news && attempts <= 2;
                 let wait = if is_untried { Duration::ZERO } else { wait };
-                if pause(wait, deadline, &error, &address, attempts).await {
+                if sleep_before_retry(wait, deadline, &error, &address, attempts).await {
                     continue;
                 }
             }
             break error;
         };
-        self.finish(&mut error, attempts, unknown);
+        self.set_final_outcome(&mut error, attempts, unknown);
         Err(error)
     }
 
     /// The timeout of the next attempt, after `attempts` earlier ones.
-    fn attempt_limit(&self, mut left: Duration, attempts: u32) -> Duration {
+    fn next_attempt_timeout(&self, mut left: Duration, attempts: u32) -> Duration {
         // Any voter may be frozen, so a load-balanced read reserves half its time for a retry on
         // another node.
         if attempts == 0 && !self.opens_stream && self.nearby.is_some_and(|nearby| nearby.spreads) {
@@ -179,28 +181,32 @@ impl Call<'_> {
     }
 
     /// Learns the cluster ID and the leader from the response to an unbatched attempt.
-    fn hear<R>(&self, answer: Result<Response<R>, Status>, address: String) -> Result<R, Failed> {
-        self.endpoints.parties().hear(&answer);
-        let response = answer.map_err(|status| Failed { address, status })?;
-        if let Some(leader) = text(response.metadata(), LEADER_HINT) {
-            self.endpoints.leader_may_be(leader);
+    fn observe_response<R>(
+        &self,
+        answer: Result<Response<R>, Status>,
+        address: String,
+    ) -> Result<R, FailedAttempt> {
+        self.endpoints.identity().learn_cluster_id(&answer);
+        let response = answer.map_err(|status| FailedAttempt { address, status })?;
+        if let Some(leader) = metadata_text(response.metadata(), LEADER_HINT) {
+            self.endpoints.note_leader_hint(leader);
         }
         Ok(response.into_inner())
     }
 
     /// Updates the health of a nearby node after an error. `near` is `None` for a batched call,
     /// which has no attempt of its own.
-    fn judge(&self, near: Option<Attempt<'_>>, error: &ClientError, address: &str) {
+    fn record_node_health(&self, near: Option<Attempt<'_>>, error: &ClientError, address: &str) {
         match (near, self.nearby) {
-            (Some(near), _) => near.end(is_of_the_node(error)),
-            (None, Some(nearby)) if is_of_the_node(error) => nearby.failed(address),
+            (Some(near), _) => near.record_result(is_node_specific(error)),
+            (None, Some(nearby)) if is_node_specific(error) => nearby.mark_failed(address),
             (None, _) => {}
         }
     }
 
     /// The leader that an error names in its metadata. This is the leader's client address, so it
     /// is ignored in calls to admin ports.
-    fn hint_in<'e>(&self, error: &'e ClientError) -> Option<&'e str> {
+    fn leader_hint_in<'e>(&self, error: &'e ClientError) -> Option<&'e str> {
         let address = if self.on_client_port {
             error.metadata.get("leader")
         } else {
@@ -210,14 +216,14 @@ impl Call<'_> {
     }
 
     /// Sets the error's outcome to the combined outcome of all attempts.
-    fn finish(&self, error: &mut ClientError, attempts: u32, unknown: bool) {
+    fn set_final_outcome(&self, error: &mut ClientError, attempts: u32, unknown: bool) {
         error.attempts = attempts;
         match &self.effect {
             Effect::Read => error.outcome = Outcome::NotApplied,
             Effect::Plain => {}
             Effect::Once { request_id, drawn } => {
                 error.request_id.clone_from(request_id);
-                if settled(&error.reason) {
+                if is_conclusive(&error.reason) {
                     return;
                 }
                 error.metadata.remove(THIS_CALL_KEY);
@@ -230,27 +236,39 @@ impl Call<'_> {
                     let nothing = OutcomeView::NotApplied.name();
                     error.metadata.insert(THIS_CALL_KEY.into(), nothing.into());
                 }
-                if *drawn && let Some(wrong) = wrong_clock(&error.metadata) {
+                if *drawn && let Some(wrong) = clock_skew_message(&error.metadata) {
                     error.message = wrong;
                 }
             }
         }
     }
 
-    fn request<M>(&self, message: M, limit: Duration, trace: Trace<'_>) -> Result<Request<M>, ClientError> {
+    fn build_request<M>(
+        &self,
+        message: M,
+        limit: Duration,
+        trace: Trace<'_>,
+    ) -> Result<Request<M>, ClientError> {
         let mut request = Request::new(message);
         if !self.opens_stream {
-            // Zero would mean that the deadline has already passed.
+            // Send at least 1 ms, because a zero timeout would mean that the deadline has already
+            // passed.
             request.set_timeout(limit.max(Duration::from_millis(1)));
         }
         trace.add_to(request.metadata_mut());
-        self.endpoints.parties().add_to(request.metadata_mut())?;
+        self.endpoints.identity().add_to(request.metadata_mut())?;
         Ok(request)
     }
 }
 
 /// Waits before a retry. Returns whether there is still time for it.
-async fn pause(wait: Duration, deadline: Instant, error: &ClientError, node: &str, attempt: u32) -> bool {
+async fn sleep_before_retry(
+    wait: Duration,
+    deadline: Instant,
+    error: &ClientError,
+    node: &str,
+    attempt: u32,
+) -> bool {
     let wait_ms = wait.as_millis() as u64;
     tracing::debug!(code = ?error.code, reason = %error.reason, %node, attempt, wait_ms, "retrying");
     if !wait.is_zero() {
@@ -258,26 +276,26 @@ async fn pause(wait: Duration, deadline: Instant, error: &ClientError, node: &st
     }
     // The sleep may have taken longer than planned. An attempt without enough time would only make
     // the outcome less certain.
-    deadline.saturating_duration_since(Instant::now()) >= ATTEMPT_MIN
+    deadline.saturating_duration_since(Instant::now()) >= ATTEMPT_TIME_MIN
 }
 
 /// Converts a node's status into an error. The message names the address if the address may be
 /// wrong or needs TLS. A node of another cluster counts as unavailable as long as some other
 /// endpoint may be right.
-pub(crate) fn error_of(endpoints: &Endpoints, status: &Status, address: &str) -> ClientError {
+pub(crate) fn status_to_error(endpoints: &Endpoints, status: &Status, address: &str) -> ClientError {
     let mut error = ClientError::from_status(status);
     let is_stranger = error.reason == WRONG_CLUSTER;
     if error.code == Code::Unimplemented || error.message == TLS_NEEDED || is_stranger {
         error.message = format!("{address}: {}", error.message);
     }
-    if is_stranger && endpoints.is_another_left_after_stranger(address) {
+    if is_stranger && endpoints.record_wrong_cluster(address) {
         error.code = Code::Unavailable;
     }
     error
 }
 
 /// Whether the failure is specific to the node, so that another node may answer the read.
-fn is_of_the_node(error: &ClientError) -> bool {
+fn is_node_specific(error: &ClientError) -> bool {
     error.is_retryable() && (error.code != Code::ResourceExhausted || error.reason == "OVERLOADED")
 }
 
@@ -288,15 +306,15 @@ pub(crate) fn no_response(address: &str, limit: Duration) -> Status {
     ))
 }
 
-/// Whether an error with this reason decides the outcome of the request id, even if that of earlier
-/// attempts is unknown.
-fn settled(reason: &str) -> bool {
+/// Whether an error with this reason is the final result for the request ID, even if the outcome of
+/// earlier attempts is unknown.
+fn is_conclusive(reason: &str) -> bool {
     Reason::from_str_name(&format!("REASON_{reason}")).is_some_and(settles)
 }
 
-/// The message if the cluster refused a new request id. Ids contain the time, so the clock of this
-/// machine is wrong.
-fn wrong_clock(metadata: &BTreeMap<String, String>) -> Option<String> {
+/// The message about clock skew if the cluster refused a new request ID. IDs contain the time of
+/// this machine's clock.
+fn clock_skew_message(metadata: &BTreeMap<String, String>) -> Option<String> {
     let ms = |key: &str| metadata.get(key)?.parse::<u64>().ok();
     let (drawn, now) = (ms("birth_ms")?, ms("now_ms")?);
     let by = Duration::from_secs(drawn.abs_diff(now) / 1_000);
@@ -307,27 +325,32 @@ fn wrong_clock(metadata: &BTreeMap<String, String>) -> Option<String> {
     ))
 }
 
-/// Updates what is known about the nodes after a failure. Returns whether the failure named a new
-/// leader to try next.
-pub(crate) fn learn(endpoints: &Endpoints, error: &ClientError, hint: Option<&str>, address: &str) -> bool {
+/// Updates the known leader and the failed endpoints after an error. Returns whether the error
+/// named a new leader to try next.
+pub(crate) fn record_failure(
+    endpoints: &Endpoints,
+    error: &ClientError,
+    hint: Option<&str>,
+    address: &str,
+) -> bool {
     if let Some(leader) = hint.filter(|leader| canonical_address(leader) != address) {
         // If this node cannot serve the request, try the hinted address without probing it first.
-        if !is_of_the_node(error) && error.reason != DISK_FULL {
-            endpoints.leader_may_be(leader);
-        } else if endpoints.leader_is(leader) && !endpoints.avoids_leader {
+        if !is_node_specific(error) && error.reason != DISK_FULL {
+            endpoints.note_leader_hint(leader);
+        } else if endpoints.set_leader(leader) && !endpoints.avoids_leader {
             return true;
         }
     }
-    // An error without a reason comes from the transport. And a call that avoids the leader is
-    // answered by this node alone, so another one may succeed where this one is behind or too busy.
+    // Try another node after a transport error, which has no reason. Do so also after a retryable
+    // error of a follower read, because another follower may be less busy or less behind.
     let is_local = error.reason.is_empty() || endpoints.avoids_leader;
     if error.code == Code::Unavailable || (is_local && error.is_retryable()) {
-        endpoints.failed(address);
+        endpoints.mark_failed(address);
     }
     false
 }
 
-pub(crate) fn text<'m>(metadata: &'m MetadataMap, key: &str) -> Option<&'m str> {
+pub(crate) fn metadata_text<'m>(metadata: &'m MetadataMap, key: &str) -> Option<&'m str> {
     metadata.get(key)?.to_str().ok()
 }
 
@@ -341,10 +364,10 @@ mod tests {
             let fact = |key: &str, value: u64| (key.to_owned(), value.to_string());
             BTreeMap::from([fact("birth_ms", birth_ms), fact("now_ms", now_ms)])
         };
-        let slow = wrong_clock(&facts(1_000_000, 8_200_000)).unwrap();
+        let slow = clock_skew_message(&facts(1_000_000, 8_200_000)).unwrap();
         assert!(slow.contains("7200s behind the cluster's"), "{slow}");
-        let fast = wrong_clock(&facts(8_200_000, 1_000_000)).unwrap();
+        let fast = clock_skew_message(&facts(8_200_000, 1_000_000)).unwrap();
         assert!(fast.contains("7200s ahead of the cluster's"), "{fast}");
-        assert_eq!(wrong_clock(&BTreeMap::new()), None);
+        assert_eq!(clock_skew_message(&BTreeMap::new()), None);
     }
 }

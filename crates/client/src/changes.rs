@@ -13,27 +13,27 @@ use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
 use crate::call::{Call, Effect};
-use crate::client::{ANSWER_BYTES_MAX, Client};
+use crate::client::{Client, RESPONSE_BYTES_MAX};
 use crate::config::CallOptions;
 use crate::error::{ClientError, Outcome};
-use crate::import::too_old;
+use crate::import::release_too_old;
 use crate::token::TOKEN_EXPIRED;
 
 /// Maximum time between two messages. An idle stream gets a message every five seconds.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// After a stream has moved away from the leader, it stays on its node for at least this long, even
-/// if that is the leader again. Without a healthy follower, it would otherwise move after each
+/// if that node is the leader again. Without a healthy follower, it would otherwise move after each
 /// message.
-const LEAVE_AGAIN: Duration = Duration::from_secs(60);
-/// How long a stream waits before it asks for a token again.
-const TOKEN_PAUSE: Duration = Duration::from_millis(250);
+const LEAVE_LEADER_INTERVAL: Duration = Duration::from_secs(60);
+/// The interval at which a resuming stream asks its token source again.
+const TOKEN_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-fn service(channel: Channel) -> ChangeServiceClient<Channel> {
-    ChangeServiceClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+fn change_service(channel: Channel) -> ChangeServiceClient<Channel> {
+    ChangeServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 /// Makes the client try another node if this one has no ChangeService, as in release 0.1.0.
-fn try_elsewhere(status: Status) -> Status {
+fn retry_if_unimplemented(status: Status) -> Status {
     match status.code() {
         Code::Unimplemented => Status::unavailable(
             "this is not the client port of a node, or the node runs a release without ChangeService",
@@ -56,7 +56,7 @@ pub struct Watch {
     stream: Option<Streaming<v1::WatchAccountsResponse>>,
     /// The first message of `stream`, if it has not been returned.
     first: Option<v1::WatchAccountsResponse>,
-    /// When the stream last moved away from the leader.
+    /// When the stream last switched from the leader to another node.
     left_leader: Option<Instant>,
 }
 
@@ -89,8 +89,8 @@ impl Client {
         request.consistency = request.consistency.or_else(|| options.consistency.clone());
         self.change_call(options)
             .run(request, |channel, request| async move {
-                let response = service(channel).list_account_changes(request).await;
-                response.map_err(try_elsewhere)
+                let response = change_service(channel).list_account_changes(request).await;
+                response.map_err(retry_if_unimplemented)
             })
             .await
     }
@@ -128,7 +128,7 @@ impl Watch {
                     let is_bare = |one: &v1::AccountChange| one.account.is_some() && one.secrets.is_none();
                     if self.request.include_secrets && message.changes.iter().any(is_bare) {
                         self.stream = None;
-                        return Err(too_old("the node", "send secrets"));
+                        return Err(release_too_old("the node", "send secrets"));
                     }
                     self.request.start = Some(Start::Cursor(message.cursor.clone()));
                     if message.from_leader && self.may_leave_leader() {
@@ -141,7 +141,7 @@ impl Watch {
                     self.stream = None;
                     let mut error = ClientError::from_status(&status);
                     error.outcome = Outcome::NotApplied;
-                    if !self.client.shared.followers.parties().renews_token_after(&error)
+                    if !self.client.shared.followers.identity().renews_token_after(&error)
                         && !error.is_retryable()
                     {
                         return Err(error);
@@ -157,7 +157,7 @@ impl Watch {
         let Some(stream) = &mut self.stream else {
             return Ok(None);
         };
-        match tokio::time::timeout(SILENCE_MAX, stream.message()).await {
+        match tokio::time::timeout(IDLE_TIMEOUT, stream.message()).await {
             Ok(message) => message,
             Err(_) => Err(Status::unavailable("the service stopped sending changes")),
         }
@@ -170,8 +170,8 @@ impl Watch {
             .client
             .change_call(&self.options)
             .open(self.request.clone(), Some, |channel, request| async move {
-                let response = service(channel).watch_accounts(request).await;
-                response.map_err(try_elsewhere)
+                let response = change_service(channel).watch_accounts(request).await;
+                response.map_err(retry_if_unimplemented)
             })
             .await?;
         self.first = Some(first);
@@ -192,17 +192,19 @@ impl Watch {
                 Err(error) if lacks_token(&error) => error,
                 ended => return ended,
             };
-            if began.elapsed() + TOKEN_PAUSE >= limit {
+            if began.elapsed() + TOKEN_RETRY_INTERVAL >= limit {
                 let why = error.to_string();
                 return Err(ClientError::local(Code::Unavailable, why, Outcome::NotApplied));
             }
-            tokio::time::sleep(TOKEN_PAUSE).await;
+            tokio::time::sleep(TOKEN_RETRY_INTERVAL).await;
         }
     }
 
     /// Whether the stream should move from the leader to another node. If so, records the time.
     fn may_leave_leader(&mut self) -> bool {
-        let waits = self.left_leader.is_some_and(|left| left.elapsed() < LEAVE_AGAIN);
+        let waits = self
+            .left_leader
+            .is_some_and(|left| left.elapsed() < LEAVE_LEADER_INTERVAL);
         if waits || self.client.shared.followers.len() < 2 {
             return false;
         }

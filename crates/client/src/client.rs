@@ -6,20 +6,20 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use holdfast_api::v1;
 
+use crate::batching::{Batcher, LoneCallMode};
 use crate::call::{Call, Effect};
 use crate::config::{CallOptions, ClientConfig};
 use crate::endpoints::Endpoints;
 use crate::error::ClientError;
-use crate::gathering::{Gatherer, Lone};
-use crate::near::{Near, Nearby};
+use crate::near::{Near, NearbyNodes};
 use crate::token::TokenSource;
 use crate::transport::{Connector, InvalidEndpoint};
 
 /// Maximum size of a response, in bytes. The service's own limit is far lower.
-pub(crate) const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub(crate) const RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The deadline for fetching the list of nodes. It allows a retry after a frozen node.
-const LIST_DEADLINE: Duration = Duration::from_secs(5);
+const NODE_LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection to a cluster. Cheap to clone: clones share connections and the known leader.
 ///
@@ -34,9 +34,9 @@ const LIST_DEADLINE: Duration = Duration::from_secs(5);
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
     /// `None`: each call is sent alone.
-    pub(crate) gatherer: Option<Gatherer>,
+    pub(crate) batcher: Option<Batcher>,
     /// `None`: reads go to the leader.
-    pub(crate) nearby: Option<Arc<Nearby>>,
+    pub(crate) nearby: Option<Arc<NearbyNodes>>,
 }
 
 pub(crate) struct Shared {
@@ -45,7 +45,7 @@ pub(crate) struct Shared {
     /// ports.
     pub(crate) admin_connector: Connector,
     pub(crate) accounts: Endpoints,
-    /// The same addresses, for calls that followers should answer.
+    /// The addresses of `accounts` again, for calls that followers should answer.
     pub(crate) followers: Endpoints,
     pub(crate) admin: Option<Endpoints>,
 }
@@ -82,8 +82,8 @@ impl Client {
 
     fn new(config: ClientConfig, near: Near, token: Option<TokenSource>) -> Result<Self, InvalidEndpoint> {
         let (mut connector, mut admin_connector) = (Connector::new(&config)?, Connector::new(&config)?);
-        (connector.parties.token, admin_connector.parties.token) = (token.clone(), token);
-        let start = crate::backoff::draw_index(config.endpoints.len());
+        (connector.identity.token, admin_connector.identity.token) = (token.clone(), token);
+        let start = crate::backoff::random_index(config.endpoints.len());
         let accounts = Endpoints::new(&config.endpoints, connector.clone(), start)?;
         let followers = Endpoints::followers(&config.endpoints, connector, start)?;
         let admin = if config.admin_endpoints.is_empty() {
@@ -96,7 +96,7 @@ impl Client {
             )?)
         };
         let client = Client {
-            gatherer: Some(Gatherer::new(&accounts, None, Lone::Alone)),
+            batcher: Some(Batcher::new(&accounts, None, LoneCallMode::Alone)),
             nearby: None,
             shared: Arc::new(Shared {
                 config,
@@ -108,7 +108,7 @@ impl Client {
         };
         Ok(match near == Near::default() {
             true => client,
-            false => client.reading_near(near, false),
+            false => client.with_nearby_reads(near, false),
         })
     }
 
@@ -119,17 +119,17 @@ impl Client {
     #[must_use]
     pub fn spreading_reads(&self) -> Client {
         let near = self.nearby.as_ref().map(|nearby| nearby.caller.clone());
-        self.clone().reading_near(near.unwrap_or_default(), true)
+        self.clone().with_nearby_reads(near.unwrap_or_default(), true)
     }
 
-    fn reading_near(mut self, near: Near, spreads: bool) -> Client {
+    fn with_nearby_reads(mut self, near: Near, spreads: bool) -> Client {
         let (connector, turn) = (
             self.shared.accounts.connector(),
-            crate::backoff::draw_index(1 << 16),
+            crate::backoff::random_index(1 << 16),
         );
-        let nearby = Arc::new(Nearby::new(near, spreads, connector.clone(), turn));
-        if let Some(gatherer) = &mut self.gatherer {
-            gatherer.read_from(&self.shared.accounts, nearby.clone());
+        let nearby = Arc::new(NearbyNodes::new(near, spreads, connector.clone(), turn));
+        if let Some(batcher) = &mut self.batcher {
+            batcher.route_reads_to(&self.shared.accounts, nearby.clone());
         }
         self.nearby = Some(nearby);
         self.nearby();
@@ -140,30 +140,30 @@ impl Client {
     /// another cluster. Without this, client ports and admin ports are each pinned to the cluster
     /// that answers first.
     pub fn of_cluster(self, id: &str) -> Result<Self, InvalidEndpoint> {
-        self.shared.accounts.parties().keep_to(id)?;
-        self.shared.admin_connector.parties.keep_to(id)?;
+        self.shared.accounts.identity().pin_cluster(id)?;
+        self.shared.admin_connector.identity.pin_cluster(id)?;
         Ok(self)
     }
 
     /// The nearby nodes, or `None` if reads go to the leader. Refreshes the node list in the
     /// background when that is due.
-    fn nearby(&self) -> Option<&Nearby> {
+    fn nearby(&self) -> Option<&NearbyNodes> {
         let nearby = self.nearby.as_deref()?;
-        if nearby.wants_list() {
-            tokio::spawn(self.clone().learn_nodes());
+        if nearby.claim_list_refresh() {
+            tokio::spawn(self.clone().refresh_node_list());
         }
         Some(nearby)
     }
 
     /// Refreshes the node list. After a failure, the old list stays. The future is boxed, because
     /// it is recursive.
-    fn learn_nodes(self) -> BoxFuture<'static, ()> {
+    fn refresh_node_list(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let options = CallOptions::deadline(LIST_DEADLINE);
+            let options = CallOptions::deadline(NODE_LIST_TIMEOUT);
             let listed = self.list_nodes(v1::ListNodesRequest {}, &options).await;
             let Some(nearby) = &self.nearby else { return };
             if let Some(listed) = listed.ok().filter(|listed| !listed.nodes.is_empty()) {
-                nearby.learn(&listed.nodes);
+                nearby.update_nodes(&listed.nodes);
             }
             nearby.has_asked.send_replace(true);
         })

@@ -12,14 +12,14 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::call::{Call, Effect};
-use crate::client::{ANSWER_BYTES_MAX, Client};
+use crate::client::{Client, RESPONSE_BYTES_MAX};
 use crate::config::CallOptions;
 use crate::endpoints::Endpoints;
 use crate::error::{ClientError, Outcome};
 use crate::transport::InvalidEndpoint;
 
-pub(crate) fn service(channel: Channel) -> ClusterServiceClient<Channel> {
-    ClusterServiceClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+pub(crate) fn cluster_service(channel: Channel) -> ClusterServiceClient<Channel> {
+    ClusterServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 impl Client {
@@ -27,7 +27,7 @@ impl Client {
     pub async fn get_status(&self, options: &CallOptions) -> Result<v1::GetStatusResponse, ClientError> {
         self.admin_call(options, Effect::Read)?
             .run(v1::GetStatusRequest {}, |channel, request| async move {
-                service(channel).get_status(request).await
+                cluster_service(channel).get_status(request).await
             })
             .await
     }
@@ -36,7 +36,7 @@ impl Client {
     pub async fn get_overview(&self, options: &CallOptions) -> Result<v1::GetOverviewResponse, ClientError> {
         self.admin_call(options, Effect::Read)?
             .run(v1::GetOverviewRequest {}, |channel, request| async move {
-                service(channel).get_overview(request).await
+                cluster_service(channel).get_overview(request).await
             })
             .await
     }
@@ -75,7 +75,7 @@ impl NodeClient {
     pub async fn get_status(&self, options: &CallOptions) -> Result<v1::GetStatusResponse, ClientError> {
         self.call(options, Effect::Read)
             .run(v1::GetStatusRequest {}, |channel, request| async move {
-                service(channel).get_status(request).await
+                cluster_service(channel).get_status(request).await
             })
             .await
     }

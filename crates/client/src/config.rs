@@ -36,8 +36,8 @@ pub struct ClientConfig {
 impl Default for ClientConfig {
     fn default() -> Self {
         ClientConfig {
-            endpoints: loopback(7100),
-            admin_endpoints: loopback(7200),
+            endpoints: local_endpoints(7100),
+            admin_endpoints: local_endpoints(7200),
             caller: String::new(),
             tls: None,
             deadline: Duration::from_secs(10),
@@ -49,8 +49,8 @@ impl Default for ClientConfig {
     }
 }
 
-/// The three nodes of a local cluster.
-fn loopback(base: u16) -> Vec<String> {
+/// The addresses of a local cluster's three nodes: ports `base + 1` to `base + 3`.
+fn local_endpoints(base: u16) -> Vec<String> {
     (1..=3).map(|node| format!("127.0.0.1:{}", base + node)).collect()
 }
 

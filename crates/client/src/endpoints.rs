@@ -22,17 +22,18 @@ use tonic::transport::Channel;
 use tonic::{Code, Request};
 
 use crate::error::ClientError;
-use crate::parties::{Parties, WRONG_CLUSTER};
+use crate::identity::{CallIdentity, WRONG_CLUSTER};
 use crate::transport::{Connector, InvalidEndpoint};
 
 /// How long an address that has failed is not accepted as leader.
-const DISTRUST: Duration = Duration::from_millis(1_500);
+const FAILURE_COOLDOWN: Duration = Duration::from_millis(1_500);
 /// The timeout of a probe, and the minimum interval between two probes of one address.
-const PROBE: Duration = Duration::from_secs(2);
-/// The minimum age at which a connection is replaced, because many calls fail at the same time.
-const RENEWAL: Duration = Duration::from_secs(1);
-/// How long it is remembered that an address leads to another cluster.
-const STRANGER: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// After a failure, a connection is replaced only if it is at least this old, because many calls
+/// fail at the same time.
+const RECONNECT_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// How long an address is remembered as belonging to another cluster.
+const WRONG_CLUSTER_TTL: Duration = Duration::from_secs(10);
 
 /// A set of addresses with the same services, and their channels.
 #[derive(Clone)]
@@ -43,10 +44,10 @@ pub(crate) struct Endpoints {
     pinned: bool,
     /// Whether to use the leader only if no other configured address works.
     pub(crate) avoids_leader: bool,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<RoutingState>>,
 }
 
-struct State {
+struct RoutingState {
     /// The configured addresses, in order and in canonical form.
     seeds: Vec<String>,
     /// Index of the seed to use while no leader is known.
@@ -78,7 +79,7 @@ impl Endpoints {
             if address.is_empty() {
                 continue;
             }
-            check(seed.trim(), connector.has_tls()).map_err(|why| InvalidEndpoint {
+            validate_endpoint(seed.trim(), connector.has_tls()).map_err(|why| InvalidEndpoint {
                 endpoint: seed.clone(),
                 why: why.to_owned(),
             })?;
@@ -91,7 +92,7 @@ impl Endpoints {
                 why: "there is no endpoint".into(),
             });
         }
-        let state = State {
+        let state = RoutingState {
             cursor: start % canonical.len(),
             seeds: canonical,
             leader: None,
@@ -156,7 +157,7 @@ impl Endpoints {
             state.leader = None;
         }
         let address = if self.avoids_leader {
-            state.follower().to_owned()
+            state.next_follower().to_owned()
         } else {
             state.seeds[state.cursor % state.seeds.len()].clone()
         };
@@ -166,8 +167,8 @@ impl Endpoints {
         Target { address, channel }
     }
 
-    /// `None`: the address is invalid.
-    fn channel(&self, state: &mut State, address: &str) -> Option<Channel> {
+    /// The channel to this address, which is created on first use. `None`: the address is invalid.
+    fn channel(&self, state: &mut RoutingState, address: &str) -> Option<Channel> {
         if let Some((channel, _)) = state.channels.get(address) {
             return Some(channel.clone());
         }
@@ -182,13 +183,13 @@ impl Endpoints {
         &self.connector
     }
 
-    pub(crate) fn parties(&self) -> &Parties {
-        &self.connector.parties
+    pub(crate) fn identity(&self) -> &CallIdentity {
+        &self.connector.identity
     }
 
     /// Handles a leader hint. A configured address is accepted at once, any other only after it has
     /// answered a probe.
-    pub(crate) fn leader_may_be(&self, address: &str) {
+    pub(crate) fn note_leader_hint(&self, address: &str) {
         let mut state = self.lock();
         if self.pinned || state.leader.as_deref() == Some(address) {
             return;
@@ -196,32 +197,33 @@ impl Endpoints {
         let address = canonical_address(address);
         if self.avoids_leader || state.seeds.contains(&address) {
             drop(state);
-            self.leader_is(&address);
+            self.set_leader(&address);
             return;
         }
-        state.probed.retain(|_, at| at.elapsed() < PROBE);
+        state.probed.retain(|_, at| at.elapsed() < PROBE_TIMEOUT);
         if !state.probed.contains_key(&address) {
             state.probed.insert(address.clone(), Instant::now());
             let endpoints = self.clone();
-            tokio::spawn(async move { endpoints.reach_leader(&address).await });
+            tokio::spawn(async move { endpoints.probe_leader(&address).await });
         }
     }
 
     /// Probes an address, and accepts it as the leader's if a node of this cluster answers. Returns
     /// whether the known leader changed.
-    pub(crate) async fn reach_leader(&self, address: &str) -> bool {
+    pub(crate) async fn probe_leader(&self, address: &str) -> bool {
         let address = canonical_address(address);
         let Some(channel) = self.channel(&mut self.lock(), &address) else {
             return false;
         };
         let (mut node, mut request) = (NodeServiceClient::new(channel), Request::new(ListNodesRequest {}));
-        // The next call reports why there is no token.
-        if self.parties().add_to(request.metadata_mut()).is_err() {
+        // Without a token, skip the probe. The next call reports why there is none.
+        if self.identity().add_to(request.metadata_mut()).is_err() {
             return false;
         }
-        let has_answered = match tokio::time::timeout(PROBE, node.list_nodes(request)).await {
+        let has_answered = match tokio::time::timeout(PROBE_TIMEOUT, node.list_nodes(request)).await {
             Ok(Ok(_)) => true,
-            // Admin ports and older releases lack the method.
+            // UNIMPLEMENTED counts as an answer, because admin ports and older releases lack
+            // ListNodes.
             Ok(Err(status)) => {
                 status.code() == Code::Unimplemented
                     || !matches!(&*ClientError::from_status(&status).reason, "" | WRONG_CLUSTER)
@@ -230,23 +232,23 @@ impl Endpoints {
         };
         if !has_answered {
             tracing::debug!(%address, "the leader's address does not lead to this cluster");
-            self.failed(&address);
+            self.mark_failed(&address);
         }
-        has_answered && self.leader_is(&address)
+        has_answered && self.set_leader(&address)
     }
 
-    /// Records that an address leads to another cluster. Returns whether any seed is not known to
-    /// do so.
-    pub(crate) fn is_another_left_after_stranger(&self, address: &str) -> bool {
-        self.failed(address);
+    /// Records that an address belongs to another cluster. Returns whether any seed may still
+    /// belong to the right one.
+    pub(crate) fn record_wrong_cluster(&self, address: &str) -> bool {
+        self.mark_failed(address);
         let mut state = self.lock();
-        state.strangers.retain(|_, at| at.elapsed() < STRANGER);
+        state.strangers.retain(|_, at| at.elapsed() < WRONG_CLUSTER_TTL);
         state.strangers.insert(address.to_owned(), Instant::now());
         state.seeds.iter().any(|seed| !state.strangers.contains_key(seed))
     }
 
     /// Records that a node has named `address` as leader. Returns whether the known leader changed.
-    pub(crate) fn leader_is(&self, address: &str) -> bool {
+    pub(crate) fn set_leader(&self, address: &str) -> bool {
         if self.pinned {
             return false;
         }
@@ -267,14 +269,14 @@ impl Endpoints {
     }
 
     /// Records that an attempt on `address` failed, so that another node is tried next.
-    pub(crate) fn failed(&self, address: &str) {
+    pub(crate) fn mark_failed(&self, address: &str) {
         let mut state = self.lock();
         state
             .distrusted
-            .insert(address.to_owned(), Instant::now() + DISTRUST);
+            .insert(address.to_owned(), Instant::now() + FAILURE_COOLDOWN);
         state
             .channels
-            .retain(|to, (_, created)| to != address || created.elapsed() < RENEWAL);
+            .retain(|to, (_, created)| to != address || created.elapsed() < RECONNECT_INTERVAL_MIN);
         if state.leader.as_deref() == Some(address) {
             state.leader = None;
         }
@@ -283,15 +285,15 @@ impl Endpoints {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, RoutingState> {
         self.state.lock()
     }
 }
 
-impl State {
+impl RoutingState {
     /// The next seed that is not the leader and has not just failed. If there is none, simply the
     /// next seed.
-    fn follower(&self) -> &str {
+    fn next_follower(&self) -> &str {
         let now = Instant::now();
         let count = self.seeds.len();
         let next = |offset: usize| &self.seeds[(self.cursor + offset) % count];
@@ -305,7 +307,7 @@ impl State {
 
 /// Checks the form of a configured endpoint. Without this, HTTP would use port 80 in place of an
 /// invalid one, and `https` would not be encrypted if there are no certificates.
-fn check(seed: &str, has_tls: bool) -> Result<(), &'static str> {
+fn validate_endpoint(seed: &str, has_tls: bool) -> Result<(), &'static str> {
     let (scheme, rest) = seed.split_once("://").unwrap_or(("", seed));
     match scheme {
         "https" if !has_tls => return Err("`https` needs the CA certificates of the servers"),
@@ -338,7 +340,7 @@ mod tests {
     use holdfast_wire::status::{Problem, Reason};
 
     use super::*;
-    use crate::call::learn;
+    use crate::call::record_failure;
     use crate::config::ClientConfig;
 
     fn endpoints(seeds: &[&str]) -> Endpoints {
@@ -352,7 +354,7 @@ mod tests {
         let mut seen = Vec::new();
         for _ in 0..4 {
             let target = endpoints.pick();
-            endpoints.failed(&target.address);
+            endpoints.mark_failed(&target.address);
             seen.push(target.address);
         }
         assert_eq!(seen, ["a:1", "b:2", "c:3", "a:1"]);
@@ -361,16 +363,16 @@ mod tests {
     #[tokio::test]
     async fn the_leader_is_preferred_until_it_fails() {
         let endpoints = endpoints(&["a:1", "b:2"]);
-        assert!(endpoints.leader_is("c:3"), "also one that was not configured");
-        assert!(!endpoints.leader_is("c:3"), "no news the second time");
+        assert!(endpoints.set_leader("c:3"), "also one that was not configured");
+        assert!(!endpoints.set_leader("c:3"), "no news the second time");
         assert_eq!(endpoints.pick().address, "c:3");
-        endpoints.failed("c:3");
+        endpoints.mark_failed("c:3");
         assert_eq!(
             endpoints.pick().address,
             "a:1",
             "the seed was not the one that failed"
         );
-        assert!(!endpoints.leader_is("c:3"), "not believed right after it failed");
+        assert!(!endpoints.set_leader("c:3"), "not believed right after it failed");
         assert_eq!(endpoints.pick().address, "a:1");
     }
 
@@ -380,13 +382,13 @@ mod tests {
         let connector = Connector::new(&ClientConfig::default()).unwrap();
         let endpoints = Endpoints::followers(&seeds, connector, 0).unwrap();
         assert_eq!(endpoints.pick().address, "a:1");
-        endpoints.leader_is("a:1");
+        endpoints.set_leader("a:1");
         assert_eq!(endpoints.pick().address, "b:2");
-        endpoints.failed("b:2");
+        endpoints.mark_failed("b:2");
         assert_eq!(endpoints.pick().address, "a:1");
     }
 
-    /// Each error of a node names the leader, also where the leader is to be avoided.
+    /// Each error carries a leader hint, which endpoints that prefer followers must not follow.
     #[tokio::test]
     async fn another_follower_is_asked_after_one_that_lags() {
         let seeds = ["a:1", "b:2", "c:3"].map(str::to_owned);
@@ -394,7 +396,7 @@ mod tests {
         let endpoints = Endpoints::followers(&seeds, connector, 1).unwrap();
         assert_eq!(endpoints.pick().address, "b:2");
         let lags = Problem::new(Reason::TokenNotReached, "behind").to_status();
-        learn(&endpoints, &ClientError::from_status(&lags), Some("a:1"), "b:2");
+        record_failure(&endpoints, &ClientError::from_status(&lags), Some("a:1"), "b:2");
         assert_eq!(endpoints.pick().address, "c:3");
     }
 
@@ -416,13 +418,13 @@ mod tests {
         ] {
             assert!(!accepted(bad), "{bad}");
         }
-        assert_eq!(check("https://a:1", true), Ok(()));
+        assert_eq!(validate_endpoint("https://a:1", true), Ok(()));
     }
 
     #[tokio::test]
     async fn an_announced_address_that_is_none_is_ignored() {
         let endpoints = endpoints(&["a:1"]);
-        endpoints.leader_is("not an address");
+        endpoints.set_leader("not an address");
         assert_eq!(endpoints.pick().address, "a:1");
         assert!(Endpoints::new(&[], Connector::new(&ClientConfig::default()).unwrap(), 0).is_err());
     }

@@ -128,7 +128,7 @@ impl ClientError {
     /// another CA.
     pub fn is_about_certificate(&self) -> bool {
         match self.reason.as_str() {
-            "" => self.message.starts_with(NOT_ACCEPTED),
+            "" => self.message.starts_with(CERT_REFUSED_PREFIX),
             reason => matches!(reason, "CERTIFICATE_REVOKED" | "CERTIFICATE_EXPIRED"),
         }
     }
@@ -136,13 +136,13 @@ impl ClientError {
 
 /// The prefix of the error message if a node aborted the TLS handshake because of this client's
 /// certificate. Other nodes are still tried, because that node may be misconfigured.
-const NOT_ACCEPTED: &str = "the node does not accept this client";
+const CERT_REFUSED_PREFIX: &str = "the node does not accept this client";
 
-/// The alerts with which a node ends such a handshake, and what they mean.
-const ALERTS: [(&str, &str); 7] = [
+/// The TLS alerts with which a node rejects a client certificate, and their explanations.
+const TLS_ALERTS: [(&str, &str); 7] = [
     ("CertificateRequired", "it requires a client certificate"),
-    ("UnknownCA", OTHER_AUTHORITY),
-    ("DecryptError", OTHER_AUTHORITY),
+    ("UnknownCA", UNKNOWN_CA_MESSAGE),
+    ("DecryptError", UNKNOWN_CA_MESSAGE),
     (
         "CertificateExpired",
         "its certificate, or that of its authority, has expired or is not valid yet",
@@ -151,17 +151,17 @@ const ALERTS: [(&str, &str); 7] = [
         "UnsupportedCertificate",
         "its certificate may not be used by a client",
     ),
-    ("BadCertificate", UNUSABLE),
-    ("CertificateUnknown", UNUSABLE),
+    ("BadCertificate", BAD_CERT_MESSAGE),
+    ("CertificateUnknown", BAD_CERT_MESSAGE),
 ];
-const OTHER_AUTHORITY: &str = "its certificate is not from an authority that the node trusts";
-const UNUSABLE: &str = "its certificate cannot be used; the node's log says why";
+const UNKNOWN_CA_MESSAGE: &str = "its certificate is not from an authority that the node trusts";
+const BAD_CERT_MESSAGE: &str = "its certificate cannot be used; the node's log says why";
 
 /// Why the node has refused the certificate, if the transport's message has such an alert.
 fn refused_certificate(message: &str) -> Option<String> {
     let (_, alert) = message.split_once("received fatal alert: ")?;
-    let (_, why) = ALERTS.iter().find(|(name, _)| alert.starts_with(name))?;
-    Some(format!("{NOT_ACCEPTED}: {why}"))
+    let (_, why) = TLS_ALERTS.iter().find(|(name, _)| alert.starts_with(name))?;
+    Some(format!("{CERT_REFUSED_PREFIX}: {why}"))
 }
 
 /// Whether a timeout of the transport expired, in the client or on the server. tonic reports that
@@ -255,7 +255,7 @@ mod tests {
     #[test]
     fn an_alert_about_the_certificate_is_explained() {
         let error = ClientError::from_status(&Status::unknown("received fatal alert: UnknownCA"));
-        assert!(error.message.ends_with(OTHER_AUTHORITY), "{error}");
+        assert!(error.message.ends_with(UNKNOWN_CA_MESSAGE), "{error}");
         assert!(error.is_about_certificate() && error.had_no_effect() && !error.is_retryable());
         let other = ClientError::from_status(&Status::unknown("received fatal alert: InternalError"));
         assert!(!other.is_about_certificate() && other.is_retryable());

@@ -11,9 +11,9 @@ use crate::call::Effect;
 use crate::client::Client;
 use crate::config::CallOptions;
 use crate::error::{ClientError, Outcome};
-use crate::import::too_old;
+use crate::import::release_too_old;
 use crate::methods::account_service;
-use crate::stream::next_of_export;
+use crate::stream::next_export_message;
 
 /// A running export.
 pub struct Export {
@@ -38,7 +38,7 @@ impl Client {
             })
             .await?;
         if needs_secrets && !header.secrets {
-            return Err(too_old("the node", "export secrets"));
+            return Err(release_too_old("the node", "export secrets"));
         }
         Ok(Export { header, stream })
     }
@@ -53,7 +53,7 @@ impl Export {
     /// Like [`next_batch`](Self::next_batch), with the secrets if the request has asked for them.
     pub async fn next_with_secrets(&mut self) -> Result<Option<v1::ExportBatch>, ClientError> {
         loop {
-            let message = next_of_export(&mut self.stream).await?;
+            let message = next_export_message(&mut self.stream).await?;
             match message.map(|message| message.payload) {
                 None => return Ok(None),
                 Some(Some(Payload::Batch(batch))) => {

@@ -10,7 +10,7 @@ use crate::error::{ClientError, Outcome};
 
 /// The error reasons that mean "not found". Reading the items of a merged account fails with
 /// STATE_FORBIDS.
-const ABSENT: [&str; 4] = [
+const NOT_FOUND_REASONS: [&str; 4] = [
     "ACCOUNT_NOT_FOUND",
     "ACCOUNT_PURGED",
     "ITEM_NOT_FOUND",
@@ -42,8 +42,8 @@ impl Client {
 }
 
 /// Converts a "not found" error into `None`.
-fn found<T>(answer: Result<Option<T>, ClientError>) -> Result<Option<T>, ClientError> {
-    answer.or_else(|error| match ABSENT.contains(&error.reason.as_str()) {
+fn none_if_not_found<T>(answer: Result<Option<T>, ClientError>) -> Result<Option<T>, ClientError> {
+    answer.or_else(|error| match NOT_FOUND_REASONS.contains(&error.reason.as_str()) {
         true => Ok(None),
         false => Err(error),
     })
@@ -51,7 +51,7 @@ fn found<T>(answer: Result<Option<T>, ClientError>) -> Result<Option<T>, ClientE
 
 impl Gather {
     /// The name of an account of this realm.
-    fn name_of(&self, account_id: &str) -> Result<String, ClientError> {
+    fn account_name(&self, account_id: &str) -> Result<String, ClientError> {
         let account_id = AccountId::of_owner(account_id).map_err(|why| {
             let message = format!("account_id: {why}");
             let mut error = ClientError::local(Code::InvalidArgument, message, Outcome::NotApplied);
@@ -66,14 +66,15 @@ impl Gather {
     /// Reads one account by id. Returns `None` if it does not exist, and INVALID_ARGUMENT if the id
     /// is invalid.
     pub async fn get_account(&self, account_id: &str) -> Result<Option<v1::Account>, ClientError> {
-        let name = self.name_of(account_id)?;
+        let name = self.account_name(account_id)?;
         let request = v1::GetAccountRequest {
             name: name.clone(),
             ..Default::default()
         };
         let answer = self.client.get_account(request, &self.options).await;
         // Callers get the name that they asked for, although a UUID may be stored in another case.
-        Ok(found(answer.map(|response| response.account))?.map(|account| v1::Account { name, ..account }))
+        Ok(none_if_not_found(answer.map(|response| response.account))?
+            .map(|account| v1::Account { name, ..account }))
     }
 
     /// Reads one item. Returns `None` if it or its account does not exist. `-` stands for the
@@ -86,20 +87,22 @@ impl Gather {
     ) -> Result<Option<v1::Item>, ClientError> {
         let name = format!(
             "{}/collections/{collection}/items/{key}",
-            self.name_of(account_id)?
+            self.account_name(account_id)?
         );
         let request = v1::GetItemRequest {
             name: name.clone(),
             consistency: None,
         };
         let answer = self.client.get_item(request, &self.options).await;
-        Ok(found(answer.map(|response| response.item))?.map(|item| {
-            if account_id == "-" {
-                item
-            } else {
-                v1::Item { name, ..item }
-            }
-        }))
+        Ok(
+            none_if_not_found(answer.map(|response| response.item))?.map(|item| {
+                if account_id == "-" {
+                    item
+                } else {
+                    v1::Item { name, ..item }
+                }
+            }),
+        )
     }
 
     /// Atomically puts and deletes items of one account, and changes the account.

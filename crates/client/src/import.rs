@@ -31,7 +31,7 @@ use tokio::time::Instant;
 use tonic::{Code, Request, Streaming};
 
 use crate::backoff;
-use crate::call::{DISK_FULL, LEADER_HINT, error_of, learn, text};
+use crate::call::{DISK_FULL, LEADER_HINT, metadata_text, record_failure, status_to_error};
 use crate::client::Client;
 use crate::endpoints::{Endpoints, canonical_address};
 use crate::error::{ClientError, Outcome};
@@ -141,13 +141,19 @@ impl Connection {
     /// If an item has credentials, secrets or edits, and the node would ignore them.
     fn send(&self, window: &Window, from: usize) -> Result<(), ClientError> {
         if !self.stores_credentials && window.has_credentials(from) {
-            return Err(too_old(&self.address, "import credentials and would ignore them"));
+            return Err(release_too_old(
+                &self.address,
+                "import credentials and would ignore them",
+            ));
         }
         if !self.stores_secrets && window.has_secrets(from) {
-            return Err(too_old(&self.address, "import secrets and would ignore them"));
+            return Err(release_too_old(
+                &self.address,
+                "import secrets and would ignore them",
+            ));
         }
         if !self.obeys_edits && window.has_edits(from) {
-            return Err(too_old(
+            return Err(release_too_old(
                 &self.address,
                 "compare etags or remove attributes in an import",
             ));
@@ -226,7 +232,7 @@ impl Import {
                 self.close().await;
                 break;
             }
-            match self.step().await {
+            match self.advance().await {
                 Ok(None) => {}
                 Ok(Some(event)) => return Some(Ok(event)),
                 Err(error) => {
@@ -240,14 +246,14 @@ impl Import {
         None
     }
 
-    /// Makes one step: returns a result, connects, or transfers a batch of items or results.
-    async fn step(&mut self) -> Result<Option<ImportEvent>, ClientError> {
-        if let Some(result) = self.window.take_own_result() {
-            self.progressed();
+    /// Does one unit of work: returns a result, connects, or transfers a batch of items or results.
+    async fn advance(&mut self) -> Result<Option<ImportEvent>, ClientError> {
+        if let Some(result) = self.window.take_local_result() {
+            self.record_progress();
             return Ok(Some(ImportEvent::Result(result)));
         }
         if let Some(result) = self.results.pop_front() {
-            return self.settle(result);
+            return self.accept_result(result);
         }
         let Some(connection) = &mut self.connection else {
             return self.open().await;
@@ -299,7 +305,7 @@ impl Import {
 
     /// Returns a result to the caller. Results arrive in the order of the items, so this must be
     /// the result of the oldest item without one.
-    fn settle(&mut self, result: v1::ImportItemResult) -> Result<Option<ImportEvent>, ClientError> {
+    fn accept_result(&mut self, result: v1::ImportItemResult) -> Result<Option<ImportEvent>, ClientError> {
         let due = self.window.oldest();
         if due != Some(result.index) {
             return Err(ClientError::local(
@@ -313,12 +319,12 @@ impl Import {
             ));
         }
         self.window.pop();
-        self.progressed();
+        self.record_progress();
         Ok(Some(ImportEvent::Result(result)))
     }
 
-    /// Resets the state of earlier failures, because an item has its result.
-    fn progressed(&mut self) {
+    /// Resets the failure counters and the stall timer, because an item has its result.
+    fn record_progress(&mut self) {
         self.waiting_since = (!self.window.is_empty()).then(Instant::now);
         self.failures = 0;
         self.full_nodes = 0;
@@ -329,23 +335,23 @@ impl Import {
     async fn open(&mut self) -> Result<Option<ImportEvent>, ClientError> {
         let shared = self.client.shared.clone();
         let target = shared.accounts.pick();
-        let parties = shared.accounts.parties();
-        parties.token.iter().for_each(TokenSource::forget);
+        let identity = shared.accounts.identity();
+        identity.token.iter().for_each(TokenSource::clear_cache);
         let (items, queue) = mpsc::channel(self.options.window + 1);
-        let _ = items.try_send(self.first_message());
+        let _ = items.try_send(self.options_message());
         let outgoing = futures::stream::unfold(queue, |mut queue| async move {
             let message = queue.recv().await?;
             Some((message, queue))
         });
         let mut request = Request::new(outgoing);
         Trace::fresh().add_to(request.metadata_mut());
-        parties.add_to(request.metadata_mut())?;
+        identity.add_to(request.metadata_mut())?;
         let opening = async {
             let mut service = account_service(target.channel);
             let response = service.import_accounts(request).await;
-            parties.hear(&response);
+            identity.learn_cluster_id(&response);
             let response = response?;
-            let leader = text(response.metadata(), LEADER_HINT).map(str::to_owned);
+            let leader = metadata_text(response.metadata(), LEADER_HINT).map(str::to_owned);
             let mut results = response.into_inner();
             // A node that cannot start the import may still name the leader.
             let header = results.message().await;
@@ -358,11 +364,11 @@ impl Import {
                 target.address
             ))),
         };
-        let failed = |status: tonic::Status| not_opened(&shared.accounts, &status, &target.address);
+        let failed = |status: tonic::Status| handle_open_failure(&shared.accounts, &status, &target.address);
         let (results, header, leader) = opened.map_err(&failed)?;
         if let Some(leader) = leader
             && canonical_address(&leader) != target.address
-            && shared.accounts.reach_leader(&leader).await
+            && shared.accounts.probe_leader(&leader).await
             && !self.redirected
         {
             // No items have been sent yet, so switch to the leader. Through a follower, each item
@@ -378,7 +384,7 @@ impl Import {
         };
         if self.restore && !header.restore {
             let what = "restore accounts and would undo deletions";
-            return Err(too_old(&target.address, what));
+            return Err(release_too_old(&target.address, what));
         }
         let connection = Connection {
             address: target.address,
@@ -393,11 +399,11 @@ impl Import {
         if self.window.is_empty() {
             self.waiting_since = None;
         }
-        Ok(self.resume_after(header.resume_after_index))
+        Ok(self.handle_resume_index(header.resume_after_index))
     }
 
     /// The first message of each stream.
-    fn first_message(&self) -> v1::ImportAccountsRequest {
+    fn options_message(&self) -> v1::ImportAccountsRequest {
         let options = v1::ImportOptions {
             parent: self.options.parent.clone(),
             import_id: self.options.import_id.to_string(),
@@ -414,7 +420,7 @@ impl Import {
     /// Handles the header of a stream, which says up to which index the service has completed all
     /// items. The header of the first stream decides which items are skipped, and this is reported
     /// to the caller.
-    fn resume_after(&mut self, completed: u64) -> Option<ImportEvent> {
+    fn handle_resume_index(&mut self, completed: u64) -> Option<ImportEvent> {
         self.settled_through = self.settled_through.max(completed);
         if self.passed_over.is_some() {
             return None;
@@ -430,19 +436,20 @@ impl Import {
         Some(ImportEvent::Resumed { after_index })
     }
 
-    /// Learns the service's limits from an error. Returns whether that changes the next attempt.
-    fn learned(&mut self, error: &ClientError) -> bool {
+    /// Adapts to an error about a message size limit, expired results or a full disk. Returns
+    /// whether the next attempt can start at once.
+    fn adapt_to_error(&mut self, error: &ClientError) -> bool {
         let fact = |key: &str| error.metadata.get(key).map(String::as_str);
         if error.reason == "LIMIT_EXCEEDED" && fact("what") == Some("message_bytes") {
             let limit = fact("limit").and_then(|limit| limit.parse().ok());
-            return self.window.refuse_larger_than(limit);
+            return self.window.learn_message_limit(limit);
         }
         if error.reason == "REQUEST_ID_EXPIRED" {
             let settled = self
                 .window
                 .oldest()
                 .is_some_and(|index| index <= self.settled_through);
-            return settled && self.window.forget_through(self.settled_through);
+            return settled && self.window.mark_expired_through(self.settled_through);
         }
         if error.reason == DISK_FULL {
             self.full_nodes += 1;
@@ -456,16 +463,16 @@ impl Import {
     async fn recover(&mut self, mut error: ClientError) -> Result<(), ClientError> {
         if let Some(Connection { address, .. }) = self.connection.take() {
             let accounts = &self.client.shared.accounts;
-            if accounts.parties().renews_token_after(&error) {
+            if accounts.identity().renews_token_after(&error) {
                 return Ok(());
             } else if error.reason == DISK_FULL {
-                accounts.failed(&address);
+                accounts.mark_failed(&address);
             } else if error.is_retryable() {
-                learn(accounts, &error, None, &address);
+                record_failure(accounts, &error, None, &address);
             }
         }
         let waiting_since = *self.waiting_since.get_or_insert_with(Instant::now);
-        if self.learned(&error) {
+        if self.adapt_to_error(&error) {
             return Ok(());
         }
         self.failures += 1;
@@ -480,7 +487,8 @@ impl Import {
             if (self.failures as usize) < self.client.shared.accounts.len() && error.retry_after.is_none() {
                 Duration::ZERO
             } else {
-                error.retry_after.unwrap_or_default() + config.backoff.wait(self.failures, backoff::draw())
+                error.retry_after.unwrap_or_default()
+                    + config.backoff.wait(self.failures, backoff::random_fraction())
             };
         // Do not start a wait beyond the time limit. Return the error now instead.
         if !error.is_retryable()
@@ -513,13 +521,14 @@ impl Import {
     }
 }
 
-/// The error of a node that did not start the import. Updates what is known about the nodes.
-fn not_opened(accounts: &Endpoints, status: &tonic::Status, address: &str) -> ClientError {
-    let error = error_of(accounts, status, address);
-    let hint = text(status.metadata(), LEADER_HINT);
-    let news = learn(accounts, &error, hint, address);
+/// Converts the error of a node that did not start the import. Updates the known leader and the
+/// failed endpoints.
+fn handle_open_failure(accounts: &Endpoints, status: &tonic::Status, address: &str) -> ClientError {
+    let error = status_to_error(accounts, status, address);
+    let hint = metadata_text(status.metadata(), LEADER_HINT);
+    let news = record_failure(accounts, &error, hint, address);
     if error.reason == DISK_FULL && !news {
-        accounts.failed(address);
+        accounts.mark_failed(address);
     }
     error
 }
@@ -539,7 +548,7 @@ fn is_permanent(error: &ClientError) -> bool {
 }
 
 /// The error for a node whose release cannot do `what`.
-pub(crate) fn too_old(address: &str, what: &str) -> ClientError {
+pub(crate) fn release_too_old(address: &str, what: &str) -> ClientError {
     let message = format!("{address} runs a release that cannot {what}; upgrade all nodes first");
     ClientError::local(Code::Unimplemented, message, Outcome::NotApplied)
 }

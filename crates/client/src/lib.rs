@@ -26,6 +26,7 @@
 
 mod backoff;
 mod batch;
+mod batching;
 mod call;
 mod changes;
 mod client;
@@ -35,11 +36,10 @@ mod endpoints;
 mod error;
 mod export;
 mod gather;
-mod gathering;
+mod identity;
 mod import;
 mod methods;
 mod near;
-mod parties;
 mod personal_export;
 mod request_id;
 pub mod retry;

@@ -6,12 +6,12 @@ use holdfast_api::v1;
 use tonic::transport::Channel;
 use v1::account_service_client::AccountServiceClient;
 
+use crate::batching::Batcher;
 use crate::call::{Call, Effect};
-use crate::client::{ANSWER_BYTES_MAX, Client};
+use crate::client::{Client, RESPONSE_BYTES_MAX};
 use crate::cluster::NodeClient;
 use crate::config::CallOptions;
 use crate::error::ClientError;
-use crate::gathering::Gatherer;
 use crate::request_id::new_request_id;
 
 macro_rules! method {
@@ -36,13 +36,13 @@ macro_rules! function {
                 mut request: v1::$request,
                 options: &CallOptions,
             ) -> Result<v1::$response, ClientError> {
-                let (call, gatherer) = self.prepare(&mut request, options)?;
-                let (_running, batched) = gatherer
-                    .and_then(|gatherer| gatherer.begin(&request))
+                let (call, batcher) = self.prepare(&mut request, options)?;
+                let (_running, batched) = batcher
+                    .and_then(|batcher| batcher.register_call(&request))
                     .unzip();
                 call.run_with(batched.flatten(), request, |channel, request| async move {
                     let stub = v1::$module::$stub::new(channel);
-                    stub.max_decoding_message_size(ANSWER_BYTES_MAX)
+                    stub.max_decoding_message_size(RESPONSE_BYTES_MAX)
                         .$name(request)
                         .await
                 })
@@ -56,7 +56,7 @@ holdfast_api::for_each_unary_method!(method);
 
 /// The stub for imports, exports and batches of changes.
 pub(crate) fn account_service(channel: Channel) -> AccountServiceClient<Channel> {
-    AccountServiceClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+    AccountServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 impl Client {
@@ -65,13 +65,13 @@ impl Client {
         &'a self,
         request: &mut R,
         options: &'a CallOptions,
-    ) -> Result<(Call<'a>, Option<&'a Gatherer>), ClientError> {
-        let effect = complete(request, options);
+    ) -> Result<(Call<'a>, Option<&'a Batcher>), ClientError> {
+        let effect = fill_defaults(request, options);
         if R::METHOD.is_on_client_port() {
             if let Some(nearby) = self.nearby.as_ref().filter(|_| effect != Effect::Read) {
                 nearby.note_change();
             }
-            Ok((self.call(options, effect), self.gatherer.as_ref()))
+            Ok((self.call(options, effect), self.batcher.as_ref()))
         } else {
             Ok((self.admin_call(options, effect)?, None))
         }
@@ -84,14 +84,14 @@ impl NodeClient {
         &'a self,
         request: &mut R,
         options: &'a CallOptions,
-    ) -> Result<(Call<'a>, Option<&'a Gatherer>), ClientError> {
-        Ok((self.call(options, complete(request, options)), None))
+    ) -> Result<(Call<'a>, Option<&'a Batcher>), ClientError> {
+        Ok((self.call(options, fill_defaults(request, options)), None))
     }
 }
 
 /// Fills in a missing consistency and request ID. Returns the call's effect, which decides when it
 /// may be retried.
-fn complete<R: Rpc>(request: &mut R, options: &CallOptions) -> Effect {
+fn fill_defaults<R: Rpc>(request: &mut R, options: &CallOptions) -> Effect {
     if let Some(consistency @ None) = request.consistency_mut() {
         consistency.clone_from(&options.consistency);
     }

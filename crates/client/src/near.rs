@@ -23,21 +23,22 @@ use crate::transport::Connector;
 const LIST_AGE_MAX: Duration = Duration::from_secs(30);
 /// How often the list is refreshed while no nearby node is healthy, because one may have been added
 /// or replaced.
-const LIST_AGE_IN_NEED: Duration = Duration::from_secs(2);
+const LIST_AGE_MAX_UNHEALTHY: Duration = Duration::from_secs(2);
 /// How long a node that has failed or is slow gets no reads.
-const REST: Duration = Duration::from_secs(5);
+const EXCLUSION_PERIOD: Duration = Duration::from_secs(5);
 /// A node is slow if it takes this many times as long as the fastest one, and [`SLOW_MARGIN`] more.
 const SLOW_FACTOR: u32 = 3;
 const SLOW_MARGIN: Duration = Duration::from_millis(10);
 /// A node counts as unresponsive once calls have waited this much longer than the slow threshold.
-const SILENCE_MAX: Duration = Duration::from_millis(500);
+const UNRESPONSIVE_MARGIN: Duration = Duration::from_millis(500);
 
 /// A change costs the leader as much as this many reads, beyond what it costs a follower.
 const READS_PER_CHANGE: usize = 5;
-/// The cap on a node's lead in work over the others, in reads, so that a burst is soon forgotten.
-const LEAD_MAX: usize = 1_000;
+/// The cap on a node's excess load over the least busy node, in reads, so that a burst is soon
+/// forgotten.
+const EXCESS_LOAD_MAX: usize = 1_000;
 /// A node is chosen after being skipped this many times, to keep its latency measurement current.
-const PASSES_MAX: usize = 32;
+const SKIPS_MAX: usize = 32;
 
 /// The caller's location, named as in the settings `node.zone` and `node.region`. An empty name
 /// means unset. Without a region, the region of the zone's nodes is used.
@@ -50,18 +51,18 @@ pub struct Near {
 }
 
 /// The nodes near the caller.
-pub(crate) struct Nearby {
+pub(crate) struct NearbyNodes {
     pub(crate) caller: Near,
     pub(crate) spreads: bool,
     connector: Connector,
     /// The changes that are not yet counted as the leader's work.
     changes: AtomicUsize,
-    state: Mutex<State>,
+    state: Mutex<BalancerState>,
     /// Whether the first attempt to fetch the list of nodes has ended.
     pub(crate) has_asked: watch::Sender<bool>,
 }
 
-struct State {
+struct BalancerState {
     nodes: Vec<Node>,
     /// A rotating offset that breaks ties between equally busy nodes.
     turn: usize,
@@ -106,36 +107,36 @@ impl Health {
     }
 
     /// How long attempts have waited without any answer.
-    fn silence(&self, now: Instant) -> Duration {
+    fn unanswered_time(&self, now: Instant) -> Duration {
         self.waiting.map_or(Duration::ZERO, |(_, since)| now - since)
     }
 
     /// Whether the node may be frozen. A single unanswered attempt may just be a slow read.
-    fn is_late(&self, now: Instant, slow: Duration) -> bool {
-        self.unanswered > 1 && self.silence(now) > slow
+    fn may_be_frozen(&self, now: Instant, slow: Duration) -> bool {
+        self.unanswered > 1 && self.unanswered_time(now) > slow
     }
 
-    fn rest(&mut self) {
-        (self.took, self.rests_until) = ([None; 4], Some(Instant::now() + REST));
+    fn exclude(&mut self) {
+        (self.took, self.rests_until) = ([None; 4], Some(Instant::now() + EXCLUSION_PERIOD));
     }
 }
 
 /// An attempt on a nearby node. It counts as in progress until this is dropped.
 pub(crate) struct Attempt<'a> {
-    nearby: &'a Nearby,
+    nearby: &'a NearbyNodes,
     address: String,
     began: Instant,
 }
 
-impl Nearby {
+impl NearbyNodes {
     /// `turn` selects the first node, so that not all clients begin with the same.
     pub(crate) fn new(caller: Near, spreads: bool, connector: Connector, turn: usize) -> Self {
-        let state = State {
+        let state = BalancerState {
             nodes: Vec::new(),
             turn,
             asked: None,
         };
-        Nearby {
+        NearbyNodes {
             caller,
             spreads,
             connector,
@@ -146,11 +147,11 @@ impl Nearby {
     }
 
     /// Whether the list of nodes is due for a refresh. If so, records the time of the request.
-    pub(crate) fn wants_list(&self) -> bool {
+    pub(crate) fn claim_list_refresh(&self) -> bool {
         let mut state = self.state.lock();
         let is_in_need = state.nodes.iter().all(|node| node.health.rests_until.is_some());
         let age_max = if is_in_need {
-            LIST_AGE_IN_NEED
+            LIST_AGE_MAX_UNHEALTHY
         } else {
             LIST_AGE_MAX
         };
@@ -162,7 +163,7 @@ impl Nearby {
     }
 
     /// Updates the nearby nodes from this list of all nodes.
-    pub(crate) fn learn(&self, listed: &[v1::NodeEndpoint]) {
+    pub(crate) fn update_nodes(&self, listed: &[v1::NodeEndpoint]) {
         let nowhere = v1::Location::default();
         let located = || {
             listed
@@ -223,14 +224,14 @@ impl Nearby {
         }
     }
 
-    /// Notes that a read in a batch has failed because of this node.
-    pub(crate) fn failed(&self, address: &str) {
+    /// Excludes this node for a while, because a batched read has failed on it.
+    pub(crate) fn mark_failed(&self, address: &str) {
         let mut state = self.state.lock();
         if let Some(node) = state
             .node(address)
             .filter(|node| node.health.rests_until.is_none())
         {
-            node.health.rest();
+            node.health.exclude();
         }
     }
 
@@ -238,7 +239,7 @@ impl Nearby {
     /// only if no other node is healthy.
     fn pick(&self, leader: Option<&str>, avoids_leader: bool, reads: usize) -> Option<(Target, Attempt<'_>)> {
         let (mut state, now) = (self.state.lock(), Instant::now());
-        let slow = state.rest_slow_nodes(now);
+        let slow = state.exclude_slow_nodes(now);
         let changes = self.changes.swap(0, Ordering::Relaxed);
         if let Some(Node { load, .. }) = leader.and_then(|leader| state.node(leader)) {
             load.lead = load.lead.saturating_add(changes.saturating_mul(READS_PER_CHANGE));
@@ -253,16 +254,16 @@ impl Nearby {
         let mut candidates = Vec::from_iter(state.nodes.iter_mut().filter(|node| rank(node) == best));
         let least = candidates.iter().map(|node| node.load.lead).min()?;
         for Node { load, .. } in &mut candidates {
-            load.lead = LEAD_MAX.min(load.lead - least);
+            load.lead = EXCESS_LOAD_MAX.min(load.lead - least);
             load.passes += 1;
         }
         let first = turn % candidates.len();
         candidates.rotate_left(first);
-        // Prefer nodes that are not late, because a frozen node would soon block the reads of all
-        // callers.
+        // Prefer nodes that do not seem frozen, because a frozen node would soon block the reads of
+        // all callers.
         let node = candidates.into_iter().min_by_key(|node| {
-            let is_late = node.health.is_late(now, slow);
-            (is_late, node.load.passes <= PASSES_MAX, node.load.lead)
+            let is_late = node.health.may_be_frozen(now, slow);
+            (is_late, node.load.passes <= SKIPS_MAX, node.load.lead)
         })?;
         node.load.lead += reads;
         node.load.passes = 0;
@@ -282,33 +283,33 @@ impl Nearby {
 }
 
 /// Chooses the node for a request with this many calls: a healthy nearby one, or else an endpoint.
-pub(crate) fn choose<'a>(
-    nearby: Option<&'a Nearby>,
+pub(crate) fn choose_node<'a>(
+    nearby: Option<&'a NearbyNodes>,
     endpoints: &Endpoints,
     calls: usize,
 ) -> (Target, Option<Attempt<'a>>) {
     let pick =
-        |nearby: &'a Nearby| nearby.pick(endpoints.leader().as_deref(), endpoints.avoids_leader, calls);
+        |nearby: &'a NearbyNodes| nearby.pick(endpoints.leader().as_deref(), endpoints.avoids_leader, calls);
     match nearby.and_then(pick) {
         Some((target, attempt)) => (target, Some(attempt)),
         None => (endpoints.pick(), None),
     }
 }
 
-impl State {
+impl BalancerState {
     fn node(&mut self, address: &str) -> Option<&mut Node> {
         self.nodes.iter_mut().find(|node| node.address == address)
     }
 
     /// Excludes slow nodes for a while, and returns the latency above which a node counts as slow.
-    fn rest_slow_nodes(&mut self, now: Instant) -> Duration {
+    fn exclude_slow_nodes(&mut self, now: Instant) -> Duration {
         let fastest = self.nodes.iter().filter_map(|node| node.health.latency()).min();
         let slow = fastest.unwrap_or_default() * SLOW_FACTOR + SLOW_MARGIN;
         for health in self.nodes.iter_mut().map(|node| &mut node.health) {
             health.rests_until.take_if(|until| *until <= now);
-            let is_silent = health.silence(now) > slow + SILENCE_MAX;
+            let is_silent = health.unanswered_time(now) > slow + UNRESPONSIVE_MARGIN;
             if health.rests_until.is_none() && (is_silent || health.latency() > Some(slow)) {
-                health.rest();
+                health.exclude();
             }
         }
         slow
@@ -317,10 +318,10 @@ impl State {
 
 impl Attempt<'_> {
     /// Records the result of the attempt. `has_failed` means that the node was at fault.
-    pub(crate) fn end(self, has_failed: bool) {
-        self.change(|health| {
+    pub(crate) fn record_result(self, has_failed: bool) {
+        self.update_health(|health| {
             if has_failed {
-                return health.rest();
+                return health.exclude();
             }
             let now = Instant::now();
             if health.timed <= Some(self.began) {
@@ -332,7 +333,7 @@ impl Attempt<'_> {
         });
     }
 
-    fn change(&self, change: impl FnOnce(&mut Health)) {
+    fn update_health(&self, change: impl FnOnce(&mut Health)) {
         if let Some(node) = self.nearby.state.lock().node(&self.address) {
             change(&mut node.health);
         }
@@ -341,7 +342,7 @@ impl Attempt<'_> {
 
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
-        self.change(|health| {
+        self.update_health(|health| {
             let others = health.waiting.filter(|(attempts, _)| *attempts > 1);
             health.waiting = others.map(|(attempts, since)| (attempts - 1, since));
         });
@@ -356,11 +357,11 @@ mod tests {
     use crate::config::ClientConfig;
 
     /// A caller in zone `a`, which has two nodes. Its region has a third.
-    fn nearby() -> Nearby {
+    fn nearby() -> NearbyNodes {
         nearby_in("a", false)
     }
 
-    fn nearby_in(zone: &str, spreads: bool) -> Nearby {
+    fn nearby_in(zone: &str, spreads: bool) -> NearbyNodes {
         let node = |(address, region, zone): (&str, &str, &str)| v1::NodeEndpoint {
             address: address.into(),
             location: Some(v1::Location {
@@ -374,13 +375,13 @@ mod tests {
             zone: zone.into(),
             ..Near::default()
         };
-        let nearby = Nearby::new(
+        let nearby = NearbyNodes::new(
             caller,
             spreads,
             Connector::new(&ClientConfig::default()).unwrap(),
             0,
         );
-        nearby.learn(
+        nearby.update_nodes(
             &[
                 ("a:1", "eu", "a"),
                 ("a:2", "eu", "a"),
@@ -393,12 +394,12 @@ mod tests {
     }
 
     /// The nodes that ten reads go to. `takes_ms` returns `None` for a node that fails.
-    async fn used(nearby: &Nearby, takes_ms: fn(&str) -> Option<u64>) -> String {
+    async fn nodes_used(nearby: &NearbyNodes, takes_ms: fn(&str) -> Option<u64>) -> String {
         let mut used = std::collections::BTreeSet::new();
         for (target, attempt) in (0..10).filter_map(|_| nearby.pick(None, false, 1)) {
             let took = takes_ms(&target.address);
             tokio::time::sleep(Duration::from_millis(took.unwrap_or(0))).await;
-            attempt.end(took.is_none());
+            attempt.record_result(took.is_none());
             used.insert(target.address);
         }
         Vec::from_iter(used).join(" ")
@@ -407,18 +408,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn reads_leave_the_zone_only_while_its_nodes_fail() {
         let nearby = nearby();
-        assert_eq!(used(&nearby, |_| Some(1)).await, "a:1 a:2");
+        assert_eq!(nodes_used(&nearby, |_| Some(1)).await, "a:1 a:2");
         assert_eq!(
-            used(&nearby, |node| (node == "b:1").then_some(1)).await,
+            nodes_used(&nearby, |node| (node == "b:1").then_some(1)).await,
             "a:1 a:2 b:1"
         );
-        assert_eq!(used(&nearby, |_| None).await, "b:1");
+        assert_eq!(nodes_used(&nearby, |_| None).await, "b:1");
         assert!(
             nearby.pick(None, false, 1).is_none(),
             "another region is not near"
         );
-        tokio::time::sleep(REST).await;
-        assert_eq!(used(&nearby, |_| Some(1)).await, "a:1 a:2");
+        tokio::time::sleep(EXCLUSION_PERIOD).await;
+        assert_eq!(nodes_used(&nearby, |_| Some(1)).await, "a:1 a:2");
     }
 
     #[tokio::test(start_paused = true)]
@@ -431,8 +432,9 @@ mod tests {
         }
     }
 
-    /// The reads of `a:1`, which leads, and of `a:2` and `b:1`. Batches have 10 and 50 reads.
-    fn shares(nearby: &Nearby, batches: usize, changes_per_batch: usize) -> [usize; 3] {
+    /// How many reads go to `a:1` (the leader), `a:2` and `b:1`. Batches alternate between 10 and
+    /// 50 reads.
+    fn reads_per_node(nearby: &NearbyNodes, batches: usize, changes_per_batch: usize) -> [usize; 3] {
         let mut picked = Vec::new();
         for reads in [10, 50].into_iter().cycle().take(batches) {
             (0..changes_per_batch).for_each(|_| nearby.note_change());
@@ -444,11 +446,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn changes_count_as_work_of_the_leader_if_reads_are_spread() {
         for changes in [0, 1, 2] {
-            let [leader, second, third] = shares(&nearby_in("a", true), 1_000, changes);
+            let [leader, second, third] = reads_per_node(&nearby_in("a", true), 1_000, changes);
             let work = [leader + 1_000 * changes * READS_PER_CHANGE, second, third];
             assert!(work.iter().all(|one| one.abs_diff(third) <= 60), "{work:?}");
         }
-        let [leader, second, third] = shares(&nearby_in("a", false), 1_000, 2);
+        let [leader, second, third] = reads_per_node(&nearby_in("a", false), 1_000, 2);
         assert!(
             leader.abs_diff(second) <= 50 && third == 0,
             "{leader} {second} {third}"
@@ -458,30 +460,32 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_leader_with_many_changes_is_still_measured_and_soon_has_its_share_again() {
         let nearby = nearby_in("a", true);
-        let [leader, ..] = shares(&nearby, 10 * (PASSES_MAX + 1), 100);
+        let [leader, ..] = reads_per_node(&nearby, 10 * (SKIPS_MAX + 1), 100);
         assert!((100..=500).contains(&leader), "{leader}");
-        let [leader, second, _] = shares(&nearby, 1_000, 0);
-        assert!(second - leader <= LEAD_MAX + 100, "{leader} {second}");
+        let [leader, second, _] = reads_per_node(&nearby, 1_000, 0);
+        assert!(second - leader <= EXCESS_LOAD_MAX + 100, "{leader} {second}");
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_slow_batch_does_not_make_a_node_slow() {
         let nearby = nearby();
-        used(&nearby, |_| Some(1)).await;
+        nodes_used(&nearby, |_| Some(1)).await;
         let batch = Vec::from_iter((0..10).filter_map(|_| nearby.pick(Some("a:2"), true, 1)));
         tokio::time::sleep(Duration::from_millis(100)).await;
-        batch.into_iter().for_each(|(_, attempt)| attempt.end(false));
-        assert_eq!(used(&nearby, |_| Some(1)).await, "a:1 a:2");
+        batch
+            .into_iter()
+            .for_each(|(_, attempt)| attempt.record_result(false));
+        assert_eq!(nodes_used(&nearby, |_| Some(1)).await, "a:1 a:2");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_or_silent_node_is_avoided() {
         let nearby = nearby();
         let one_is_slow = |node: &str| Some(if node == "a:1" { 50 } else { 1 });
-        used(&nearby, one_is_slow).await;
-        assert_eq!(used(&nearby, one_is_slow).await, "a:2");
+        nodes_used(&nearby, one_is_slow).await;
+        assert_eq!(nodes_used(&nearby, one_is_slow).await, "a:2");
         let _unanswered = nearby.pick(None, false, 1);
-        tokio::time::sleep(SILENCE_MAX * 2).await;
-        assert_eq!(used(&nearby, |_| Some(1)).await, "b:1");
+        tokio::time::sleep(UNRESPONSIVE_MARGIN * 2).await;
+        assert_eq!(nodes_used(&nearby, |_| Some(1)).await, "b:1");
     }
 }

@@ -8,10 +8,10 @@ use holdfast_api::v1::privacy_service_client::PrivacyServiceClient;
 use tonic::Streaming;
 
 use crate::call::Effect;
-use crate::client::{ANSWER_BYTES_MAX, Client};
+use crate::client::{Client, RESPONSE_BYTES_MAX};
 use crate::config::CallOptions;
 use crate::error::ClientError;
-use crate::stream::next_of_export;
+use crate::stream::next_export_message;
 
 /// A running export of a person's data.
 pub struct PersonalExport {
@@ -31,7 +31,7 @@ impl Client {
             .call(options, Effect::Read)
             .open(request, Some, |channel, request| async move {
                 let service = PrivacyServiceClient::new(channel);
-                let mut service = service.max_decoding_message_size(ANSWER_BYTES_MAX);
+                let mut service = service.max_decoding_message_size(RESPONSE_BYTES_MAX);
                 service.export_personal_data(request).await
             })
             .await?;
@@ -44,7 +44,7 @@ impl PersonalExport {
     /// The next message, or `None` once the export is complete. There is at least one.
     pub async fn next_message(&mut self) -> Result<Option<v1::ExportPersonalDataResponse>, ClientError> {
         match self.first.take() {
-            None => next_of_export(&mut self.stream).await,
+            None => next_export_message(&mut self.stream).await,
             first => Ok(first),
         }
     }

@@ -58,7 +58,7 @@ impl RetryPolicy {
         if progress.attempts >= self.attempts_max || !can_help(error) {
             return Step::GiveUp;
         }
-        let elsewhere = elsewhere_helps(error);
+        let elsewhere = other_node_may_help(error);
         let wait = if elsewhere && progress.free_moves > 0 {
             Duration::ZERO
         } else {
@@ -99,7 +99,7 @@ pub fn can_help(error: &ClientError) -> bool {
 
 /// Whether another node may succeed. That is not the case if the cluster as a whole refused. For
 /// example, overload is reported by the leader, even through other nodes.
-fn elsewhere_helps(error: &ClientError) -> bool {
+fn other_node_may_help(error: &ClientError) -> bool {
     matches!(
         error.code,
         Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled | Code::DeadlineExceeded
@@ -120,14 +120,15 @@ mod tests {
     };
 
     /// Code, reason, outcome, and for how many milliseconds the service asks to wait.
-    type Failed = (Code, &'static str, Outcome, Option<u64>);
+    type ErrorCase = (Code, &'static str, Outcome, Option<u64>);
 
     /// Attempts so far, attempts that need no wait, and milliseconds until the deadline.
-    type Before = (u32, u32, u64);
+    type ProgressCase = (u32, u32, u64);
 
-    /// What happens after an error. The random number is 0.5: half of each maximum.
+    /// The expected step after each error. The random number is 0.5, so each backoff is half its
+    /// maximum.
     #[rustfmt::skip]
-    const TABLE: [(Failed, Before, Step); 16] = [
+    const RETRY_CASES: [(ErrorCase, ProgressCase, Step); 16] = [
         // Transport errors have no details. Nodes that have not been tried are tried at once, the
         // others after a backoff.
         ((Code::Unavailable, "", NotApplied, None), (1, 2, 9_000), retry(0, true)),
@@ -164,7 +165,9 @@ mod tests {
 
     #[test]
     fn the_error_and_the_time_left_decide() {
-        for ((code, reason, outcome, retry_after_ms), (attempts, free_moves, left_ms), expected) in TABLE {
+        for ((code, reason, outcome, retry_after_ms), (attempts, free_moves, left_ms), expected) in
+            RETRY_CASES
+        {
             let mut error = ClientError::local(code, "scripted", outcome);
             error.reason = reason.to_owned();
             error.retry_after = retry_after_ms.map(Duration::from_millis);

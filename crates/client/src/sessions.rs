@@ -17,8 +17,9 @@ use crate::error::{ClientError, Outcome};
 
 /// How long a check waits for the write that slides the session's expiry.
 const SLIDE_WAIT_MAX: Duration = Duration::from_secs(1);
-/// Against a node of release 0.6.0, a session in use is extended this many times per lifetime.
-const EXTENSIONS: u32 = 10;
+/// A node of release 0.6.0 cannot slide sessions, so the client extends a session in use this many
+/// times per lifetime.
+const EXTENSIONS_PER_LIFETIME: u32 = 10;
 
 /// The sessions in one collection that is declared with `sessions`. Cheap to clone.
 #[derive(Clone)]
@@ -90,7 +91,7 @@ impl Sessions {
         login: v1::CompleteLoginRequest,
     ) -> Result<SessionToken, ClientError> {
         if record.session_stamp.is_empty() {
-            return Err(refusal(
+            return Err(precondition_error(
                 "the login record has no session stamp; finish the upgrade of the cluster",
             ));
         }
@@ -100,7 +101,7 @@ impl Sessions {
             result: v1::LoginResult::Success.into(),
             session: Some(v1::LoginSession {
                 collection: self.collection.clone(),
-                key: key(&token),
+                key: session_key(&token),
                 session_stamp: record.session_stamp.clone(),
                 ..login.session.unwrap_or_default()
             }),
@@ -127,15 +128,16 @@ impl Sessions {
         let request = v1::LookupItemRequest {
             parent: self.parent.clone(),
             collection: self.collection.clone(),
-            key: key(token),
+            key: session_key(token),
             read_mask: (!fields.is_empty()).then_some(FieldMask { paths }),
             consistency: None,
         };
-        let Some(mut checked) = found(self.client.lookup_item(request, &self.options).await)? else {
+        let Some(mut checked) = none_if_not_found(self.client.lookup_item(request, &self.options).await)?
+        else {
             return Ok(None);
         };
         if !checked.is_session {
-            return Err(self.not_declared());
+            return Err(self.not_declared_error());
         }
         if let Some(item) = checked.item.as_mut().filter(|_| self.slides) {
             match Box::pin(self.slide(item, checked.check_time)).await {
@@ -163,7 +165,7 @@ impl Sessions {
             ..self.options.clone()
         };
         if let Some(session) = &item.session {
-            if time(check_time) < time(session.slide_time) {
+            if to_system_time(check_time) < to_system_time(session.slide_time) {
                 return Ok(None);
             }
             let request = v1::SlideSessionRequest {
@@ -177,10 +179,12 @@ impl Sessions {
                 slid => return Ok(slid?.expire_time),
             }
         }
-        // The node or its leader still runs 0.6.0.
-        let written = time(item.update_time);
-        let ttl = time(item.expire_time).duration_since(written).unwrap_or_default();
-        if SystemTime::now() < written + ttl / EXTENSIONS {
+        // Fall back to UpdateItem, because the node or its leader still runs release 0.6.0.
+        let written = to_system_time(item.update_time);
+        let ttl = to_system_time(item.expire_time)
+            .duration_since(written)
+            .unwrap_or_default();
+        if SystemTime::now() < written + ttl / EXTENSIONS_PER_LIFETIME {
             return Ok(None);
         }
         let request = v1::UpdateItemRequest {
@@ -206,12 +210,15 @@ impl Sessions {
     ) -> Result<Option<SessionToken>, ClientError> {
         let new = new_token()?;
         let request = v1::RotateSessionRequest {
-            name: self.name(token),
-            new_key: key(&new),
+            name: self.item_name(token),
+            new_key: session_key(&new),
             value,
             ..Default::default()
         };
-        Ok(found(self.client.rotate_session(request, &self.options).await)?.map(|_| SessionToken(new)))
+        Ok(
+            none_if_not_found(self.client.rotate_session(request, &self.options).await)?
+                .map(|_| SessionToken(new)),
+        )
     }
 
     /// The sessions of an account, oldest first. Each item has `session`, and its `update_time` is
@@ -242,13 +249,17 @@ impl Sessions {
             }
             request.page_token = page.next_page_token;
         }
-        if !all.iter().all(has_id) {
-            return Err(refusal(format!(
+        if !all.iter().all(has_session_id) {
+            return Err(precondition_error(format!(
                 "the collection {:?} is not declared with --sessions, or the upgrade to 0.7.0 is not final",
                 self.collection
             )));
         }
-        all.sort_by_key(|item| item.session.as_ref().map(|session| time(session.start_time)));
+        all.sort_by_key(|item| {
+            item.session
+                .as_ref()
+                .map(|session| to_system_time(session.start_time))
+        });
         Ok(all)
     }
 
@@ -275,16 +286,16 @@ impl Sessions {
         let Some(checked) = self.check(token, &[]).await? else {
             return Ok(false);
         };
-        // A node of 0.6.0 would end this session, too.
-        if !checked.item.as_ref().is_some_and(has_id) {
-            return Err(refusal("the upgrade to 0.7.0 is not final"));
+        // A node of release 0.6.0 would ignore `kept_session`, and end this session too.
+        if !checked.item.as_ref().is_some_and(has_session_id) {
+            return Err(precondition_error("the upgrade to 0.7.0 is not final"));
         }
         let request = v1::EndSessionsRequest {
             name: format!("{}/accounts/{}", self.parent, checked.account_id),
             kept_session: Some(self.kept(token)),
             ..Default::default()
         };
-        Ok(found(self.client.end_sessions(request, &self.options).await)?.is_some())
+        Ok(none_if_not_found(self.client.end_sessions(request, &self.options).await)?.is_some())
     }
 
     /// Sets a session to expire `ttl` from now. Returns `false` if it has already ended.
@@ -293,11 +304,14 @@ impl Sessions {
     /// The errors of UpdateItem.
     pub async fn extend(&self, token: &str, ttl: Duration) -> Result<bool, ClientError> {
         let request = v1::UpdateItemRequest {
-            name: self.name(token),
-            ttl: Some(ttl.try_into().map_err(|error| refusal(format!("ttl: {error}")))?),
+            name: self.item_name(token),
+            ttl: Some(
+                ttl.try_into()
+                    .map_err(|error| precondition_error(format!("ttl: {error}")))?,
+            ),
             ..Default::default()
         };
-        Ok(found(self.client.update_item(request, &self.options).await)?.is_some())
+        Ok(none_if_not_found(self.client.update_item(request, &self.options).await)?.is_some())
     }
 
     /// Ends a session, unless it has ended already.
@@ -306,10 +320,10 @@ impl Sessions {
     /// The errors of DeleteItem.
     pub async fn end(&self, token: &str) -> Result<(), ClientError> {
         let request = v1::DeleteItemRequest {
-            name: self.name(token),
+            name: self.item_name(token),
             ..Default::default()
         };
-        found(self.client.delete_item(request, &self.options).await).map(drop)
+        none_if_not_found(self.client.delete_item(request, &self.options).await).map(drop)
     }
 
     /// Ends all sessions of an account, in every collection of sessions.
@@ -332,13 +346,13 @@ impl Sessions {
     /// final, and those of [`Sessions::check`].
     pub async fn required(&self, token: &str) -> Result<v1::KeptSession, ClientError> {
         let (code, reason, why) = match self.check(token, &[]).await? {
-            Some(checked) if checked.item.as_ref().is_some_and(has_id) => {
+            Some(checked) if checked.item.as_ref().is_some_and(has_session_id) => {
                 return Ok(v1::KeptSession {
                     required: true,
                     ..self.kept(token)
                 });
             }
-            // A node of 0.6.0 would ignore the requirement.
+            // A node of release 0.6.0 would ignore `required`.
             Some(_) => (
                 Code::FailedPrecondition,
                 "UPGRADE_UNFINISHED",
@@ -356,7 +370,7 @@ impl Sessions {
     pub fn kept(&self, token: &str) -> v1::KeptSession {
         v1::KeptSession {
             collection: self.collection.clone(),
-            key: key(token),
+            key: session_key(token),
             required: false,
         }
     }
@@ -368,12 +382,12 @@ impl Sessions {
         )
     }
 
-    fn name(&self, token: &str) -> String {
-        format!("{}/items/{}", self.collection_of("-"), key(token))
+    fn item_name(&self, token: &str) -> String {
+        format!("{}/items/{}", self.collection_of("-"), session_key(token))
     }
 
-    fn not_declared(&self) -> ClientError {
-        refusal(format!(
+    fn not_declared_error(&self) -> ClientError {
+        precondition_error(format!(
             "the collection {:?} is not declared with --sessions",
             self.collection
         ))
@@ -382,36 +396,37 @@ impl Sessions {
 
 fn new_token() -> Result<String, ClientError> {
     let mut random = [0; 32];
-    getrandom::fill(&mut random).map_err(|error| refusal(format!("no token can be made: {error}")))?;
+    getrandom::fill(&mut random)
+        .map_err(|error| precondition_error(format!("no token can be made: {error}")))?;
     Ok(BASE64_URL_SAFE_NO_PAD.encode(random))
 }
 
-fn has_id(item: &v1::Item) -> bool {
+fn has_session_id(item: &v1::Item) -> bool {
     item.session
         .as_ref()
         .is_some_and(|session| !session.id.is_empty())
 }
 
 /// Converts a timestamp from a response. A missing or invalid one becomes the Unix epoch.
-fn time(time: Option<Timestamp>) -> SystemTime {
+fn to_system_time(time: Option<Timestamp>) -> SystemTime {
     time.and_then(|time| time.try_into().ok())
         .unwrap_or(SystemTime::UNIX_EPOCH)
 }
 
 /// The item key of a session: the SHA-256 of its token. All client libraries compute the same key,
 /// so services in different languages can share sessions.
-fn key(token: &str) -> String {
+fn session_key(token: &str) -> String {
     hex::encode(Sha256::digest(token))
 }
 
-fn found<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+fn none_if_not_found<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match answer {
         Err(error) if error.reason == "ITEM_NOT_FOUND" => Ok(None),
         answer => answer.map(Some),
     }
 }
 
-fn refusal(why: impl Into<String>) -> ClientError {
+fn precondition_error(why: impl Into<String>) -> ClientError {
     ClientError::local(Code::FailedPrecondition, why, Outcome::NotApplied)
 }
 
@@ -420,6 +435,6 @@ mod tests {
     #[test]
     fn a_key_is_that_of_the_other_libraries() {
         let expected = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
-        assert_eq!(super::key("abc"), expected);
+        assert_eq!(super::session_key("abc"), expected);
     }
 }

@@ -9,14 +9,14 @@ use holdfast_api::v1::export_state_response::Payload;
 use tonic::{Code, Streaming};
 
 use crate::call::Effect;
-use crate::cluster::{NodeClient, service};
+use crate::cluster::{NodeClient, cluster_service};
 use crate::config::CallOptions;
 use crate::error::{ClientError, Outcome};
-use crate::stream::next_of_export;
+use crate::stream::next_export_message;
 
 /// A running export of a node's state.
 pub struct StateExport {
-    /// What the export contains.
+    /// The header that describes the exported state.
     pub header: v1::StateHeader,
     stream: Streaming<v1::ExportStateResponse>,
 }
@@ -32,7 +32,7 @@ impl NodeClient {
         let (header, stream) = self
             .call(options, Effect::Read)
             .open(request, header_of, |channel, request| async move {
-                service(channel).export_state(request).await
+                cluster_service(channel).export_state(request).await
             })
             .await?;
         Ok(StateExport { header, stream })
@@ -42,7 +42,7 @@ impl NodeClient {
 impl StateExport {
     /// The next chunk, or `None` after the last one.
     pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, ClientError> {
-        let message = next_of_export(&mut self.stream).await?;
+        let message = next_export_message(&mut self.stream).await?;
         match message.map(|message| message.payload) {
             None => Ok(None),
             Some(Some(Payload::Chunk(chunk))) => Ok(Some(chunk)),

@@ -10,9 +10,9 @@ use crate::call::Call;
 use crate::error::{ClientError, Outcome};
 
 /// Maximum time between two messages of an export.
-const EXPORT_SILENCE_MAX: Duration = Duration::from_secs(30);
-/// How long a stream waits for the first list of near nodes.
-const LIST_PATIENCE: Duration = Duration::from_secs(1);
+const EXPORT_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long opening a stream waits for the first list of nearby nodes.
+const NODE_LIST_WAIT_MAX: Duration = Duration::from_secs(1);
 
 impl Call<'_> {
     /// Opens a stream and reads its first message. `header_of` returns what the caller needs from
@@ -32,7 +32,7 @@ impl Call<'_> {
         // A stream stays on its node, so wait briefly until the nearby nodes are known.
         if let Some(nearby) = self.nearby {
             let mut has_asked = nearby.has_asked.subscribe();
-            drop(tokio::time::timeout(LIST_PATIENCE, has_asked.wait_for(|has| *has)).await);
+            drop(tokio::time::timeout(NODE_LIST_WAIT_MAX, has_asked.wait_for(|has| *has)).await);
         }
         let call = Call {
             opens_stream: true,
@@ -56,8 +56,8 @@ impl Call<'_> {
 }
 
 /// The next message of an export, or `None` after the last one.
-pub(crate) async fn next_of_export<T>(stream: &mut Streaming<T>) -> Result<Option<T>, ClientError> {
-    let message = match tokio::time::timeout(EXPORT_SILENCE_MAX, stream.message()).await {
+pub(crate) async fn next_export_message<T>(stream: &mut Streaming<T>) -> Result<Option<T>, ClientError> {
+    let message = match tokio::time::timeout(EXPORT_IDLE_TIMEOUT, stream.message()).await {
         Ok(message) => message,
         Err(_) => Err(Status::unavailable(
             "the service stopped sending during an export",

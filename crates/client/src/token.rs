@@ -14,7 +14,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 /// The error reason after which a newer token may help.
 pub(crate) const TOKEN_EXPIRED: &str = "TOKEN_EXPIRED";
 /// How long a token is cached before its source is asked again.
-const KEPT: Duration = Duration::from_secs(1);
+const TOKEN_CACHE_TTL: Duration = Duration::from_secs(1);
 
 type Header = MetadataValue<Ascii>;
 
@@ -38,8 +38,8 @@ impl TokenSource {
             name => name.into_owned(),
         };
         Self::new(move || {
-            let text = read(&path).map_err(|error| error.to_string());
-            text.and_then(|text| header(&text))
+            let text = read_token_file(&path).map_err(|error| error.to_string());
+            text.and_then(|text| bearer_header(&text))
                 .map_err(|why| format!("{name}: {why}"))
         })
     }
@@ -47,7 +47,7 @@ impl TokenSource {
     /// Gets the current token from a function. The function must not block, so renew the token in a
     /// background task.
     pub fn supplier(supply: impl Fn() -> Result<String, String> + Send + Sync + 'static) -> Self {
-        Self::new(move || header(&supply()?))
+        Self::new(move || bearer_header(&supply()?))
     }
 
     fn new(supply: impl Fn() -> Result<Header, String> + Send + Sync + 'static) -> Self {
@@ -61,12 +61,12 @@ impl TokenSource {
     pub(crate) fn header(&self) -> Result<Header, String> {
         let mut last = self.last.lock();
         match &*last {
-            Some((read, header)) if read.elapsed() < KEPT => Ok(header.clone()),
+            Some((read, header)) if read.elapsed() < TOKEN_CACHE_TTL => Ok(header.clone()),
             _ => Ok(last.insert((Instant::now(), (self.supply)()?)).1.clone()),
         }
     }
 
-    pub(crate) fn forget(&self) {
+    pub(crate) fn clear_cache(&self) {
         *self.last.lock() = None;
     }
 }
@@ -79,11 +79,11 @@ impl fmt::Debug for TokenSource {
 
 /// Reads a token file, up to twice the maximum token size, which is enough to detect an oversized
 /// file.
-fn read(path: &Path) -> std::io::Result<String> {
+fn read_token_file(path: &Path) -> std::io::Result<String> {
     std::io::read_to_string(std::fs::File::open(path)?.take(2 * TOKEN_BYTES_MAX as u64))
 }
 
-fn header(text: &str) -> Result<Header, String> {
+fn bearer_header(text: &str) -> Result<Header, String> {
     let token = text.trim_start_matches('\u{feff}').trim();
     let is_token = (1..=TOKEN_BYTES_MAX).contains(&token.len())
         && token
@@ -92,7 +92,8 @@ fn header(text: &str) -> Result<Header, String> {
     let header = Header::try_from(format!("Bearer {token}"))
         .ok()
         .filter(|_| is_token);
-    // Not marked as sensitive, because HTTP/2 would then send it in full with every call.
+    // The header is not marked as sensitive, because HTTP/2 would then send it in full with every
+    // call.
     header
         .ok_or_else(|| format!("it must be 1 to {TOKEN_BYTES_MAX} letters, digits and `-_.`, without quotes"))
 }

@@ -4,7 +4,7 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
 /// The `tracestate` that says that this client exports no spans. The node then decides whether it
 /// exports the trace, instead of following the "sampled" flag.
-const UNDECIDED: &str = "holdfast=undecided";
+const TRACESTATE_UNDECIDED: &str = "holdfast=undecided";
 
 /// The trace of a call.
 #[derive(Clone, Copy)]
@@ -45,7 +45,7 @@ impl Trace<'_> {
     pub(crate) fn state(self) -> &'static str {
         match self {
             Trace::Given(_) => "",
-            Trace::Fresh(_) => UNDECIDED,
+            Trace::Fresh(_) => TRACESTATE_UNDECIDED,
         }
     }
 

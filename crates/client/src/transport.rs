@@ -5,7 +5,7 @@ use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::config::ClientConfig;
-use crate::parties::Parties;
+use crate::identity::CallIdentity;
 
 /// An invalid endpoint, or invalid TLS options.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -20,7 +20,7 @@ pub struct InvalidEndpoint {
 /// Creates channels with the same settings. They connect at first use and reconnect automatically.
 #[derive(Clone)]
 pub(crate) struct Connector {
-    pub(crate) parties: Parties,
+    pub(crate) identity: CallIdentity,
     connect_timeout: std::time::Duration,
     #[cfg(not(madsim))]
     tls: Option<tonic::transport::ClientTlsConfig>,
@@ -30,7 +30,7 @@ impl Connector {
     #[cfg(madsim)]
     pub(crate) fn new(config: &ClientConfig) -> Result<Self, InvalidEndpoint> {
         Ok(Connector {
-            parties: Parties::new(&config.caller)?,
+            identity: CallIdentity::new(&config.caller)?,
             connect_timeout: config.connect_timeout,
         })
     }
@@ -49,7 +49,7 @@ impl Connector {
             tls
         });
         Ok(Connector {
-            parties: Parties::new(&config.caller)?,
+            identity: CallIdentity::new(&config.caller)?,
             connect_timeout: config.connect_timeout,
             tls,
         })
@@ -82,14 +82,14 @@ impl Connector {
         let endpoint = self.endpoint(address, "https")?;
         let endpoint = endpoint
             .tls_config(tls.clone())
-            .map_err(|error| invalid(address, &error))?;
+            .map_err(|error| invalid_endpoint(address, &error))?;
         Ok(tonic::connect_lazy(&endpoint))
     }
 
     fn endpoint(&self, address: &str, scheme: &str) -> Result<Endpoint, InvalidEndpoint> {
         use std::time::Duration;
         let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
-            .map_err(|error| invalid(address, &error))?;
+            .map_err(|error| invalid_endpoint(address, &error))?;
         // A peer that disappears without closing the connection is detected within ten seconds
         // while calls are waiting for it. This matters for streams, because other calls have a
         // timeout per attempt.
@@ -123,7 +123,7 @@ pub(crate) fn could_not_connect(status: &Status) -> bool {
     status.message().contains("connection refused")
 }
 
-fn invalid(address: &str, error: &dyn std::error::Error) -> InvalidEndpoint {
+fn invalid_endpoint(address: &str, error: &dyn std::error::Error) -> InvalidEndpoint {
     let mut why = error.to_string();
     if let Some(source) = error.source() {
         why = format!("{why}: {source}");

@@ -23,7 +23,7 @@ struct Script {
 
 /// A server that serves one script after the other.
 #[derive(Clone, Default)]
-struct Scripted {
+struct ScriptedServer {
     scripts: Arc<Mutex<VecDeque<Script>>>,
     /// Where each stream was asked to begin.
     starts: Arc<Mutex<Vec<Option<Start>>>>,
@@ -31,10 +31,10 @@ struct Scripted {
     address: String,
 }
 
-impl Scripted {
+impl ScriptedServer {
     async fn start(leads: bool, scripts: impl IntoIterator<Item = Script>) -> Self {
         let incoming = TcpIncoming::bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let scripted = Scripted {
+        let scripted = ScriptedServer {
             scripts: Arc::new(Mutex::new(scripts.into_iter().collect())),
             address: incoming.local_addr().unwrap().to_string(),
             leads,
@@ -55,7 +55,7 @@ impl Scripted {
 }
 
 #[tonic::async_trait]
-impl ChangeService for Scripted {
+impl ChangeService for ScriptedServer {
     type WatchAccountsStream = Pin<Box<dyn Stream<Item = Result<v1::WatchAccountsResponse, Status>> + Send>>;
 
     async fn watch_accounts(
@@ -96,7 +96,7 @@ impl ChangeService for Scripted {
     }
 }
 
-fn client(servers: &[&Scripted]) -> Client {
+fn client(servers: &[&ScriptedServer]) -> Client {
     Client::connect(ClientConfig {
         endpoints: servers.iter().map(|server| server.address.clone()).collect(),
         admin_endpoints: Vec::new(),
@@ -105,7 +105,7 @@ fn client(servers: &[&Scripted]) -> Client {
     .unwrap()
 }
 
-fn after(cursor: &'static str) -> Option<Start> {
+fn start_after(cursor: &'static str) -> Option<Start> {
     Some(Start::Cursor(cursor.into()))
 }
 
@@ -122,7 +122,7 @@ async fn a_broken_stream_continues_after_its_last_message() {
             end: Some(expired),
         },
     ];
-    let server = Scripted::start(false, scripts).await;
+    let server = ScriptedServer::start(false, scripts).await;
     let request = v1::WatchAccountsRequest::default();
     let options = CallOptions::default();
     let mut watch = client(&[&server])
@@ -132,13 +132,13 @@ async fn a_broken_stream_continues_after_its_last_message() {
     for cursor in ["a", "b", "c"] {
         assert_eq!(watch.next().await.unwrap().cursor, cursor);
     }
-    // This cannot be resumed, so the caller has to decide.
+    // An expired cursor cannot be resumed, so the error reaches the caller.
     let error = watch.next().await.unwrap_err();
     assert_eq!(
         (error.code, error.reason.as_str()),
         (Code::OutOfRange, "CURSOR_EXPIRED")
     );
-    assert_eq!(server.starts(), [None, after("b")]);
+    assert_eq!(server.starts(), [None, start_after("b")]);
 }
 
 #[tokio::test]
@@ -147,24 +147,24 @@ async fn a_stream_leaves_the_leader_and_nodes_without_the_service() {
         cursors: vec![cursor],
         end: None,
     };
-    let leader = Scripted::start(true, [open("a")]).await;
-    let follower = Scripted::start(false, [open("b")]).await;
-    let old = Scripted::start(false, []).await;
+    let leader = ScriptedServer::start(true, [open("a")]).await;
+    let follower = ScriptedServer::start(false, [open("b")]).await;
+    let old = ScriptedServer::start(false, []).await;
     let client = client(&[&leader, &follower, &old]);
     let request = v1::WatchAccountsRequest {
-        start: after("0"),
+        start: start_after("0"),
         ..v1::WatchAccountsRequest::default()
     };
     let mut watch = client
         .watch_accounts(request, &CallOptions::default())
         .await
         .unwrap();
-    // The first node is drawn at random.
+    // The client picks its first node at random.
     let first = watch.next().await.unwrap();
     if first.from_leader {
         assert_eq!(first.cursor, "a");
         assert_eq!(watch.next().await.unwrap().cursor, "b");
-        assert_eq!(follower.starts(), [after("a")]);
+        assert_eq!(follower.starts(), [start_after("a")]);
     } else {
         assert_eq!(first.cursor, "b");
         assert!(leader.starts().is_empty());

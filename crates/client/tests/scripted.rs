@@ -15,7 +15,7 @@ use holdfast_client::{Backoff, CallOptions, Client, ClientConfig, ClientError, O
 use holdfast_wire::status::{Problem, Reason};
 use tonic::{Code, Request, Status};
 
-use self::server::{Act, Scripted};
+use self::server::{Behavior, ScriptedServer};
 
 /// A client of these servers, which retries quickly. Each attempt has much time, because a busy
 /// machine may pause the test, and another attempt would change what the servers see.
@@ -23,7 +23,7 @@ fn client(addresses: &[&str]) -> Client {
     client_with_attempts_of(Duration::from_secs(20), addresses)
 }
 
-/// The same client, but it gives up an attempt after `attempt_timeout`.
+/// Like [`client`], but it gives up an attempt after `attempt_timeout`.
 fn client_with_attempts_of(attempt_timeout: Duration, addresses: &[&str]) -> Client {
     Client::connect(ClientConfig {
         endpoints: addresses.iter().map(|address| (*address).to_owned()).collect(),
@@ -40,21 +40,21 @@ fn client_with_attempts_of(attempt_timeout: Duration, addresses: &[&str]) -> Cli
     .unwrap()
 }
 
-fn unknown() -> Act {
-    Act::Fail(
+fn fail_unknown_outcome() -> Behavior {
+    Behavior::Fail(
         Problem::outcome_unknown()
             .retry_after(Duration::from_millis(1))
             .to_status(),
     )
 }
 
-fn problem(reason: Reason) -> Act {
-    Act::Fail(Problem::new(reason, "scripted").to_status())
+fn fail_with(reason: Reason) -> Behavior {
+    Behavior::Fail(Problem::new(reason, "scripted").to_status())
 }
 
 #[tokio::test]
 async fn a_node_without_batches_gets_single_calls() {
-    let server = Scripted::start([]).await;
+    let server = ScriptedServer::start([]).await;
     let client = client(&[&server.address]).gathering();
     let options = CallOptions {
         attempts_max: Some(1),
@@ -71,8 +71,8 @@ async fn a_node_without_batches_gets_single_calls() {
 
 #[tokio::test]
 async fn every_attempt_of_a_mutation_has_the_same_request_id() {
-    let broken = Act::Fail(Status::unavailable("connection reset"));
-    let server = Scripted::start([unknown(), broken, unknown()]).await;
+    let broken = Behavior::Fail(Status::unavailable("connection reset"));
+    let server = ScriptedServer::start([fail_unknown_outcome(), broken, fail_unknown_outcome()]).await;
     let client = client(&[&server.address]);
     client
         .create_account(v1::CreateAccountRequest::default(), &CallOptions::default())
@@ -96,7 +96,7 @@ async fn every_attempt_of_a_mutation_has_the_same_request_id() {
 
 #[tokio::test]
 async fn a_program_that_traces_its_calls_decides_which_are_exported() {
-    let server = Scripted::start([]).await;
+    let server = ScriptedServer::start([]).await;
     let options = CallOptions {
         traceparent: Some("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00".into()),
         ..CallOptions::default()
@@ -112,7 +112,7 @@ async fn a_program_that_traces_its_calls_decides_which_are_exported() {
 
 #[tokio::test]
 async fn the_callers_own_request_id_is_kept() {
-    let server = Scripted::start([]).await;
+    let server = ScriptedServer::start([]).await;
     let client = client(&[&server.address]);
     let id = new_request_id();
     let options = CallOptions {
@@ -144,7 +144,7 @@ async fn conclusive_errors_are_not_retried() {
         (Reason::InvalidField, Code::InvalidArgument),
         (Reason::DiskFull, Code::ResourceExhausted),
     ] {
-        let server = Scripted::start([problem(reason)]).await;
+        let server = ScriptedServer::start([fail_with(reason)]).await;
         let client = client(&[&server.address]);
         let error = client
             .create_account(v1::CreateAccountRequest::default(), &CallOptions::default())
@@ -163,7 +163,7 @@ async fn conclusive_errors_are_not_retried() {
 /// error must name the address.
 #[tokio::test]
 async fn a_wrong_port_is_named() {
-    let server = Scripted::start([]).await;
+    let server = ScriptedServer::start([]).await;
     let client = Client::connect(ClientConfig {
         admin_endpoints: vec![server.address.clone()],
         ..ClientConfig::default()
@@ -179,7 +179,7 @@ async fn a_wrong_port_is_named() {
 
 #[tokio::test]
 async fn a_call_ends_by_its_deadline_with_an_unknown_outcome() {
-    let server = Scripted::start(vec![Act::Freeze; 100]).await;
+    let server = ScriptedServer::start(vec![Behavior::Freeze; 100]).await;
     let client = client_with_attempts_of(Duration::from_millis(300), &[&server.address]);
     let began = Instant::now();
     let options = CallOptions::deadline(Duration::from_secs(2));
@@ -211,7 +211,7 @@ async fn a_call_ends_by_its_deadline_with_an_unknown_outcome() {
 /// DEADLINE_EXCEEDED instead.
 #[tokio::test]
 async fn a_deadline_of_the_transport_is_reported_as_such() {
-    let server = Scripted::start([Act::Freeze]).await;
+    let server = ScriptedServer::start([Behavior::Freeze]).await;
     let channel = tonic::transport::Endpoint::from_shared(format!("http://{}", server.address))
         .unwrap()
         .connect()
@@ -262,9 +262,9 @@ async fn a_call_that_reached_no_node_had_no_effect() {
 async fn an_unknown_attempt_keeps_the_outcome_unknown() {
     // The first attempt may have taken effect. The second certainly did not, but that says nothing
     // about the first.
-    let mut script = vec![unknown()];
-    script.extend(vec![problem(Reason::NoLeader); 100]);
-    let server = Scripted::start(script).await;
+    let mut script = vec![fail_unknown_outcome()];
+    script.extend(vec![fail_with(Reason::NoLeader); 100]);
+    let server = ScriptedServer::start(script).await;
     let options = CallOptions {
         attempts_max: Some(3),
         ..CallOptions::default()
@@ -279,7 +279,7 @@ async fn an_unknown_attempt_keeps_the_outcome_unknown() {
     );
 
     // This refusal is conclusive, because the service has looked up the request id.
-    let server = Scripted::start([unknown(), problem(Reason::AccountExists)]).await;
+    let server = ScriptedServer::start([fail_unknown_outcome(), fail_with(Reason::AccountExists)]).await;
     let error = client(&[&server.address])
         .create_account(v1::CreateAccountRequest::default(), &options)
         .await
@@ -291,7 +291,7 @@ async fn an_unknown_attempt_keeps_the_outcome_unknown() {
 
     // If the caller provides the request id, an earlier call may have taken effect, for example
     // before a restart of the program.
-    let server = Scripted::start(vec![problem(Reason::NoLeader); 2]).await;
+    let server = ScriptedServer::start(vec![fail_with(Reason::NoLeader); 2]).await;
     let again = CallOptions {
         request_id: Some(holdfast_client::new_request_id()),
         attempts_max: Some(1),
@@ -310,7 +310,7 @@ async fn an_unknown_attempt_keeps_the_outcome_unknown() {
         Reason::RequestIdFromFuture,
         Reason::Contention,
     ] {
-        let server = Scripted::start([unknown(), problem(reason)]).await;
+        let server = ScriptedServer::start([fail_unknown_outcome(), fail_with(reason)]).await;
         let options = CallOptions {
             attempts_max: Some(2),
             ..options.clone()
@@ -329,8 +329,8 @@ async fn an_unknown_attempt_keeps_the_outcome_unknown() {
 
 #[tokio::test]
 async fn a_dead_or_frozen_node_is_avoided() {
-    let alive = Scripted::start([]).await;
-    let frozen = Scripted::start(vec![Act::Freeze; 100]).await;
+    let alive = ScriptedServer::start([]).await;
+    let frozen = ScriptedServer::start(vec![Behavior::Freeze; 100]).await;
     for other in ["127.0.0.1:1", &frozen.address] {
         let client = client_with_attempts_of(Duration::from_secs(1), &[other, &alive.address]);
         for _ in 0..4 {
@@ -348,8 +348,8 @@ async fn a_dead_or_frozen_node_is_avoided() {
 
 #[tokio::test]
 async fn the_client_follows_a_hint_to_the_leader() {
-    let leader = Scripted::start([]).await;
-    let follower = Scripted::start([Act::NameLeader(leader.address.clone())]).await;
+    let leader = ScriptedServer::start([]).await;
+    let follower = ScriptedServer::start([Behavior::NameLeader(leader.address.clone())]).await;
     let client_of_follower = client(&[&follower.address]);
     let options = CallOptions::default();
     let get = || client_of_follower.get_account(v1::GetAccountRequest::default(), &options);
@@ -370,7 +370,7 @@ async fn the_client_follows_a_hint_to_the_leader() {
     let redirect = Problem::new(Reason::NoLeader, "ask the leader")
         .fact("leader", &leader.address)
         .retry_after(pause);
-    let follower = Scripted::start([Act::Fail(redirect.to_status())]).await;
+    let follower = ScriptedServer::start([Behavior::Fail(redirect.to_status())]).await;
     let began = Instant::now();
     client(&[&follower.address])
         .create_account(v1::CreateAccountRequest::default(), &CallOptions::default())
@@ -390,7 +390,7 @@ async fn the_client_follows_a_hint_to_the_leader() {
 #[tokio::test]
 async fn an_overloaded_node_is_retried_after_the_requested_delay() {
     let refused = Problem::new(Reason::Overloaded, "too much").retry_after(Duration::from_millis(150));
-    let server = Scripted::start([Act::Fail(refused.to_status())]).await;
+    let server = ScriptedServer::start([Behavior::Fail(refused.to_status())]).await;
     let began = Instant::now();
     client(&[&server.address])
         .get_account(v1::GetAccountRequest::default(), &CallOptions::default())

@@ -34,8 +34,8 @@ pub(crate) struct Bench {
     no_progress: bool,
 }
 
-/// The runtime for the clients.
-pub(crate) fn runtime(bench: &Bench) -> tokio::runtime::Builder {
+/// The Tokio runtime for the benchmark's clients.
+pub(crate) fn runtime_builder(bench: &Bench) -> tokio::runtime::Builder {
     let mut builder = match bench.threads {
         1 => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
@@ -51,7 +51,7 @@ pub(crate) async fn run(bench: &Bench, global: &Global) -> Result<(), Failure> {
         .collect::<Result<Vec<_>, _>>()?;
     let store = Holdfast::new(clients, &global.realm, global.call());
     let visible = is_visible(global.output, bench.no_progress);
-    let bar = Bar::new(visible);
+    let bar = BenchProgressBar::new(visible);
     let show = |progress: Progress| bar.show(progress);
 
     if let Some(accounts) = bench.options.prepare {
@@ -74,7 +74,7 @@ pub(crate) async fn run(bench: &Bench, global: &Global) -> Result<(), Failure> {
 }
 
 fn print_prepared(format: Format, prepared: Prepared) -> Result<(), Failure> {
-    output::result(format, &serialised(&prepared)?, || {
+    output::result(format, &to_json(&prepared)?, || {
         format!(
             "{} {} ready after {:.1} s ({:.0}/s)",
             thousands(prepared.prepared),
@@ -86,10 +86,10 @@ fn print_prepared(format: Format, prepared: Prepared) -> Result<(), Failure> {
 }
 
 fn print_measurement(format: Format, measurement: &Measurement) -> Result<(), Failure> {
-    output::result(format, &serialised(measurement)?, || measurement.table())
+    output::result(format, &to_json(measurement)?, || measurement.table())
 }
 
-fn serialised(result: &impl serde::Serialize) -> Result<serde_json::Value, Failure> {
+fn to_json(result: &impl serde::Serialize) -> Result<serde_json::Value, Failure> {
     serde_json::to_value(result).map_err(|error| Failure::new(Exit::Internal, error.to_string()))
 }
 
@@ -108,11 +108,11 @@ impl From<holdfast_bench::Failure> for Failure {
 }
 
 /// The progress bar.
-struct Bar(ProgressBar);
+struct BenchProgressBar(ProgressBar);
 
-impl Bar {
+impl BenchProgressBar {
     fn new(visible: bool) -> Self {
-        Bar(progress::bar(Some(1), "{bar:32} {percent:>3}%  {msg}", visible))
+        BenchProgressBar(progress::bar(Some(1), "{bar:32} {percent:>3}%  {msg}", visible))
     }
 
     fn show(&self, progress: Progress) {

@@ -8,10 +8,10 @@ use clap::{Args, Subcommand, ValueEnum};
 use holdfast_client::v1;
 use holdfast_wire::convert::time;
 
-use crate::commands::access::{role, role_names};
+use crate::commands::access::{parse_role, role_names};
 use crate::commands::realm::show::duration_text;
-use crate::commands::realm::{change_rules, current, rules};
-use crate::terminal::args::{Global, Why, duration_with_unit};
+use crate::commands::realm::{change_rules, fetch_realm, rules};
+use crate::terminal::args::{AuditArgs, Global, duration_with_unit};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
@@ -31,10 +31,10 @@ pub(crate) struct Set {
     /// Name of the collection: lower-case letters, digits, _ and -.
     name: String,
     /// The roles that may read the collection [initially: application,login].
-    #[arg(long, value_name = "ROLE,…", value_delimiter = ',', value_parser = role)]
+    #[arg(long, value_name = "ROLE,…", value_delimiter = ',', value_parser = parse_role)]
     read_roles: Vec<v1::Role>,
     /// The roles that may write to the collection [initially: application,login].
-    #[arg(long, value_name = "ROLE,…", value_delimiter = ',', value_parser = role)]
+    #[arg(long, value_name = "ROLE,…", value_delimiter = ',', value_parser = parse_role)]
     write_roles: Vec<v1::Role>,
     /// Only these callers may use the collection, besides operators. `*`: all that have one of the
     /// roles.
@@ -85,7 +85,7 @@ pub(crate) struct Set {
     #[arg(long, value_name = "BOOL")]
     no_personal_data: Option<bool>,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// What a merge does with the items of the merged account.
@@ -116,13 +116,13 @@ pub(crate) struct Remove {
     /// Name of the collection.
     name: String,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Runs the command.
 pub(crate) async fn run(command: &Collection, global: &Global) -> Result<(), Failure> {
     let realm = match command {
-        Collection::List => current(global).await?,
+        Collection::List => fetch_realm(global).await?,
         Collection::Empty(empty) => return empty.run(global).await,
         Collection::Set(set) => {
             let declare = |config: &mut v1::RealmConfig| {
@@ -162,7 +162,7 @@ pub(crate) async fn run(command: &Collection, global: &Global) -> Result<(), Fai
             "SESSIONS",
             "EVICTS",
         ];
-        output::table(&head, config.collections.iter().map(row).collect())
+        output::table(&head, config.collections.iter().map(collection_row).collect())
     })
 }
 
@@ -192,7 +192,8 @@ impl Set {
         }
         collection.no_personal_data = self.no_personal_data.unwrap_or(collection.no_personal_data);
         if let Some(ttl) = self.ttl_max {
-            // Sessions keep their absolute timeout unless the request has a zero.
+            // For a session collection, send an explicit zero. An absent `ttl_max` would keep the
+            // current absolute timeout.
             collection.ttl_max = (!ttl.is_zero() || collection.sessions()).then(|| time::duration(ttl));
         }
         collection.evict_oldest = self.evict_oldest.or(collection.evict_oldest);
@@ -212,7 +213,7 @@ impl Set {
     }
 }
 
-fn row((name, collection): (&String, &v1::Collection)) -> Vec<String> {
+fn collection_row((name, collection): (&String, &v1::Collection)) -> Vec<String> {
     let fate = collection
         .on_merge()
         .as_str_name()

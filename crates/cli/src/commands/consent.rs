@@ -7,7 +7,7 @@ use holdfast_client::v1;
 use holdfast_formats::json::{account_id, time_text};
 use serde_json::{Value, json};
 
-use crate::terminal::args::{Change, Freshness, Global, not_empty, token_text};
+use crate::terminal::args::{ChangeArgs, Freshness, Global, not_empty, token_text};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
@@ -40,7 +40,7 @@ pub(crate) struct Decision {
     #[arg(long, value_name = "TEXT")]
     source: Option<String>,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 /// List the consent decisions of an account, oldest first.
@@ -199,7 +199,7 @@ fn decision_name(decision: v1::ConsentDecision) -> &'static str {
     decision.as_str_name().trim_start_matches("CONSENT_DECISION_")
 }
 
-/// A decision as JSON.
+/// A consent record as JSON.
 pub(crate) fn record_json(record: &v1::ConsentRecord) -> Value {
     json!({
         "purpose": record.purpose,

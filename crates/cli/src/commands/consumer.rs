@@ -5,7 +5,7 @@ use holdfast_client::v1;
 use holdfast_formats::json::time_text;
 use serde_json::{Value, json};
 
-use crate::terminal::args::{Freshness, Global, Why, token_text};
+use crate::terminal::args::{AuditArgs, Freshness, Global, token_text};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
@@ -35,7 +35,7 @@ pub(crate) struct Remove {
     /// Name of the consumer.
     name: String,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Runs the command.
@@ -50,7 +50,7 @@ pub(crate) async fn run(command: &Consumer, global: &Global) -> Result<(), Failu
                 "consumers": list.consumers.iter().map(to_json).collect::<Value>(),
                 "consistency_token": token_text(&list.consistency_token),
             });
-            output::result(global.output, &document, || table(&list.consumers))
+            output::result(global.output, &document, || consumers_table(&list.consumers))
         }
         Consumer::Register(Register { name }) => {
             let request = v1::AcknowledgeChangesRequest {
@@ -62,7 +62,7 @@ pub(crate) async fn run(command: &Consumer, global: &Global) -> Result<(), Failu
             let consumer = response.consumer.unwrap_or_default();
             let token = token_text(&response.consistency_token);
             let document = json!({ "consumer": to_json(&consumer), "consistency_token": token });
-            output::result(global.output, &document, || table(&[consumer]))
+            output::result(global.output, &document, || consumers_table(&[consumer]))
         }
         Consumer::Remove(Remove { name, why }) => {
             let request = v1::DeleteConsumerRequest {
@@ -95,7 +95,7 @@ fn to_json(consumer: &v1::Consumer) -> Value {
     })
 }
 
-fn table(consumers: &[v1::Consumer]) -> String {
+fn consumers_table(consumers: &[v1::Consumer]) -> String {
     if consumers.is_empty() {
         return "the realm has no registered consumers".to_owned();
     }

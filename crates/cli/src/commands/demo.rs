@@ -39,9 +39,9 @@ pub(crate) struct Demo {
 
 /// Runs the cluster.
 pub(crate) fn run(demo: &Demo, format: Format) -> Result<(), Failure> {
-    signals::listen()?;
+    signals::install_handlers()?;
     if let Some(directory) = &demo.data_dir {
-        run_in(directory, demo, format)?;
+        run_in_directory(directory, demo, format)?;
         note!("Stopped. The data is still in {}.", directory.display());
         return Ok(());
     }
@@ -50,7 +50,7 @@ pub(crate) fn run(demo: &Demo, format: Format) -> Result<(), Failure> {
         .permissions(Permissions::from_mode(0o700))
         .tempdir()
         .map_err(|error| Failure::io("cannot create a temporary directory", &error))?;
-    let ended = run_in(directory.path(), demo, format);
+    let ended = run_in_directory(directory.path(), demo, format);
     let deleted = directory
         .close()
         .map_err(|error| Failure::io("cannot delete the demo's data", &error));
@@ -59,35 +59,35 @@ pub(crate) fn run(demo: &Demo, format: Format) -> Result<(), Failure> {
     Ok(())
 }
 
-fn run_in(home: &Path, demo: &Demo, format: Format) -> Result<(), Failure> {
+fn run_in_directory(home: &Path, demo: &Demo, format: Format) -> Result<(), Failure> {
     let program = std::env::current_exe().map_err(|error| Failure::io("cannot find this program", &error))?;
-    let cluster = LocalCluster::new(home).map_err(failure)?;
-    lay_out(&cluster, demo.base_port)?;
+    let cluster = LocalCluster::new(home).map_err(to_failure)?;
+    prepare_directory(&cluster, demo.base_port)?;
     note!("Starting three nodes in {} ...", cluster.home().display());
-    let ended = run_until_told(&cluster, &program, demo, format);
+    let ended = run_until_signal(&cluster, &program, demo, format);
     note!("Stopping the nodes. Another Ctrl-C kills them.");
-    let stopped = cluster.stop(&signals::is_in_a_hurry).map_err(failure);
+    let stopped = cluster.stop(&signals::kill_requested).map_err(to_failure);
     ended.and(stopped.map(drop))
 }
 
-/// Starts the nodes and watches them until a signal arrives.
-fn run_until_told(
+/// Starts the nodes and supervises them until a signal arrives.
+fn run_until_signal(
     cluster: &LocalCluster,
     program: &Path,
     demo: &Demo,
     format: Format,
 ) -> Result<(), Failure> {
     let mut supervisor = Supervisor::start(cluster, program)?;
-    match cluster.wait_until_ready(program, &signals::is_told_to_stop) {
+    match cluster.wait_until_ready(program, &signals::stop_requested) {
         Err(LocalError::Interrupted) => return Ok(()),
-        ready => ready.map_err(failure)?,
+        ready => ready.map_err(to_failure)?,
     }
     introduction::print(cluster, program, demo.data_dir.is_some(), format)?;
     supervisor.watch()
 }
 
-/// Writes the nodes' configurations, unless an earlier demo has left its own in the directory.
-fn lay_out(cluster: &LocalCluster, wanted: Option<u16>) -> Result<(), Failure> {
+/// Writes the nodes' configurations, unless the directory has those of an earlier demo.
+fn prepare_directory(cluster: &LocalCluster, wanted: Option<u16>) -> Result<(), Failure> {
     let home = cluster.home().display();
     if let Some(node) = cluster.running().first() {
         let running = format!("a cluster is already running in {home}");
@@ -104,10 +104,10 @@ fn lay_out(cluster: &LocalCluster, wanted: Option<u16>) -> Result<(), Failure> {
                 "--base-port: the cluster in {home} already uses {port}"
             ))
             .hint("leave the option out, or choose another --data-dir")),
-            _ => cluster.add_root_key().map_err(failure),
+            _ => cluster.add_root_key().map_err(to_failure),
         };
     }
-    if !is_empty(cluster.home())? {
+    if !is_empty_or_missing(cluster.home())? {
         let message = format!("--data-dir: {home} has files that are not of a demo");
         return Err(Failure::usage(message).hint("choose an empty directory or a new one"));
     }
@@ -125,11 +125,11 @@ fn lay_out(cluster: &LocalCluster, wanted: Option<u16>) -> Result<(), Failure> {
     };
     cluster
         .lay_out(port, &Uuid::now_v7().to_string())
-        .map_err(failure)
+        .map_err(to_failure)
 }
 
 /// Whether the directory has no entries, or does not exist.
-fn is_empty(directory: &Path) -> Result<bool, Failure> {
+fn is_empty_or_missing(directory: &Path) -> Result<bool, Failure> {
     match std::fs::read_dir(directory) {
         Ok(mut entries) => Ok(entries.next().is_none()),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(true),
@@ -140,7 +140,7 @@ fn is_empty(directory: &Path) -> Result<bool, Failure> {
     }
 }
 
-fn failure(error: LocalError) -> Failure {
+fn to_failure(error: LocalError) -> Failure {
     let message = error.to_string();
     match error {
         LocalError::Io { what, why } => Failure::io(what, &why),
@@ -164,12 +164,12 @@ mod tests {
         std::fs::write(directory.path().join("mine/node1.toml"), "[node]\nid = 1\n").unwrap();
         for name in ["mine", "mine/node1.toml"] {
             assert_eq!(
-                lay_out(&cluster(name), None).unwrap_err().exit,
+                prepare_directory(&cluster(name), None).unwrap_err().exit,
                 Exit::Usage,
                 "{name}"
             );
         }
-        lay_out(&cluster("new"), None).unwrap();
+        prepare_directory(&cluster("new"), None).unwrap();
         assert!(cluster("new").base_port().is_some());
     }
 
@@ -177,12 +177,15 @@ mod tests {
     fn a_cluster_keeps_its_ports() {
         let directory = tempfile::tempdir().unwrap();
         let cluster = LocalCluster::new(directory.path()).unwrap();
-        lay_out(&cluster, None).unwrap();
+        prepare_directory(&cluster, None).unwrap();
         let port = cluster.base_port().unwrap();
         for same in [None, Some(port)] {
-            lay_out(&cluster, same).unwrap();
+            prepare_directory(&cluster, same).unwrap();
         }
-        assert_eq!(lay_out(&cluster, Some(port + 1)).unwrap_err().exit, Exit::Usage);
+        assert_eq!(
+            prepare_directory(&cluster, Some(port + 1)).unwrap_err().exit,
+            Exit::Usage
+        );
         assert_eq!(cluster.base_port(), Some(port));
     }
 }

@@ -24,19 +24,20 @@ use holdfast_types::one_or_many;
 use prost_types::FieldMask;
 use serde_json::{Value, json};
 
-use self::target::{Draft, Target};
-use self::writer::Writer;
+use self::target::{StagedFile, Target};
+use self::writer::ThreadedWriter;
 use crate::commands::realm::rules;
-use crate::terminal::args::{Freshness, Global, Why, token_text};
+use crate::terminal::args::{AuditArgs, Freshness, Global, token_text};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::fields::Fields;
 use crate::terminal::progress::{Progress, is_visible, thousands};
 
 /// Maximum number of attempts to export to a file.
-const ATTEMPTS_MAX: u32 = 5;
+const EXPORT_ATTEMPTS_MAX: u32 = 5;
 
-/// If the reader paused for longer than this, the pause may be why the cluster ended the export.
-const PAUSE: Duration = Duration::from_secs(60);
+/// If the output's reader stalled for longer than this, the stall may be why the cluster ended the
+/// export.
+const READER_STALL_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// Export all accounts as JSON Lines, CSV or Parquet.
 ///
@@ -86,7 +87,7 @@ pub(crate) struct Export {
     #[command(flatten)]
     freshness: Freshness,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Format of an exported file.
@@ -107,7 +108,7 @@ pub(super) fn position_file(export: &Path) -> PathBuf {
 }
 
 /// A running export.
-struct Work<'a> {
+struct ExportJob<'a> {
     export: &'a Export,
     global: &'a Global,
     client: Client,
@@ -117,7 +118,7 @@ struct Work<'a> {
 }
 
 /// A complete export.
-struct Exported {
+struct ExportSummary {
     position: Value,
     accounts: u64,
     /// Columns from which values were left out, with the number of those values.
@@ -134,11 +135,11 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
         export.state.clone()
     };
     let path = export.file.as_ref().or(export.out.as_ref());
-    export.warn_of_name(path);
+    export.warn_of_extension(path);
     // Check the target before anything is written.
-    let target = path.map_or(Ok(Target::Stdout), |path| Target::of(path))?;
+    let target = path.map_or(Ok(Target::Stdout), |path| Target::resolve(path))?;
     let to_stdout = target == Target::Stdout;
-    let work = Work {
+    let work = ExportJob {
         export,
         global,
         client: global.client()?,
@@ -157,24 +158,24 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
         (Some(path), Target::File(target)) => (path, target),
         (Some(path), Target::Stream) => {
             let into = path.clone();
-            let writer = Writer::new(move || OpenOptions::new().write(true).open(into));
-            return work.to_stream(writer, path).await;
+            let writer = ThreadedWriter::new(move || OpenOptions::new().write(true).open(into));
+            return work.export_to_stream(writer, path).await;
         }
         _ => {
             let is_secret = export.credentials;
-            let writer = Writer::new(move || stdout(is_secret));
-            return work.to_stream(writer, Path::new("standard output")).await;
+            let writer = ThreadedWriter::new(move || open_stdout(is_secret));
+            return work.export_to_stream(writer, Path::new("standard output")).await;
         }
     };
     let failed = |error: std::io::Error| Failure::io(path.display(), &error);
     let mut attempt = 1;
     let exported = loop {
-        let draft = Draft::new(&target).map_err(failed)?;
-        // Opening is retried until `--timeout`, so a failure is final. Only an interrupted export
-        // is started again.
+        let draft = StagedFile::new(&target).map_err(failed)?;
+        // Opening the export is already retried until `--timeout`, so its failure is final. Only an
+        // interrupted export is restarted.
         let running = work.open().await?;
-        match work.to_file(running, draft, path).await {
-            Err(failure) if failure.exit == Exit::Unavailable && attempt < ATTEMPTS_MAX => {
+        match work.export_to_file(running, draft, path).await {
+            Err(failure) if failure.exit == Exit::Unavailable && attempt < EXPORT_ATTEMPTS_MAX => {
                 note!("the export was interrupted ({}); starting again", failure.message);
                 attempt += 1;
             }
@@ -199,8 +200,9 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
     exported.check()
 }
 
-/// Standard output. A shell that redirects it makes a file which other users can read.
-fn stdout(is_secret: bool) -> std::io::Result<File> {
+/// Opens standard output. If it is redirected to a file and gets secrets, other users lose their
+/// access to that file.
+fn open_stdout(is_secret: bool) -> std::io::Result<File> {
     let file = File::from(std::io::stdout().as_fd().try_clone_to_owned()?);
     let metadata = file.metadata()?;
     if is_secret && metadata.is_file() && metadata.permissions().mode() & 0o077 != 0 {
@@ -239,8 +241,8 @@ impl Export {
         Ok(())
     }
 
-    /// Warns if the name of a file with JSON is that of a table, which other programs would expect.
-    fn warn_of_name(&self, path: Option<&PathBuf>) {
+    /// Warns if JSON is written to a file whose name ends in `.csv` or `.parquet`.
+    fn warn_of_extension(&self, path: Option<&PathBuf>) {
         let ending = path.and_then(|path| path.extension()?.to_str());
         let ending = ending.unwrap_or_default().to_ascii_lowercase();
         if self.format == FileFormat::Json && ["csv", "parquet"].contains(&ending.as_str()) {
@@ -257,7 +259,7 @@ impl Export {
         })
     }
 
-    /// The fields to read. A table needs only those of its columns.
+    /// The fields to read. A CSV or Parquet export needs only the fields in its columns.
     fn read_mask(&self) -> Option<FieldMask> {
         match self.format {
             FileFormat::Json => self.fields.mask(),
@@ -266,8 +268,8 @@ impl Export {
     }
 }
 
-impl Exported {
-    /// Fails if values were left out.
+impl ExportSummary {
+    /// Fails if values were omitted because they do not have their column's type.
     fn check(&self) -> Result<(), Failure> {
         if self.left_out.is_empty() {
             return Ok(());
@@ -285,7 +287,7 @@ impl Exported {
     }
 }
 
-impl Work<'_> {
+impl ExportJob<'_> {
     async fn open(&self) -> Result<holdfast_client::Export, Failure> {
         let options = self.global.call();
         let export = self
@@ -304,24 +306,27 @@ impl Work<'_> {
     }
 
     /// Writes to a stream, such as a pipe. The position goes to standard error.
-    async fn to_stream(&self, writer: Writer, name: &Path) -> Result<(), Failure> {
-        let exported = self.copy(self.open().await?, writer, name).await?;
+    async fn export_to_stream(&self, writer: ThreadedWriter, name: &Path) -> Result<(), Failure> {
+        let exported = self.write_accounts(self.open().await?, writer, name).await?;
         note!("{}", json!({ "position": exported.position }));
         exported.check()
     }
 
-    /// Writes the draft, which replaces its target once all accounts are safely on disk.
-    async fn to_file(
+    /// Writes the export to a staged file, which replaces the target once all accounts are synced
+    /// to disk.
+    async fn export_to_file(
         &self,
         export: holdfast_client::Export,
-        draft: Draft,
+        draft: StagedFile,
         path: &Path,
-    ) -> Result<Exported, Failure> {
+    ) -> Result<ExportSummary, Failure> {
         let failed = |error: std::io::Error| Failure::io(path.display(), &error);
         let file = draft.file.try_clone().map_err(failed)?;
-        let exported = self.copy(export, Writer::new(|| Ok(file)), path).await?;
-        // Remove the old position first: after a crash, no position is better than the position of
-        // another export.
+        let exported = self
+            .write_accounts(export, ThreadedWriter::new(|| Ok(file)), path)
+            .await?;
+        // Remove the old position file first: after a crash, a missing position is better than that
+        // of another export.
         let position_path = position_file(path);
         let _ = std::fs::remove_file(&position_path);
         draft.publish().map_err(failed)?;
@@ -331,12 +336,12 @@ impl Work<'_> {
     }
 
     /// Copies one export into `writer`.
-    async fn copy(
+    async fn write_accounts(
         &self,
         mut export: holdfast_client::Export,
-        writer: Writer,
+        writer: ThreadedWriter,
         name: &Path,
-    ) -> Result<Exported, Failure> {
+    ) -> Result<ExportSummary, Failure> {
         let mut encoder = self.export.encoder()?;
         let mut progress = Progress::new(None, self.visible);
         let mut accounts = 0;
@@ -363,7 +368,7 @@ impl Work<'_> {
         };
         progress.finish();
         if let Some(failure) = failure {
-            return Err(if longest_pause > PAUSE {
+            return Err(if longest_pause > READER_STALL_THRESHOLD {
                 failure.hint(format!(
                     "{} was not read for {} s; export to a file first",
                     name.display(),
@@ -374,8 +379,8 @@ impl Work<'_> {
             });
         }
         match writer.finish().await {
-            Ok(()) => Ok(Exported {
-                position: position(&export.header),
+            Ok(()) => Ok(ExportSummary {
+                position: position_json(&export.header),
                 accounts,
                 left_out: encoder.left_out(),
             }),
@@ -391,7 +396,7 @@ impl Work<'_> {
     }
 }
 
-fn position(header: &v1::ExportHeader) -> Value {
+fn position_json(header: &v1::ExportHeader) -> Value {
     let shards: Vec<Value> = header
         .positions
         .iter()

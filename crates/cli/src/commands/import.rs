@@ -29,8 +29,8 @@ use holdfast_import::{Edits, Foreign, Input, Mode, Reading, Report, SavedProgres
 use holdfast_types::{RequestId, counted};
 use parking_lot::Mutex;
 
-use self::barring::Barring;
-use crate::terminal::args::{Global, Why};
+use self::barring::AccountBlocker;
+use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::{self, Format};
 use crate::terminal::progress::{Progress, is_visible};
@@ -88,18 +88,18 @@ pub(crate) struct Import {
     #[arg(long)]
     no_progress: bool,
     /// Maximum number of accounts in progress at the same time.
-    #[arg(long, value_name = "N", default_value_t = 1024, value_parser = window)]
+    #[arg(long, value_name = "N", default_value_t = 1024, value_parser = parse_window)]
     window: usize,
     #[command(flatten)]
     edits: Edits,
     #[command(flatten)]
     foreign: Foreign,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 impl Import {
-    fn reading(&self) -> Reading {
+    fn read_options(&self) -> Reading {
         Reading {
             file: self.file.clone(),
             encoding: self.encoding,
@@ -134,8 +134,8 @@ impl Import {
         options
     }
 
-    /// What to take from each record.
-    fn wanted(&self, input: &mut Input, global: &Global) -> Result<Wanted, Failure> {
+    /// Which fields to import from each record.
+    fn wanted_fields(&self, input: &mut Input, global: &Global) -> Result<Wanted, Failure> {
         let rules = (self.mode == Mode::Mirror).then(|| self.rules(input, global));
         Ok(input.wanted(rules.transpose()?))
     }
@@ -145,10 +145,10 @@ impl Import {
         Box::new(Progress::new(input.source.bytes(), visible))
     }
 
-    /// The end of a complete import, which fails if lines were rejected.
-    fn end(&self, rejected: u64, origin: &Origin) -> Result<(), Failure> {
-        // A stream shows only now that it lacks a field. With a mapping file, it may be a few
-        // changes.
+    /// The final result of a completed import. Fails if lines were rejected.
+    fn check_outcome(&self, rejected: u64, origin: &Origin) -> Result<(), Failure> {
+        // For a stream, a field that no record has can be detected only at its end. With a mapping
+        // file, that is only a warning, because the stream may hold just a few changes.
         if let Some(mapping) = origin.mapping().filter(|_| is_special(&self.file))
             && let Err(mut failure) = survey::check_met(mapping).map_err(Failure::from)
         {
@@ -158,12 +158,12 @@ impl Import {
             }
             note!("warning: {}", failure.message);
         }
-        require_none(rejected, &self.reading())
+        require_no_rejects(rejected, &self.read_options())
     }
 }
 
 /// Fails if lines were rejected.
-pub(super) fn require_none(rejected: u64, reading: &Reading) -> Result<(), Failure> {
+pub(super) fn require_no_rejects(rejected: u64, reading: &Reading) -> Result<(), Failure> {
     if rejected == 0 {
         return Ok(());
     }
@@ -179,7 +179,7 @@ pub(super) fn require_none(rejected: u64, reading: &Reading) -> Result<(), Failu
     Err(failure)
 }
 
-/// What may help if lines are rejected, and where they are.
+/// A hint about rejected lines: a suggested option, and the file that lists them.
 pub(super) fn hint_for_rejects(reading: &Reading) -> Option<String> {
     let has_lines = |path: &&Path| !is_special(path) && path.metadata().is_ok_and(|file| file.len() > 0);
     let list = reading.rejects.as_deref().filter(has_lines);
@@ -190,7 +190,7 @@ pub(super) fn hint_for_rejects(reading: &Reading) -> Option<String> {
 }
 
 /// Prints the summary, and returns [`holdfast_import::Summary::rejected`].
-fn finish(report: &mut Report, format: Format, again: bool) -> Result<u64, Failure> {
+fn print_summary(report: &mut Report, format: Format, again: bool) -> Result<u64, Failure> {
     report
         .finish(again, |summary, done| {
             output::result(format, &summary.document, || summary.text.clone())
@@ -221,18 +221,19 @@ pub(crate) async fn run(import: &Import, global: &Global) -> Result<(), Failure>
     import.edits.check(import.mode)?;
     let client = global.client()?;
     let realm = match import.dry_run || import.mode.mirrors() || import.foreign.is_given() {
-        true => realm::read(import.mode, &client, global).await?,
+        true => realm::fetch_realm(import.mode, &client, global).await?,
         false => None,
     };
-    let mut input = Input::open(import.reading(), realm)?;
+    let mut input = Input::open(import.read_options(), realm)?;
     input.survey(Vec::new(), &|text| note!("{text}"), &|_| {})?;
     let origin = input.origin.clone();
     if import.dry_run {
-        return import.end(dry_run::run(import, global, input).await?, &origin);
+        return import.check_outcome(dry_run::run(import, global, input).await?, &origin);
     }
-    let generation = realm::generation(import.mode, input.realm.as_ref())?;
+    let generation = realm::mirror_generation(import.mode, input.realm.as_ref())?;
     let is_file = matches!(input.source, Source::File { .. });
-    // An ID that was given is compared with the file, too, if it is stored beside it.
+    // An explicit import ID is checked against the input file too, if it is the one in
+    // `FILE.import-id`.
     let id_file = (is_file && !compares)
         .then(|| beside(&import.file, ".import-id"))
         .filter(|id_file| import.import_id.is_none_or(|id| is_saved(id_file, id)));
@@ -253,20 +254,20 @@ pub(crate) async fn run(import: &Import, global: &Global) -> Result<(), Failure>
         note!("import {import_id}; to resume it, run the same command again{again}");
     }
     if is_file {
-        rules::compare(&client, global, &import.file, import.restore).await?;
+        rules::reconcile_rules(&client, global, &import.file, import.restore).await?;
     } else if import.restore && matches!(input.origin, Origin::Holdfast) {
         rules::warn_of_stream(global);
     }
-    let rejected = send(import, global, &client, import_id, generation, input).await?;
+    let rejected = send_accounts(import, global, &client, import_id, generation, input).await?;
     if let Some(id_file) = &id_file {
         // The import is complete, so another run with the same file starts a new one.
         let _ = std::fs::remove_file(id_file);
     }
-    import.end(rejected, &origin)
+    import.check_outcome(rejected, &origin)
 }
 
 /// Sends all accounts of the input. Returns how many were rejected.
-async fn send(
+async fn send_accounts(
     import: &Import,
     global: &Global,
     client: &Client,
@@ -289,12 +290,12 @@ async fn send(
     let report = Arc::new(Mutex::new(report.of_mode(import.mode)));
     let resume_after = Arc::new(AtomicU64::new(0));
     let (shown, is_human) = (report.clone(), global.output == Format::Human);
-    let wanted = import.wanted(&mut input, global)?;
+    let wanted = import.wanted_fields(&mut input, global)?;
     let open = move || input.records(|meanings| shown.lock().columns(meanings, is_human));
     let items = lines::items(open, wanted, report.clone(), resume_after.clone());
     let options = import.options(global, import_id);
-    let barring = Barring::new(client.clone(), options.clone(), generation);
-    let items = items.inspect(barring.observer());
+    let barring = AccountBlocker::new(client.clone(), options.clone(), generation);
+    let items = items.inspect(barring.item_tracker());
     let is_recorded = recorded.is_some();
     let mut events = client.import_accounts(options, items).mirroring(generation);
     if import.restore {
@@ -303,18 +304,18 @@ async fn send(
     if let Some(recorded) = recorded {
         events = events.recorded_through(recorded);
     }
-    let after = results::begin(&mut events, &report, &resume_after).await?;
+    let after = results::await_resume_index(&mut events, &report, &resume_after).await?;
     if after > 0 && !is_recorded && import.import_id.is_some() {
         let report = report.lock();
         report.doubt_input();
     }
-    let received = Box::pin(results::receive(&mut events, &report, &barring)).await;
-    received.map_err(|failure| results::explain(failure, import.foreign.has_credentials()))?;
+    let received = Box::pin(results::collect_results(&mut events, &report, &barring)).await;
+    received.map_err(|failure| results::add_credentials_hint(failure, import.foreign.has_credentials()))?;
     let mut report = report.lock();
-    finish(&mut report, global.output, import.import_id.is_some())
+    print_summary(&mut report, global.output, import.import_id.is_some())
 }
 
-fn window(text: &str) -> Result<usize, String> {
+fn parse_window(text: &str) -> Result<usize, String> {
     match text.parse() {
         Ok(window @ 1..=4096) => Ok(window),
         _ => Err("must be a number from 1 to 4096".to_owned()),

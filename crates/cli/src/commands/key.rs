@@ -8,8 +8,8 @@ use holdfast_formats::json::time_text;
 use holdfast_keys::key_file;
 use serde_json::{Value, json};
 
-use crate::commands::cluster::privacy::{self, Status};
-use crate::terminal::args::{Global, Why, not_empty};
+use crate::commands::cluster::privacy::{self, PrivacyStatus};
+use crate::terminal::args::{AuditArgs, Global, not_empty};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
@@ -58,7 +58,7 @@ pub(crate) struct Rotate {
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Delete all credentials, codes, items and consents, because their root key is permanently lost.
@@ -73,7 +73,7 @@ pub(crate) struct GiveUpSecrets {
     #[arg(long, value_name = "NAME", value_parser = not_empty, requires = "reason")]
     lost_root_key: String,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Runs the command.
@@ -83,8 +83,8 @@ pub(crate) async fn run(command: &Key, global: &Global) -> Result<(), Failure> {
         Key::Rotate(rotate) => rotate.run(global).await,
         Key::GiveUpSecrets(give_up) => give_up.run(global).await,
         Key::Status => {
-            let status = privacy::status(&global.client()?, global).await?;
-            output::result(global.output, &document(&status), || text(&status))
+            let status = privacy::fetch_status(&global.client()?, global).await?;
+            output::result(global.output, &status_json(&status), || status_text(&status))
         }
     }
 }
@@ -121,10 +121,10 @@ impl Rotate {
             context: self.why.context(),
         };
         if self.receipt_key {
-            require_receipt_rotation(&privacy::status(&client, global).await?)?;
+            require_receipt_rotation(&privacy::fetch_status(&client, global).await?)?;
         }
         let generation = client
-            .rotate_keys(request, &patient(global).call())
+            .rotate_keys(request, &with_kms_timeout(global).call())
             .await?
             .generation;
         if self.no_wait {
@@ -133,11 +133,14 @@ impl Rotate {
                 format!("the rotation to generation {generation} has begun; `holdfast key status` follows it")
             });
         }
-        let hint = "the rotation goes on, so do not repeat it; `holdfast key status` follows it";
-        let status = privacy::wait(&client, global, hint, |status| progress(status, generation)).await?;
-        let mut document = document(&status);
+        let hint = "the rotation continues, so do not start it again; `holdfast key status` follows it";
+        let status = privacy::poll_until_done(&client, global, hint, |status| {
+            rotation_progress(status, generation)
+        })
+        .await?;
+        let mut document = status_json(&status);
         document["done"] = true.into();
-        output::result(global.output, &document, || text(&status))
+        output::result(global.output, &document, || status_text(&status))
             .map_err(|failure| failure.after("the keys were rotated"))
     }
 }
@@ -150,11 +153,11 @@ impl GiveUpSecrets {
             context: self.why.context(),
         };
         let generation = client
-            .give_up_secrets(request, &patient(global).call())
+            .give_up_secrets(request, &with_kms_timeout(global).call())
             .await?
             .generation;
         let hint = "the cluster goes on; `holdfast key status` follows it";
-        let waiting = |status: &Status| {
+        let waiting = |status: &PrivacyStatus| {
             let has_keys = |member: &v1::MemberPrivacy| {
                 member
                     .privacy
@@ -162,25 +165,26 @@ impl GiveUpSecrets {
                     .is_some_and(|one| one.key_generation >= generation)
             };
             let is_open = status.members.iter().all(has_keys);
-            progress(status, generation).or_else(|| (!is_open).then(|| member_lines(status, generation)))
+            rotation_progress(status, generation)
+                .or_else(|| (!is_open).then(|| member_lines(status, generation)))
         };
-        let status = privacy::wait(&client, global, hint, waiting).await?;
-        output::result(global.output, &document(&status), || text(&status))
+        let status = privacy::poll_until_done(&client, global, hint, waiting).await?;
+        output::result(global.output, &status_json(&status), || status_text(&status))
             .map_err(|failure| failure.after("the secrets were given up"))
     }
 }
 
-/// The options of a call in which the leader may have to wait for a key service.
-fn patient(global: &Global) -> Global {
+/// Raises the default timeout, for calls in which the leader may wait for a key management service.
+fn with_kms_timeout(global: &Global) -> Global {
     Global {
         timeout: global.timeout.or(Some(std::time::Duration::from_secs(30))),
         ..global.clone()
     }
 }
 
-/// Release 0.3.0 would ignore the wish for a new receipt key, and report success. Only its nodes
-/// have opened keys without saying that they are in memory.
-fn require_receipt_rotation(status: &Status) -> Result<(), Failure> {
+/// Refuses `--receipt-key` if a node runs release 0.3.0, which would ignore it and report success.
+/// Only such nodes report a key generation without `keys_in_memory`.
+fn require_receipt_rotation(status: &PrivacyStatus) -> Result<(), Failure> {
     let mut reports = status.members.iter().filter_map(|member| member.privacy.as_ref());
     if reports.any(|one| one.key_generation > 0 && !one.keys_in_memory) {
         let why = "--receipt-key needs release 0.4.0 and open keys on all nodes, so nothing was changed";
@@ -190,8 +194,9 @@ fn require_receipt_rotation(status: &Status) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What the rotation waits for. `None`: this generation seals all secrets.
-fn progress(status: &Status, generation: u64) -> Option<Vec<String>> {
+/// The progress lines of a key rotation. `None`: all secrets are encrypted with this key
+/// generation.
+fn rotation_progress(status: &PrivacyStatus, generation: u64) -> Option<Vec<String>> {
     let keys = status.keys.clone().unwrap_or_default();
     match keys.state() {
         v1::KeyState::Sealed if keys.generation >= generation => None,
@@ -202,7 +207,7 @@ fn progress(status: &Status, generation: u64) -> Option<Vec<String>> {
     }
 }
 
-fn member_lines(status: &Status, generation: u64) -> Vec<String> {
+fn member_lines(status: &PrivacyStatus, generation: u64) -> Vec<String> {
     privacy::member_lines(status, |node| match node.key_problem.as_str() {
         "" if node.key_generation >= generation => format!("has opened generation {generation}"),
         "" => format!("has not opened generation {generation} yet"),
@@ -216,14 +221,17 @@ fn state_text(keys: &v1::KeyStatus) -> String {
             "not sealed: that needs [root_key] on all nodes, and a final upgrade".to_owned()
         }
         v1::KeyState::Proposed => "new keys wait until all members have opened them".to_owned(),
-        v1::KeyState::Resealing => format!("sealing older rows: {}", privacy::percent(keys.resealed_ratio)),
+        v1::KeyState::Resealing => format!(
+            "sealing older rows: {}",
+            privacy::coarse_percent(keys.resealed_ratio)
+        ),
         v1::KeyState::Sealed => "all secrets are sealed".to_owned(),
         v1::KeyState::GivingUp => "deleting the secrets of the lost root key".to_owned(),
         v1::KeyState::Unspecified => "unknown to this release".to_owned(),
     }
 }
 
-fn text(status: &Status) -> String {
+fn status_text(status: &PrivacyStatus) -> String {
     let keys = status.keys.clone().unwrap_or_default();
     let data_key = |key: &v1::DataKey| {
         let made = key.create_time.map(time_text).unwrap_or_default();
@@ -246,7 +254,7 @@ fn text(status: &Status) -> String {
     ])
 }
 
-fn document(status: &Status) -> Value {
+fn status_json(status: &PrivacyStatus) -> Value {
     let keys = status.keys.clone().unwrap_or_default();
     let data_key = |key: &v1::DataKey| {
         let create_time = key.create_time.map(time_text);
@@ -270,7 +278,7 @@ mod tests {
 
     #[test]
     fn a_node_that_has_not_heard_of_the_rotation_does_not_end_the_wait() {
-        let status = |state: v1::KeyState, generation| Status {
+        let status = |state: v1::KeyState, generation| PrivacyStatus {
             keys: Some(v1::KeyStatus {
                 state: state.into(),
                 generation,
@@ -278,9 +286,9 @@ mod tests {
             }),
             ..Default::default()
         };
-        assert!(progress(&status(v1::KeyState::Sealed, 1), 2).is_some());
-        assert!(progress(&status(v1::KeyState::Resealing, 2), 2).is_some());
-        assert!(progress(&status(v1::KeyState::Sealed, 2), 2).is_none());
-        assert!(progress(&status(v1::KeyState::Sealed, 3), 2).is_none());
+        assert!(rotation_progress(&status(v1::KeyState::Sealed, 1), 2).is_some());
+        assert!(rotation_progress(&status(v1::KeyState::Resealing, 2), 2).is_some());
+        assert!(rotation_progress(&status(v1::KeyState::Sealed, 2), 2).is_none());
+        assert!(rotation_progress(&status(v1::KeyState::Sealed, 3), 2).is_none());
     }
 }

@@ -11,9 +11,9 @@ use holdfast_formats::text::{self, NamedEncoding};
 use holdfast_import::{Foreign, Mode, Reading};
 
 pub(super) use self::new_node::NewNode;
-use self::progress::Messages;
+use self::progress::MessagePrinter;
 use super::export::position_file;
-use super::import::{hint_for_rejects, require_none};
+use super::import::{hint_for_rejects, require_no_rejects};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::Format;
@@ -35,7 +35,7 @@ pub(crate) struct Load {
     node: NewNode,
     /// What to do with a line whose `account_id` an earlier line has.
     #[arg(long, value_enum, default_value_t)]
-    mode: Repeated,
+    mode: DuplicateMode,
     /// Let the rows of a table replace whole accounts. `--mode upsert` needs this.
     #[arg(long)]
     replace: bool,
@@ -55,7 +55,7 @@ pub(crate) struct Load {
 
 /// The modes of an import that make sense without earlier accounts.
 #[derive(Debug, Clone, Copy, Default, ValueEnum)]
-enum Repeated {
+enum DuplicateMode {
     /// Reject the line.
     #[default]
     Create,
@@ -68,12 +68,12 @@ enum Repeated {
 /// Runs the command.
 pub(crate) async fn run(load: &Load, global: &Global) -> Result<(), Failure> {
     let mode = match load.mode {
-        Repeated::Upsert if load.restore => {
+        DuplicateMode::Upsert if load.restore => {
             return Err(Failure::usage("--restore cannot be combined with --mode upsert"));
         }
-        Repeated::Create => Mode::Create,
-        Repeated::Upsert => Mode::Upsert,
-        Repeated::Skip => Mode::Skip,
+        DuplicateMode::Create => Mode::Create,
+        DuplicateMode::Upsert => Mode::Upsert,
+        DuplicateMode::Skip => Mode::Skip,
     };
     let reading = Reading {
         file: load.file.clone(),
@@ -101,11 +101,11 @@ pub(crate) async fn run(load: &Load, global: &Global) -> Result<(), Failure> {
         .node
         .realm(global, exported.as_deref().filter(|_| load.restore))?;
     let (read, is_human) = (reading.clone(), global.output == Format::Human);
-    let loaded = load.node.fill(global, realm, move |order| {
+    let loaded = load.node.run_load(global, realm, move |order| {
         holdfast_load::from_file(
             &order,
             &read,
-            Box::new(Messages(order.observer.clone())),
+            Box::new(MessagePrinter(order.observer.clone())),
             is_human,
         )
     });
@@ -115,5 +115,5 @@ pub(crate) async fn run(load: &Load, global: &Global) -> Result<(), Failure> {
         }
         failure
     })?;
-    require_none(rejected, &reading)
+    require_no_rejects(rejected, &reading)
 }

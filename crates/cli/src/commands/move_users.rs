@@ -22,11 +22,11 @@ pub(crate) struct MoveUsers {
     #[arg(long, global = true, value_name = "FILE", default_value = "move.toml")]
     settings: PathBuf,
     #[command(subcommand)]
-    step: Step,
+    step: MoveCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Step {
+enum MoveCommand {
     /// Report the problems that a move would have, and write the mapping file if it is missing.
     /// Changes neither side.
     Check,
@@ -86,7 +86,7 @@ enum Step {
         id: String,
         /// The side whose profile and identifiers win.
         #[arg(long, value_name = "SIDE")]
-        keep: Keep,
+        keep: KeptSide,
     },
     /// End the move after a switch. Only the fence stays in the source, and there is no way back.
     Finish {
@@ -100,32 +100,32 @@ enum Step {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Keep {
+enum KeptSide {
     /// The row in the source.
     Row,
     /// The account in Holdfast.
     Account,
 }
 
-impl From<Keep> for Side {
-    fn from(keep: Keep) -> Self {
+impl From<KeptSide> for Side {
+    fn from(keep: KeptSide) -> Self {
         match keep {
-            Keep::Row => Side::Row,
-            Keep::Account => Side::Account,
+            KeptSide::Row => Side::Row,
+            KeptSide::Account => Side::Account,
         }
     }
 }
 
 impl MoveUsers {
-    /// Whether the command has work for all cores.
-    pub(crate) fn compares_all(&self) -> bool {
-        matches!(self.step, Step::Check | Step::Verify { .. })
+    /// Whether the command compares all users, and so needs a multi-threaded runtime.
+    pub(crate) fn needs_all_cores(&self) -> bool {
+        matches!(self.step, MoveCommand::Check | MoveCommand::Verify { .. })
     }
 }
 
 /// Runs the command.
 pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Failure> {
-    let notify = |message: &str| note!("{}", show::printable(message));
+    let notify = |message: &str| note!("{}", show::replace_controls(message));
     let moving = Move::new(
         &command.settings,
         global.client()?,
@@ -135,23 +135,23 @@ pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Fail
     )?;
     let format = global.output;
     match &command.step {
-        Step::Check => {
-            let checked = with_bar(global, async |progress| moving.check(progress).await).await?;
-            output::result(format, &json!(checked), || show::checked(&checked))?;
-            clean(checked.findings.is_empty() && checked.obstacles.is_empty())
+        MoveCommand::Check => {
+            let checked = with_progress_bar(global, async |progress| moving.check(progress).await).await?;
+            output::result(format, &json!(checked), || show::check_report(&checked))?;
+            require_no_problems(checked.findings.is_empty() && checked.obstacles.is_empty())
         }
-        Step::Setup => {
+        MoveCommand::Setup => {
             let sql = moving.setup().await?;
             output::result(format, &json!({ "sql": sql }), || sql.clone())
         }
-        Step::Load { node, confirm } => {
+        MoveCommand::Load { node, confirm } => {
             let confirm = confirm.clone().unwrap_or_default();
             let load = move |order| holdfast_load::from_view(order, &moving, &confirm);
-            Box::pin(node.fill(global, node.realm(global, None)?, load))
+            Box::pin(node.run_load(global, node.realm(global, None)?, load))
                 .await
                 .map(drop)
         }
-        Step::Run { confirm } => {
+        MoveCommand::Run { confirm } => {
             let mut signals = Signals::install()?;
             tokio::select! {
                 biased;
@@ -159,35 +159,45 @@ pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Fail
                 Err(error) = Box::pin(moving.run(confirm.as_deref().unwrap_or_default())) => Err(error.into()),
             }
         }
-        Step::Status { metrics: true } => output::line(&show::metrics(&moving.status().await?)),
-        Step::Status { metrics: false } => {
+        MoveCommand::Status { metrics: true } => {
+            output::line(&show::prometheus_metrics(&moving.status().await?))
+        }
+        MoveCommand::Status { metrics: false } => {
             let status = moving.status().await?;
-            output::result(format, &json!(status), || show::status(&status))
+            output::result(format, &json!(status), || show::status_report(&status))
         }
-        Step::Verify { repair } => {
-            let verified = with_bar(global, async |progress| moving.verify(*repair, progress).await).await?;
-            output::result(format, &json!(verified), || show::verified(&verified))?;
-            clean(verified.open_problems == 0)
+        MoveCommand::Verify { repair } => {
+            let verified =
+                with_progress_bar(global, async |progress| moving.verify(*repair, progress).await).await?;
+            output::result(format, &json!(verified), || show::verify_report(&verified))?;
+            require_no_problems(verified.open_problems == 0)
         }
-        Step::Switch { accept } => show::step(format, "Holdfast", moving.switch(accept).await?),
-        Step::Back {
+        MoveCommand::Switch { accept } => {
+            show::print_cutover(format, "Holdfast", moving.switch(accept).await?)
+        }
+        MoveCommand::Back {
             accept, force: false, ..
-        } => show::step(format, "the source", moving.back(accept).await?),
-        Step::Back { lost_cluster, .. } => {
+        } => show::print_cutover(format, "the source", moving.back(accept).await?),
+        MoveCommand::Back { lost_cluster, .. } => {
             let forced = moving.force_back(lost_cluster.as_deref()).await?;
-            output::result(format, &json!(forced), || show::forced(&forced))
+            output::result(format, &json!(forced), || show::forced_back_report(&forced))
         }
-        Step::Settle { id, keep } => show::settled(format, moving.settle(id, (*keep).into()).await?),
-        Step::Finish { abandon, accept } => {
+        MoveCommand::Settle { id, keep } => {
+            show::print_settlement(format, moving.settle(id, (*keep).into()).await?)
+        }
+        MoveCommand::Finish { abandon, accept } => {
             moving.finish(*abandon, accept).await?;
             output::result(format, &json!({ "abandoned": abandon }), || {
-                show::finished(*abandon).to_owned()
+                show::finish_message(*abandon).to_owned()
             })
         }
     }
 }
 
-async fn with_bar<T>(global: &Global, work: impl AsyncFnOnce(holdfast_moving::Progress<'_>) -> T) -> T {
+async fn with_progress_bar<T>(
+    global: &Global,
+    work: impl AsyncFnOnce(holdfast_moving::Progress<'_>) -> T,
+) -> T {
     let template = "{wide_bar} {human_pos} of about {human_len} users, {eta} left";
     let bar = progress::bar(Some(0), template, progress::is_visible(global.output, false));
     let show = |done: u64, all: u64| {
@@ -199,7 +209,7 @@ async fn with_bar<T>(global: &Global, work: impl AsyncFnOnce(holdfast_moving::Pr
     result
 }
 
-fn clean(is_clean: bool) -> Result<(), Failure> {
+fn require_no_problems(is_clean: bool) -> Result<(), Failure> {
     match is_clean {
         true => Ok(()),
         false => Err(Failure::new(

@@ -3,8 +3,8 @@
 use clap::{Args, Subcommand};
 use holdfast_client::v1;
 
-use crate::commands::realm::{change_rules, current, rules};
-use crate::terminal::args::{Global, Why, not_empty};
+use crate::commands::realm::{change_rules, fetch_realm, rules};
+use crate::terminal::args::{AuditArgs, Global, not_empty};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
@@ -29,7 +29,7 @@ pub(crate) struct Set {
     #[arg(long, conflicts_with = "callers")]
     no_callers: bool,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Remove a purpose from the realm's rules.
@@ -41,13 +41,13 @@ pub(crate) struct Remove {
     /// Name of the purpose.
     name: String,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Runs the command.
 pub(crate) async fn run(command: &Purpose, global: &Global) -> Result<(), Failure> {
     let realm = match command {
-        Purpose::List => current(global).await?,
+        Purpose::List => fetch_realm(global).await?,
         Purpose::Set(set) => {
             let declare = |config: &mut v1::RealmConfig| {
                 let purpose = config.purposes.entry(set.name.clone()).or_default();

@@ -1,63 +1,67 @@
-//! Reports which kinds of login a command has ended, and which it could not reach.
+//! Reports which kinds of session a command has ended, and which it could not end.
 
-use holdfast_backup::shell_word;
+use holdfast_backup::shell_quote;
 use holdfast_client::v1;
 use holdfast_types::SessionReach;
 use serde_json::{Value, json};
 
 /// Printed for applications that keep their sessions outside Holdfast.
-pub(crate) const STAMP: &str = "a new session stamp ends the sessions of Keycloak, and of others that compare it; \
+pub(crate) const STAMP_NOTE: &str = "a new session stamp ends the sessions of Keycloak, and of others that compare it; \
      access tokens and mailed links of Keycloak work until they expire";
 /// Printed by commands that leave one-time codes valid.
-pub(crate) const CODES: &str =
+pub(crate) const CODES_NOTE: &str =
     "not reached: one-time codes that were already sent; a new password ends those of its account";
 /// Printed when a restriction is added.
-pub(crate) const BAN: &str = "not reached: one-time codes can still be redeemed, and sessions in plain \
+pub(crate) const BAN_NOTE: &str = "not reached: one-time codes can still be redeemed, and sessions in plain \
     collections can work again after the restriction; `holdfast account end-sessions` names those";
 
-/// Whose sessions a command ends.
+/// The account or realm whose sessions a command ends.
 #[derive(Clone, Copy)]
-pub(crate) enum Whose<'a> {
-    /// Those of the account with this resource name.
+pub(crate) enum SessionOwner<'a> {
+    /// The account with this resource name.
     Account(&'a str),
-    /// Those of the realm with this resource name.
+    /// The realm with this resource name.
     Realm(&'a str),
 }
 
-impl Whose<'_> {
-    /// The command that deletes its items in a collection.
-    fn emptying(self, collection: &str) -> String {
+impl SessionOwner<'_> {
+    /// The command line that deletes this owner's items in a collection.
+    fn delete_command(self, collection: &str) -> String {
         match self {
-            Whose::Account(name) => format!("holdfast item delete {} {collection} --all", shell_word(name)),
-            Whose::Realm(name) => {
+            SessionOwner::Account(name) => {
+                format!("holdfast item delete {} {collection} --all", shell_quote(name))
+            }
+            SessionOwner::Realm(name) => {
                 let realm = name.strip_prefix("realms/").unwrap_or(name);
                 format!("holdfast collection empty {collection} --confirm {collection} --realm {realm}")
             }
         }
     }
 
-    /// The collections as JSON.
+    /// The collections in which sessions were and were not ended, as JSON.
     pub(crate) fn document(self, reach: &SessionReach) -> Value {
         let unreached = reach.unreached.iter();
-        let unreached = unreached.map(|name| json!({ "collection": name, "command": self.emptying(name) }));
+        let unreached =
+            unreached.map(|name| json!({ "collection": name, "command": self.delete_command(name) }));
         json!({ "reached": reach.reached, "not_reached": Vec::from_iter(unreached) })
     }
 
-    /// A line for each collection that is not reached.
+    /// A line for each plain collection, in which sessions cannot be ended automatically.
     pub(crate) fn unreached(self, reach: &SessionReach) -> Vec<String> {
         let line = |name: &String| {
             format!(
                 "not reached: the plain collection {name}; only if it holds sessions or login tokens, \
                  delete them and its other items with `{}`",
-                self.emptying(name)
+                self.delete_command(name)
             )
         };
         reach.unreached.iter().map(line).collect()
     }
 
-    /// A line for the collections that were reached, and those of [`Self::unreached`].
+    /// A line for the collections in which sessions have ended, then the lines of
+    /// [`Self::unreached`].
     pub(crate) fn lines(self, reach: &SessionReach) -> Vec<String> {
-        let (Whose::Account(name) | Whose::Realm(name)) = self;
+        let (SessionOwner::Account(name) | SessionOwner::Realm(name)) = self;
         let first = match reach.reached.join(", ").as_str() {
             "" => format!(
                 "no stored session of {name} has ended, because no collection is declared with --sessions"
@@ -67,9 +71,10 @@ impl Whose<'_> {
         [vec![first], self.unreached(reach)].concat()
     }
 
-    /// What `end-sessions` says. Nodes before release 0.7.0 send no `reach`.
-    pub(crate) fn told(self, reach: Option<v1::SessionReach>) -> (Value, String) {
-        let (Whose::Account(name) | Whose::Realm(name)) = self;
+    /// The output of `end-sessions`, as JSON and as text. Nodes before release 0.7.0 send no
+    /// `reach`.
+    pub(crate) fn end_sessions_report(self, reach: Option<v1::SessionReach>) -> (Value, String) {
+        let (SessionOwner::Account(name) | SessionOwner::Realm(name)) = self;
         let reach = reach.map(|reach| SessionReach {
             reached: reach.reached_collections,
             unreached: reach.unreached_collections,
@@ -83,12 +88,12 @@ impl Whose<'_> {
                 format!(
                     "not reached: plain collections, which this node is too old to name; see `holdfast collection \
                      list`, and run `{}` for each one with sessions",
-                    self.emptying("COLLECTION")
+                    self.delete_command("COLLECTION")
                 ),
             ],
         };
-        lines.push(CODES.to_owned());
-        lines.push(STAMP.to_owned());
+        lines.push(CODES_NOTE.to_owned());
+        lines.push(STAMP_NOTE.to_owned());
         (json!(reach.map(|reach| self.document(&reach))), lines.join("\n"))
     }
 }
@@ -99,7 +104,7 @@ mod tests {
 
     #[test]
     fn an_old_node_leads_to_no_claim_about_plain_collections() {
-        let (document, text) = Whose::Account("realms/r/accounts/ann").told(None);
+        let (document, text) = SessionOwner::Account("realms/r/accounts/ann").end_sessions_report(None);
         assert!(document.is_null());
         assert!(text.contains("not reached: plain collections"), "{text}");
         assert!(text.contains("`holdfast item delete realms/r/accounts/ann COLLECTION --all`"));

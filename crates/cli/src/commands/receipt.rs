@@ -60,7 +60,7 @@ pub(crate) struct Verify {
 pub(crate) async fn run(command: &Receipt, global: &Global) -> Result<(), Failure> {
     match command {
         Receipt::Get(get) => get.run(global).await,
-        Receipt::Key { all } => key(*all, global).await,
+        Receipt::Key { all } => print_verifier_keys(*all, global).await,
         Receipt::Verify(verify) => verify.run(global),
     }
 }
@@ -91,8 +91,8 @@ impl Get {
     }
 }
 
-async fn key(all: bool, global: &Global) -> Result<(), Failure> {
-    let status = privacy::status(&global.client()?, global).await?;
+async fn print_verifier_keys(all: bool, global: &Global) -> Result<(), Failure> {
+    let status = privacy::fetch_status(&global.client()?, global).await?;
     let v1::KeyStatus {
         verifier_key: key,
         earlier_verifier_keys: earlier,
@@ -111,7 +111,7 @@ async fn key(all: bool, global: &Global) -> Result<(), Failure> {
     })
 }
 
-/// The text of a receipt that one of these keys has signed. `keys` has one on each line.
+/// Verifies a receipt with any of these keys, one per line, and returns its text.
 fn verify_with_any(receipt: &[u8], keys: &str) -> Result<String, NoteError> {
     let mut refusal = NoteError::BadKey("it must have the form NAME+ID+KEY");
     for key in keys.lines().map(str::trim).filter(|key| !key.is_empty()).rev() {
@@ -137,12 +137,13 @@ fn warn_of_inherited_key(text: &str, key: &str) {
 
 impl Verify {
     fn run(&self, global: &Global) -> Result<(), Failure> {
-        // A key has two plus signs. It may also have slashes, and be too long for a file's name.
+        // `--key` is a key or a file name. A key has two plus signs. It may also have slashes, and
+        // be too long for a file name.
         let key = match Path::new(&self.key) {
             path if !path.is_file() && self.key.contains('+') => self.key.clone(),
-            path => String::from_utf8_lossy(&read(path)?).replace('\u{feff}', ""),
+            path => String::from_utf8_lossy(&read_bounded(path)?).replace('\u{feff}', ""),
         };
-        let receipt = read(&self.file)?;
+        let receipt = read_bounded(&self.file)?;
         let text = verify_with_any(&receipt, &key).map_err(|error| {
             let (subject, hint) = match error {
                 NoteError::BadKey(_) => {
@@ -165,7 +166,7 @@ impl Verify {
 }
 
 /// Reads one byte more than a receipt may have, so that a larger file is refused.
-fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+fn read_bounded(path: &Path) -> Result<Vec<u8>, Failure> {
     let failed = |error: std::io::Error| Failure::io(path.display(), &error);
     let source: Box<dyn Read> = match files::is_stdin(path) {
         true => Box::new(std::io::stdin()),

@@ -9,8 +9,8 @@ use holdfast_wire::convert::time;
 use serde_json::json;
 
 use crate::commands::realm::show::retention_text;
-use crate::commands::realm::{change_rules, current, rules};
-use crate::terminal::args::{Freshness, Global, Why, duration_with_unit, pair};
+use crate::commands::realm::{change_rules, fetch_realm, rules};
+use crate::terminal::args::{AuditArgs, Freshness, Global, duration_with_unit, pair};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 
@@ -30,9 +30,9 @@ pub(crate) enum Retention {
 #[derive(Debug, Args)]
 pub(crate) struct Set {
     #[command(flatten)]
-    rules: Rules,
+    rules: RuleArgs,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// List the accounts that the rules would change now. This changes nothing.
@@ -41,7 +41,7 @@ pub(crate) struct Set {
 #[derive(Debug, Args)]
 pub(crate) struct Check {
     #[command(flatten)]
-    rules: Rules,
+    rules: RuleArgs,
     /// Maximum number of accounts to show. 0 shows all. The totals always cover all accounts.
     #[arg(long, value_name = "N", default_value_t = 100)]
     limit: u64,
@@ -51,14 +51,14 @@ pub(crate) struct Check {
 
 /// Changes of the rules.
 #[derive(Debug, Default, PartialEq, Args)]
-struct Rules {
+struct RuleArgs {
     /// Delete accounts that have had no login and no change for this long, such as 730d. They get
     /// the usual grace period. 0s: never.
     #[arg(long, value_name = "TIME", value_parser = duration_with_unit)]
     inactive_accounts: Option<Duration>,
     /// Remove an attribute this long after it was set, such as last_ip=90d. An empty value removes
     /// the rule. May be repeated.
-    #[arg(long, value_name = "NAME=TIME", value_parser = attribute)]
+    #[arg(long, value_name = "NAME=TIME", value_parser = parse_attribute_rule)]
     attribute: Vec<(String, Option<Duration>)>,
     /// The rules change at most this many accounts per day. Required with the first rule.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
@@ -69,13 +69,13 @@ struct Rules {
     attribute_removals_per_day_max: Option<u64>,
 }
 
-fn attribute(text: &str) -> Result<(String, Option<Duration>), String> {
+fn parse_attribute_rule(text: &str) -> Result<(String, Option<Duration>), String> {
     let (name, length) = pair(text)?;
     let length = (!length.is_empty()).then(|| duration_with_unit(&length));
     Ok((name, length.transpose()?))
 }
 
-impl Rules {
+impl RuleArgs {
     fn apply(&self, retention: &mut v1::Retention) -> Result<(), Failure> {
         if let Some(length) = self.inactive_accounts {
             retention.inactive_accounts = (!length.is_zero()).then(|| time::duration(length));
@@ -83,7 +83,7 @@ impl Rules {
         for (name, length) in &self.attribute {
             match length {
                 Some(length) => drop(retention.attributes.insert(name.clone(), time::duration(*length))),
-                // Otherwise a mistyped name would leave the rule in force without a word.
+                // Otherwise a mistyped attribute name would silently leave the rule in force.
                 None if retention.attributes.remove(name).is_none() => {
                     return Err(Failure::usage(format!(
                         "--attribute: the realm has no rule for {name}"
@@ -109,7 +109,7 @@ fn has_rules(retention: &v1::Retention) -> bool {
 /// Runs the command.
 pub(crate) async fn run(command: &Retention, global: &Global) -> Result<(), Failure> {
     let realm = match command {
-        Retention::Show => current(global).await?,
+        Retention::Show => fetch_realm(global).await?,
         Retention::Set(set) => set.run(global).await?,
         Retention::Check(check) => return check.run(global).await,
     };
@@ -123,7 +123,7 @@ pub(crate) async fn run(command: &Retention, global: &Global) -> Result<(), Fail
 
 impl Set {
     async fn run(&self, global: &Global) -> Result<v1::Realm, Failure> {
-        if self.rules == Rules::default() {
+        if self.rules == RuleArgs::default() {
             return Err(Failure::usage(
                 "nothing to change; see `holdfast retention set --help`",
             ));
@@ -145,7 +145,7 @@ impl Set {
 
 impl Check {
     async fn run(&self, global: &Global) -> Result<(), Failure> {
-        let config = current(global).await?.config.unwrap_or_default();
+        let config = fetch_realm(global).await?.config.unwrap_or_default();
         let mut retention = config.retention.unwrap_or_default();
         self.rules.apply(&mut retention)?;
         if !has_rules(&retention) {
@@ -165,7 +165,7 @@ impl Check {
             page_token: String::new(),
             consistency: self.freshness.consistency()?,
         };
-        let (client, mut counts) = (global.client()?, Counts::default());
+        let (client, mut counts) = (global.client()?, AccountCounts::default());
         loop {
             let page = client
                 .list_retention_effects(request.clone(), &global.long_call())
@@ -173,7 +173,7 @@ impl Check {
             counts.examined += page.examined_accounts;
             for effect in &page.effects {
                 if self.limit == 0 || counts.changed() < self.limit {
-                    output::line(&line(effect, global.output))?;
+                    output::line(&effect_line(effect, global.output))?;
                 }
                 match effect.inactive_since_time {
                     Some(_) => counts.deleted += 1,
@@ -192,7 +192,7 @@ impl Check {
     }
 }
 
-fn line(effect: &v1::RetentionEffect, format: Format) -> String {
+fn effect_line(effect: &v1::RetentionEffect, format: Format) -> String {
     let (id, since) = (
         account_id(&effect.name),
         effect.inactive_since_time.map(time_text),
@@ -208,21 +208,22 @@ fn line(effect: &v1::RetentionEffect, format: Format) -> String {
     }
 }
 
-/// Numbers of accounts.
+/// How many accounts a dry run has examined, and how many the rules would change.
 #[derive(Default)]
-struct Counts {
+struct AccountCounts {
     examined: u64,
     deleted: u64,
-    /// These would lose attributes.
+    /// The accounts that would lose attributes.
     trimmed: u64,
 }
 
-impl Counts {
+impl AccountCounts {
     fn changed(&self) -> u64 {
         self.deleted + self.trimmed
     }
 
-    /// `daily` and `removals` are the limits of the rules, or 0 if they have none.
+    /// Prints the counts. `daily` and `removals` are the daily limits for deletions and attribute
+    /// removals, or 0 if unset.
     fn print(&self, daily: u64, removals: u64, global: &Global) -> Result<(), Failure> {
         let days = (daily > 0).then(|| match removals {
             0 => self.changed().div_ceil(daily),

@@ -6,7 +6,7 @@ use clap::Args;
 use holdfast_node::StartError;
 use serde_json::json;
 
-use crate::serve::settings::{Sources, merge, valid};
+use crate::serve::settings::{SettingSources, merge, validate};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 
@@ -48,12 +48,12 @@ pub(crate) struct Serve {
 }
 
 impl Serve {
-    fn sources(&self) -> Sources {
+    fn setting_sources(&self) -> SettingSources {
         let data_dir = self
             .data_dir
             .as_ref()
             .map(|path| path.to_string_lossy().into_owned());
-        Sources {
+        SettingSources {
             file: self.config.clone(),
             set: self.settings.clone(),
             flags: vec![
@@ -69,10 +69,10 @@ impl Serve {
 
 /// Runs the node.
 pub(crate) fn run(serve: &Serve, format: Format) -> Result<(), Failure> {
-    let sources = serve.sources();
+    let sources = serve.setting_sources();
     let settings = merge(&sources, std::env::vars());
     if serve.check_config {
-        return check(&sources, settings, format);
+        return check_config(&sources, settings, format);
     }
     // With a JSON log, the last line has to be JSON as well, whatever ended the node.
     let json = match &settings {
@@ -82,18 +82,18 @@ pub(crate) fn run(serve: &Serve, format: Format) -> Result<(), Failure> {
         Err(_) => serve.log_format.as_deref() == Some("json"),
     };
     let ended = settings
-        .and_then(|settings| valid(&sources, settings))
+        .and_then(|settings| validate(&sources, settings))
         .and_then(|(config, warnings)| crate::serve::run(config, warnings, serve.end_with));
-    ended.map_err(|failure| if json { failure.logged() } else { failure })
+    ended.map_err(|failure| if json { failure.log_as_json() } else { failure })
 }
 
 /// Checks whether a node could run with these settings.
-fn check(
-    sources: &Sources,
+fn check_config(
+    sources: &SettingSources,
     settings: Result<config::Config, Failure>,
     format: Format,
 ) -> Result<(), Failure> {
-    let (config, mut warnings) = valid(sources, settings?)?;
+    let (config, mut warnings) = validate(sources, settings?)?;
     let refused = |error: StartError| Failure::usage(error.to_string());
     holdfast_node::check_certificates(&config).map_err(refused)?;
     warnings.extend(holdfast_node::certificate_warnings(&config).map_err(refused)?);
@@ -131,7 +131,7 @@ mod tests {
         let Command::Serve(serve) = Cli::parse_from(line.split(' ')).command else {
             panic!("another command")
         };
-        let settings = merge(&serve.sources(), std::iter::empty()).unwrap();
+        let settings = merge(&serve.setting_sources(), std::iter::empty()).unwrap();
         for (name, value) in [
             ("node.id", "3"),
             ("node.data_dir", "elsewhere"),

@@ -8,24 +8,24 @@ use holdfast_formats::json::ItemJson;
 use serde_json::{Value, json};
 
 use super::item::value_text;
-use crate::commands::reach::Whose;
-use crate::terminal::args::{Change, Global};
+use crate::commands::reach::SessionOwner;
+use crate::terminal::args::{ChangeArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::{self, Format};
 
-/// The libraries make tokens of 43 characters.
+/// The most bytes that are read as a token. The client libraries' tokens have 43 characters.
 const TOKEN_BYTES_MAX: u64 = 4_096;
 
 /// List, check, rotate and end the sessions of accounts.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Session {
     /// List the sessions of an account, oldest first.
-    List(Of),
+    List(AccountArgs),
     /// End one session of an account. Fails if it has none with this ID.
-    End(One),
+    End(SessionArgs),
     /// End all other sessions of an account, in all collections. Fails and ends nothing if the
     /// account has no session with this ID.
-    EndOthers(One),
+    EndOthers(SessionArgs),
     /// Show the session of the token on standard input. Fails if there is no such session.
     Check {
         /// A collection that is declared with --sessions.
@@ -43,7 +43,7 @@ pub(crate) enum Session {
 
 /// The sessions of one account.
 #[derive(Debug, Args)]
-pub(crate) struct Of {
+pub(crate) struct AccountArgs {
     /// ID of the account.
     account: String,
     /// A collection that is declared with --sessions.
@@ -52,13 +52,13 @@ pub(crate) struct Of {
 
 /// One session.
 #[derive(Debug, Args)]
-pub(crate) struct One {
+pub(crate) struct SessionArgs {
     #[command(flatten)]
-    of: Of,
+    of: AccountArgs,
     /// The session's ID, as `session list` shows it.
     id: String,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 /// Runs the command.
@@ -67,7 +67,7 @@ pub(crate) async fn run(command: &Session, global: &Global) -> Result<(), Failur
     let sessions = |collection: &str| client.sessions(global.realm_name(), collection, call.clone());
     let no_session = || Failure::new(Exit::NotFound, "this token has no session");
     match command {
-        Session::List(of) => list(global, sessions(&of.collection).list(&of.account).await?),
+        Session::List(of) => print_sessions(global, sessions(&of.collection).list(&of.account).await?),
         Session::End(one) => one.end(global, &client, &call).await,
         Session::EndOthers(one) => {
             one.end_others(global, &client, &sessions(&one.of.collection))
@@ -79,8 +79,8 @@ pub(crate) async fn run(command: &Session, global: &Global) -> Result<(), Failur
             } else {
                 sessions(collection)
             };
-            let found = sessions.check(&token()?, &[]).await?;
-            let (document, row) = shown(found.and_then(|found| found.item).ok_or_else(no_session)?);
+            let found = sessions.check(&read_token()?, &[]).await?;
+            let (document, row) = render_session(found.and_then(|found| found.item).ok_or_else(no_session)?);
             let account = document["account_id"].as_str().unwrap_or_default().to_owned();
             let names = ["id", "started", "last use", "expires", "value"];
             let fields: Vec<_> = [("account", account)]
@@ -91,7 +91,7 @@ pub(crate) async fn run(command: &Session, global: &Global) -> Result<(), Failur
         }
         Session::Rotate { collection } => {
             let new = sessions(collection)
-                .rotate(&token()?, None)
+                .rotate(&read_token()?, None)
                 .await?
                 .ok_or_else(no_session)?;
             output::result(global.output, &json!({ "token": new.as_str() }), || {
@@ -102,7 +102,7 @@ pub(crate) async fn run(command: &Session, global: &Global) -> Result<(), Failur
 }
 
 /// Arguments are visible to other users of the machine, so a token comes from standard input.
-fn token() -> Result<String, Failure> {
+fn read_token() -> Result<String, Failure> {
     let mut line = String::new();
     let read = std::io::stdin().lock().take(TOKEN_BYTES_MAX).read_line(&mut line);
     read.map_err(|error| Failure::io("standard input", &error))?;
@@ -112,8 +112,8 @@ fn token() -> Result<String, Failure> {
     }
 }
 
-fn list(global: &Global, sessions: Vec<v1::Item>) -> Result<(), Failure> {
-    let (documents, rows): (Vec<_>, Vec<_>) = sessions.into_iter().map(shown).unzip();
+fn print_sessions(global: &Global, sessions: Vec<v1::Item>) -> Result<(), Failure> {
+    let (documents, rows): (Vec<_>, Vec<_>) = sessions.into_iter().map(render_session).unzip();
     match global.output {
         Format::Json => documents
             .iter()
@@ -126,8 +126,8 @@ fn list(global: &Global, sessions: Vec<v1::Item>) -> Result<(), Failure> {
     }
 }
 
-/// A session as JSON and as a row. Neither has its key.
-fn shown(mut item: v1::Item) -> (Value, Vec<String>) {
+/// A session as JSON and as a table row. Neither includes the session's key.
+fn render_session(mut item: v1::Item) -> (Value, Vec<String>) {
     let session = item.session.take().unwrap_or_default();
     let (item, start) = (
         ItemJson::from(item),
@@ -149,7 +149,7 @@ fn shown(mut item: v1::Item) -> (Value, Vec<String>) {
     (document, [&[session.id][..], &times, &[value]].concat())
 }
 
-impl One {
+impl SessionArgs {
     async fn end(&self, global: &Global, client: &Client, call: &CallOptions) -> Result<(), Failure> {
         let request = v1::EndSessionRequest {
             parent: format!(
@@ -162,7 +162,7 @@ impl One {
             context: self.change.why.context(),
         };
         if !client.end_session(request, call).await?.ended {
-            return Err(self.missing());
+            return Err(self.not_found_error());
         }
         output::result(global.output, &json!({ "id": self.id, "ended": true }), || {
             format!("the session {} has ended", self.id)
@@ -172,7 +172,7 @@ impl One {
     async fn end_others(&self, global: &Global, client: &Client, sessions: &Sessions) -> Result<(), Failure> {
         let mut all = sessions.list(&self.of.account).await?.into_iter();
         let kept = all.find(|item| item.session.as_ref().is_some_and(|session| session.id == self.id));
-        let kept = ItemJson::from(kept.ok_or_else(|| self.missing())?);
+        let kept = ItemJson::from(kept.ok_or_else(|| self.not_found_error())?);
         let request = v1::EndSessionsRequest {
             name: global.account_name(&self.of.account),
             request_id: self.change.request_id(),
@@ -185,7 +185,7 @@ impl One {
         };
         let name = request.name.clone();
         let response = client.end_sessions(request, &global.call()).await?;
-        let (collections, text) = Whose::Account(&name).told(response.reach);
+        let (collections, text) = SessionOwner::Account(&name).end_sessions_report(response.reach);
         output::result(
             global.output,
             &json!({ "kept": self.id, "collections": collections }),
@@ -193,8 +193,8 @@ impl One {
         )
     }
 
-    fn missing(&self) -> Failure {
-        let Of { account, collection } = &self.of;
+    fn not_found_error(&self) -> Failure {
+        let AccountArgs { account, collection } = &self.of;
         Failure::new(
             Exit::NotFound,
             "the account has no session with this ID, so nothing has ended",

@@ -3,9 +3,9 @@
 //! The node runs in this process, exactly as with `holdfast serve`. A second thread announces it
 //! once it answers, and stops it when the tests have ended.
 //!
-//! A pipe on standard input tells when that is, because the kernel closes it however its other end
-//! dies. The kernel's signal about a parent is only the fallback: it comes as soon as the parent's
-//! *thread* ends, and test runners start processes from short-lived threads.
+//! The end of the tests is detected by a pipe on standard input, which the kernel closes however
+//! the test process dies. The parent death signal is only the fallback: it fires as soon as the
+//! parent's *thread* ends, and test runners start processes from short-lived threads.
 
 use std::fs::Permissions;
 use std::io::{self, Write};
@@ -23,11 +23,12 @@ use serde_json::json;
 use tokio::net::TcpSocket;
 use uuid::Uuid;
 
-use crate::serve::settings::{Sources, merge, valid};
+use crate::serve::settings::{SettingSources, merge, validate};
 use crate::terminal::exit::{Exit, Failure};
 
-/// How long the node may take to answer. It needs less than a second, unless the machine is busy.
-const START_MAX: Duration = Duration::from_secs(60);
+/// How long the node may take to become ready. It needs less than a second, unless the machine is
+/// busy.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Run one node for the tests of an application.
 ///
@@ -47,35 +48,35 @@ pub(crate) fn run() -> Result<(), Failure> {
         .permissions(Permissions::from_mode(0o700))
         .tempdir()
         .map_err(|error| Failure::io("cannot create a temporary directory", &error))?;
-    let ended = run_in(directory.path());
+    let ended = run_in_directory(directory.path());
     let deleted = directory
         .close()
         .map_err(|error| Failure::io("cannot delete the node's data", &error));
     ended.and(deleted)
 }
 
-fn run_in(home: &Path) -> Result<(), Failure> {
+fn run_in_directory(home: &Path) -> Result<(), Failure> {
     let reserve = || reserve_port().map_err(|error| Failure::io("cannot find a free port", &error));
     let reserved = [reserve()?, reserve()?, reserve()?, reserve()?];
     let [client, admin, peer, metrics] = reserved.each_ref().map(|(_, address)| *address);
     let (file, key) = (home.join("node.toml"), home.join("root.key"));
-    std::fs::write(&file, configuration(client, admin, peer, metrics))
-        // The key protects nothing here, but the methods about keys need one.
+    std::fs::write(&file, config_toml(client, admin, peer, metrics))
+        // A fixed root key. It protects nothing here, but the key management methods need one.
         .and_then(|()| std::fs::write(&key, format!("1 {}\n", "7e57".repeat(16))))
         .map_err(|error| Failure::io("cannot write the configuration", &error))?;
     let data_dir = home.join("data").to_string_lossy().into_owned();
     let line = json!({
         "endpoint": client, "admin_endpoint": admin, "metrics_endpoint": metrics, "data_dir": data_dir,
     });
-    let sources = Sources {
+    let sources = SettingSources {
         file: Some(file),
         flags: vec![
             ("node.data_dir", Some(data_dir.into())),
             ("root_key.file", Some(key.to_string_lossy().as_ref().into())),
         ],
-        ..Sources::default()
+        ..SettingSources::default()
     };
-    let (config, _warnings) = valid(&sources, merge(&sources, std::iter::empty())?)?;
+    let (config, _warnings) = validate(&sources, merge(&sources, std::iter::empty())?)?;
 
     let has_pipe = rustix::fs::fstat(io::stdin()).is_ok_and(|input| {
         // Node.js gives its children sockets in place of pipes.
@@ -86,7 +87,7 @@ fn run_in(home: &Path) -> Result<(), Failure> {
     });
     let (failures, failed) = mpsc::channel();
     std::thread::spawn(move || {
-        match wait_for_answer(client) {
+        match wait_until_ready(client) {
             Err(failure) => drop(failures.send(failure)),
             Ok(()) => {
                 // If the reader is gone, the node is about to be stopped anyway.
@@ -105,8 +106,8 @@ fn run_in(home: &Path) -> Result<(), Failure> {
     failed.try_recv().map_or(Ok(()), Err)
 }
 
-/// A free port, and a socket that keeps the system from giving it to another program. The node can
-/// still listen on it, because this socket does not.
+/// Reserves a free port by binding a socket, so that no other program gets it. The node can still
+/// listen on the port, because this socket never listens.
 fn reserve_port() -> io::Result<(TcpSocket, SocketAddr)> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
@@ -115,7 +116,7 @@ fn reserve_port() -> io::Result<(TcpSocket, SocketAddr)> {
     Ok((socket, address))
 }
 
-fn configuration(client: SocketAddr, admin: SocketAddr, peer: SocketAddr, metrics: SocketAddr) -> String {
+fn config_toml(client: SocketAddr, admin: SocketAddr, peer: SocketAddr, metrics: SocketAddr) -> String {
     let cluster_id = Uuid::now_v7();
     format!(
         r#"node.id = 1
@@ -129,8 +130,8 @@ log.level = "error"
     )
 }
 
-/// Waits until the node answers a linearizable read. It then leads, and takes writes too.
-fn wait_for_answer(address: SocketAddr) -> Result<(), Failure> {
+/// Waits until the node answers a linearizable read. It is then the leader, and accepts writes too.
+fn wait_until_ready(address: SocketAddr) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -149,7 +150,7 @@ fn wait_for_answer(address: SocketAddr) -> Result<(), Failure> {
             ..Default::default()
         };
         let listed = client
-            .list_accounts(request, &CallOptions::deadline(START_MAX))
+            .list_accounts(request, &CallOptions::deadline(STARTUP_TIMEOUT))
             .await;
         listed.map(drop).map_err(|why| why.to_string())
     });

@@ -19,7 +19,7 @@ use crate::terminal::output::{self, Format};
 use crate::terminal::signals::Signals;
 
 /// How long to wait for the nodes before the screen says that they do not respond.
-const PATIENCE: Duration = Duration::from_secs(5);
+const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(5);
 /// The shortest time between two updates.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
@@ -31,11 +31,11 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 #[derive(Debug, Args)]
 pub(crate) struct Top {
     /// Time between two updates.
-    #[arg(long, value_name = "TIME", value_parser = interval, default_value = "2s")]
+    #[arg(long, value_name = "TIME", value_parser = parse_interval, default_value = "2s")]
     interval: Duration,
 }
 
-fn interval(text: &str) -> Result<Duration, String> {
+fn parse_interval(text: &str) -> Result<Duration, String> {
     let interval = duration(text)?;
     if interval < INTERVAL_MIN {
         return Err(format!("must be at least {} ms", INTERVAL_MIN.as_millis()));
@@ -48,56 +48,56 @@ pub(crate) async fn run(top: &Top, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
     if global.output == Format::Json || !io::stdout().is_terminal() {
         let overview = client.get_overview(&global.call()).await?;
-        return output::result(global.output, &view::document(&overview), || {
-            view::text(&overview)
+        return output::result(global.output, &view::overview_json(&overview), || {
+            view::overview_text(&overview)
         });
     }
-    let options = CallOptions::deadline(global.timeout.unwrap_or(PATIENCE));
-    let mut end = End {
+    let options = CallOptions::deadline(global.timeout.unwrap_or(OVERVIEW_TIMEOUT));
+    let mut end = QuitListener {
         signals: Signals::install()?,
-        keys: keys(),
+        keys: spawn_key_reader(),
     };
     let failed = |error: io::Error| Failure::io("the terminal", &error);
-    let _screen = Screen::open().map_err(failed)?;
+    let _screen = TerminalGuard::open().map_err(failed)?;
     loop {
         let text = tokio::select! {
             biased;
-            () = end.wanted() => return Ok(()),
+            () = end.wait_for_quit() => return Ok(()),
             overview = client.get_overview(&options) => match overview {
-                Ok(overview) => view::text(&overview),
+                Ok(overview) => view::overview_text(&overview),
                 Err(error) => format!("The cluster does not respond: {error}"),
             },
         };
         draw(&text).map_err(failed)?;
         tokio::select! {
             biased;
-            () = end.wanted() => return Ok(()),
+            () = end.wait_for_quit() => return Ok(()),
             () = tokio::time::sleep(top.interval) => {}
         }
     }
 }
 
 /// The terminal while this command uses it. Dropping this value restores the terminal.
-struct Screen;
+struct TerminalGuard;
 
-impl Screen {
+impl TerminalGuard {
     fn open() -> io::Result<Self> {
         terminal::enable_raw_mode()?;
-        let screen = Screen;
+        let screen = TerminalGuard;
         execute!(io::stdout(), EnterAlternateScreen, cursor::Hide)?;
         Ok(screen)
     }
 }
 
-impl Drop for Screen {
+impl Drop for TerminalGuard {
     fn drop(&mut self) {
-        // The terminal may be gone.
+        // Ignore errors, because the terminal may have been closed.
         let _ = execute!(io::stdout(), cursor::Show, LeaveAlternateScreen);
         let _ = terminal::disable_raw_mode();
     }
 }
 
-/// Draws the part of the text that fits.
+/// Draws as much of the text as fits on the screen.
 fn draw(text: &str) -> io::Result<()> {
     let (columns, rows) = terminal::size()?;
     let mut out = io::stdout().lock();
@@ -117,21 +117,21 @@ fn draw(text: &str) -> io::Result<()> {
     out.flush()
 }
 
-/// What ends the command.
-struct End {
+/// The signals and key presses that end the command.
+struct QuitListener {
     signals: Signals,
     keys: mpsc::Receiver<Event>,
 }
 
-impl End {
-    /// Waits until the user wants to leave, or the terminal is gone.
-    async fn wanted(&mut self) {
+impl QuitListener {
+    /// Waits until the user quits, or the terminal is closed.
+    async fn wait_for_quit(&mut self) {
         loop {
             tokio::select! {
                 biased;
                 _ = self.signals.next() => return,
                 event = self.keys.recv() => match event {
-                    Some(event) if !ends(&event) => {}
+                    Some(event) if !is_quit_key(&event) => {}
                     _ => return,
                 },
             }
@@ -141,7 +141,7 @@ impl End {
 
 /// Whether an event ends the command: q, Escape or Ctrl-C. The terminal sends no signal for Ctrl-C
 /// while the command reads single keys.
-fn ends(event: &Event) -> bool {
+fn is_quit_key(event: &Event) -> bool {
     let Event::Key(key) = event else { return false };
     match key.code {
         KeyCode::Char('q') | KeyCode::Esc => true,
@@ -150,8 +150,8 @@ fn ends(event: &Event) -> bool {
     }
 }
 
-/// The keys that are pressed from now on. A thread reads them, because reading blocks.
-fn keys() -> mpsc::Receiver<Event> {
+/// Starts a thread that forwards key presses, because reading them blocks.
+fn spawn_key_reader() -> mpsc::Receiver<Event> {
     let (sender, receiver) = mpsc::channel(16);
     std::thread::spawn(move || {
         while let Ok(event) = event::read() {
@@ -172,15 +172,15 @@ mod tests {
     #[test]
     fn some_keys_end_the_command() {
         let key = |code, modifiers| Event::Key(KeyEvent::new(code, modifiers));
-        assert!(ends(&key(KeyCode::Char('q'), KeyModifiers::NONE)));
-        assert!(ends(&key(KeyCode::Char('c'), KeyModifiers::CONTROL)));
-        assert!(!ends(&key(KeyCode::Char('c'), KeyModifiers::NONE)));
-        assert!(!ends(&Event::Resize(80, 25)));
+        assert!(is_quit_key(&key(KeyCode::Char('q'), KeyModifiers::NONE)));
+        assert!(is_quit_key(&key(KeyCode::Char('c'), KeyModifiers::CONTROL)));
+        assert!(!is_quit_key(&key(KeyCode::Char('c'), KeyModifiers::NONE)));
+        assert!(!is_quit_key(&Event::Resize(80, 25)));
     }
 
     #[test]
     fn updates_are_not_too_frequent() {
-        assert_eq!(interval("2s"), Ok(Duration::from_secs(2)));
-        assert!(interval("0s").is_err());
+        assert_eq!(parse_interval("2s"), Ok(Duration::from_secs(2)));
+        assert!(parse_interval("0s").is_err());
     }
 }

@@ -8,8 +8,8 @@ use holdfast_node::SystemClock;
 use holdfast_types::{AccountId, Clock, Corrections, Millis, RequestId};
 use holdfast_undo::{Job, Options};
 
-use self::sources::{Sources, moment};
-use self::writing::Writing;
+use self::sources::{BackupArgs, parse_past_time};
+use self::writing::WriteArgs;
 use crate::terminal::args::{Global, not_empty};
 use crate::terminal::exit::Failure;
 
@@ -24,7 +24,7 @@ use crate::terminal::exit::Failure;
 #[command(group = ArgGroup::new("job").required(true).multiple(true))]
 pub(crate) struct Undo {
     #[command(flatten)]
-    sources: Sources,
+    sources: BackupArgs,
     /// Only the changes of this actor.
     #[arg(long, value_name = "NAME", group = "job", value_parser = not_empty)]
     by_actor: Option<String>,
@@ -39,10 +39,10 @@ pub(crate) struct Undo {
     account: Vec<AccountId>,
     /// A point in time before the job began, such as 2026-01-31T14:00:00Z or 14:00, or an age such
     /// as 2h.
-    #[arg(long, value_name = "TIME", value_parser = moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_past_time)]
     since: Millis,
     /// Only the changes before this point in time.
-    #[arg(long, value_name = "TIME", value_parser = moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_past_time)]
     until: Option<Millis>,
     /// Also remove or shorten the restrictions that the job has added or extended.
     #[arg(long)]
@@ -58,7 +58,7 @@ pub(crate) struct Undo {
     #[arg(long, value_name = "MIB", default_value_t = 96, value_parser = clap::value_parser!(u32).range(1..))]
     memory_mib: u32,
     #[command(flatten)]
-    writing: Writing,
+    writing: WriteArgs,
 }
 
 /// Runs the command.
@@ -81,14 +81,14 @@ pub(crate) async fn run(undo: &Undo, global: &Global) -> Result<(), Failure> {
     let (writer, backups) = (undo.writing.writer(global, "undo")?, undo.sources.open(global)?);
     let waiting = undo
         .writing
-        .bar(global, None, "{spinner} reading the backups  {elapsed} elapsed");
+        .progress_bar(global, None, "{spinner} reading the backups  {elapsed} elapsed");
     let mut run = Box::pin(holdfast_undo::Undo::begin(writer, backups, job, options)).await?;
     waiting.finish_and_clear();
     let mut unseen = run.unseen_collections();
     unseen.retain(|name| !undo.accept_no_feed.contains(name));
     let (total, reach) = (Some(run.accounts()), run.reach());
     undo.writing
-        .report(global, total, &unseen, Some(&reach), async || {
+        .run_rounds(global, total, &unseen, Some(&reach), async || {
             Box::pin(run.next_round()).await
         })
         .await

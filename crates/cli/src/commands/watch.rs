@@ -18,16 +18,17 @@ use prost_types::Timestamp;
 use tokio::signal::unix::SignalKind;
 
 use crate::commands::export::position_file;
-use crate::terminal::args::{Global, Why, field_name, not_empty, since};
+use crate::terminal::args::{AuditArgs, Global, field_name, not_empty, parse_time_or_age};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::signals;
 
 /// How long to try to connect to the destination when the command starts. Later, it waits until the
 /// destination works again.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The options of a lasting copy. Its position would move past the changes that are left out here.
-const OF_A_COPY: [&str; 4] = ["to", "cursor_file", "snapshot", "acknowledge"];
+/// The options that store a position in the feed. They conflict with the `--by-…` and `--until`
+/// filters, because the position would move past the filtered changes.
+const CHECKPOINT_OPTIONS: [&str; 4] = ["to", "cursor_file", "snapshot", "acknowledge"];
 
 /// Stream the changes of accounts (CDC): as JSON Lines, into a PostgreSQL table or to NATS.
 ///
@@ -52,7 +53,7 @@ pub(crate) struct Watch {
     password_file: Option<PathBuf>,
     /// Format of each change [default: json, and cloudevents for NATS].
     #[arg(long, value_enum)]
-    format: Option<Form>,
+    format: Option<FormatArg>,
     /// File that stores the stream's position. If it exists, the command resumes there.
     #[arg(long, value_name = "FILE")]
     cursor_file: Option<PathBuf>,
@@ -60,22 +61,22 @@ pub(crate) struct Watch {
     #[arg(long, conflicts_with_all = ["since", "from_export"])]
     snapshot: bool,
     /// Begin at this time, such as 2026-01-31T12:00:00Z, or this long ago, such as 2h.
-    #[arg(long, value_name = "TIME", value_parser = since, conflicts_with = "from_export")]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_or_age, conflicts_with = "from_export")]
     since: Option<Timestamp>,
     /// Begin after this export, at the position that is stored beside the file.
     #[arg(long, value_name = "FILE")]
     from_export: Option<PathBuf>,
     /// End before this time, or this long ago. `0s` is now.
-    #[arg(long, value_name = "TIME", value_parser = since, conflicts_with_all = OF_A_COPY)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_or_age, conflicts_with_all = CHECKPOINT_OPTIONS)]
     until: Option<Timestamp>,
     /// Only changes that this caller made. `--caller` is your own name.
-    #[arg(long, value_name = "NAME", value_parser = not_empty, conflicts_with_all = OF_A_COPY)]
+    #[arg(long, value_name = "NAME", value_parser = not_empty, conflicts_with_all = CHECKPOINT_OPTIONS)]
     by_caller: Option<String>,
     /// Only changes with this actor. `--actor` is your own name.
-    #[arg(long, value_name = "NAME", value_parser = not_empty, conflicts_with_all = OF_A_COPY)]
+    #[arg(long, value_name = "NAME", value_parser = not_empty, conflicts_with_all = CHECKPOINT_OPTIONS)]
     by_actor: Option<String>,
     /// Only changes that this import made.
-    #[arg(long, value_name = "UUID", value_parser = RequestId::parse, conflicts_with_all = OF_A_COPY)]
+    #[arg(long, value_name = "UUID", value_parser = RequestId::parse, conflicts_with_all = CHECKPOINT_OPTIONS)]
     by_import: Option<RequestId>,
     /// Add the account to each change, as it is now.
     #[arg(long)]
@@ -105,12 +106,12 @@ pub(crate) struct Watch {
     #[arg(long, requires = "consumer")]
     acknowledge: bool,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Format of a change.
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Form {
+enum FormatArg {
     /// A JSON object.
     Json,
     /// The same object in a CloudEvents envelope.
@@ -118,11 +119,11 @@ enum Form {
     CloudEvents,
 }
 
-impl From<Form> for ChangeFormat {
-    fn from(form: Form) -> Self {
+impl From<FormatArg> for ChangeFormat {
+    fn from(form: FormatArg) -> Self {
         match form {
-            Form::Json => ChangeFormat::Json,
-            Form::CloudEvents => ChangeFormat::CloudEvents,
+            FormatArg::Json => ChangeFormat::Json,
+            FormatArg::CloudEvents => ChangeFormat::CloudEvents,
         }
     }
 }
@@ -140,11 +141,16 @@ pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
     if is_continued {
         watch.warn_of_deleted_copy();
     }
-    let mut sink = watch.sink(is_continued, global).await?;
+    let mut sink = watch.open_sink(is_continued, global).await?;
     let mut request = v1::WatchAccountsRequest {
         parent: global.realm_name(),
-        // The export that an earlier run began with may be gone.
-        start: if is_continued { None } else { watch.start()? },
+        // When continuing from a cursor, ignore the start options. The export that the first run
+        // began with may be gone.
+        start: if is_continued {
+            None
+        } else {
+            watch.start_position()?
+        },
         include_accounts: watch.accounts,
         kinds: watch.kind.iter().map(|kind| (*kind).into()).collect(),
         fields: watch.field.clone(),
@@ -157,7 +163,7 @@ pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
     let (client, call) = (global.client()?, global.call());
     let acknowledger = match watch.acknowledge {
         true => Some(
-            register(
+            register_consumer(
                 &client,
                 &mut request,
                 is_continued || sink.start().is_some(),
@@ -185,9 +191,10 @@ pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
     ended.and(flushed.map_err(Failure::from))
 }
 
-/// Registers the consumer. Refuses a start after what it has acknowledged, because receipts would
-/// then say that it has stored the purges in between. Its first stream begins at its registration.
-async fn register(
+/// Registers the consumer. Refuses a start after its acknowledged position, because erasure
+/// receipts would then claim that it has processed the skipped purges. A new consumer's first
+/// stream begins at its registration.
+async fn register_consumer(
     client: &Client,
     request: &mut v1::WatchAccountsRequest,
     has_position: bool,
@@ -231,29 +238,30 @@ fn notify(message: &str) {
     note!("{message}");
 }
 
-/// From now on, SIGHUP does not end a service that writes to a file. Log rotation sends it.
-fn survive_rotation() -> Result<(), Failure> {
+/// Ignores SIGHUP from now on, unless the command runs in a terminal. Log rotation sends that
+/// signal.
+fn ignore_sighup() -> Result<(), Failure> {
     if !std::io::stdin().is_terminal() && !std::io::stderr().is_terminal() {
-        // The handler outlives its stream.
+        // Tokio's signal handler stays installed after its stream is dropped.
         drop(signals::listen(SignalKind::hangup())?);
     }
     Ok(())
 }
 
 impl Watch {
-    /// Whether the command itself handles Ctrl-C, because it has something to do at its end.
+    /// Whether the command itself handles Ctrl-C, to flush its acknowledgement before it exits.
     pub(crate) fn handles_signals(&self) -> bool {
         self.acknowledge
     }
 
-    /// Refuses --acknowledge if the destination could miss a purge without a trace.
+    /// Refuses `--acknowledge` if the destination could silently miss a purge.
     fn check_acknowledgements(&self, is_table: bool) -> Result<(), Failure> {
         let has_purges = self.kind.is_empty() || self.kind.contains(&v1::ChangeKind::Purged);
         if self.acknowledge && (!has_purges || !self.field.is_empty()) {
             let why = "--acknowledge needs all purges, so omit --field, and add `purged` to any --kind";
             return Err(Failure::usage(why));
         }
-        // A realm without merges needs none, so this is no reason to refuse.
+        // Only warn, because a realm without merges does not need these change kinds.
         let merges = [v1::ChangeKind::Merged, v1::ChangeKind::MergeUndone];
         if self.acknowledge && !self.kind.is_empty() && !merges.iter().all(|kind| self.kind.contains(kind)) {
             notify(
@@ -268,8 +276,8 @@ impl Watch {
         Ok(())
     }
 
-    /// Opens what the command line names. `is_continued`: an earlier run has stored a cursor.
-    async fn sink(&self, is_continued: bool, global: &Global) -> Result<Box<dyn Sink>, Failure> {
+    /// Opens the sink that the options name. `is_continued`: an earlier run has stored a cursor.
+    async fn open_sink(&self, is_continued: bool, global: &Global) -> Result<Box<dyn Sink>, Failure> {
         let format = self.format.map(ChangeFormat::from);
         let Some(url) = &self.to else {
             self.check_acknowledgements(false)?;
@@ -279,7 +287,7 @@ impl Watch {
                 return Err(Failure::usage(why));
             }
             if lines.is_named_file() {
-                survive_rotation()?;
+                ignore_sighup()?;
             }
             return Ok(Box::new(Selection {
                 lines,
@@ -303,14 +311,14 @@ impl Watch {
             format,
             states: &self.state,
             is_continued,
-            patience: global.timeout.unwrap_or(PATIENCE),
+            connect_timeout: global.timeout.unwrap_or(CONNECT_TIMEOUT),
             notify,
         };
         Ok(destination.open(options).await?)
     }
 
     /// Where to begin without a cursor. `None`: with the next change.
-    fn start(&self) -> Result<Option<Start>, Failure> {
+    fn start_position(&self) -> Result<Option<Start>, Failure> {
         if self.snapshot {
             return Ok(Some(Start::Snapshot(v1::SnapshotStart {})));
         }
@@ -330,8 +338,8 @@ impl Watch {
         }
     }
 
-    /// Warns if a copy of all accounts was deleted, but not its position. The new file would lack
-    /// the accounts that do not change.
+    /// Warns if the output file of a snapshot was deleted, but not its cursor file. The new file
+    /// would lack the accounts that do not change.
     fn warn_of_deleted_copy(&self) {
         let (Some(file), Some(cursor)) = (&self.file, &self.cursor_file) else {
             return;

@@ -7,8 +7,8 @@ use rustix::fs::Mode;
 
 use crate::terminal::exit::Failure;
 
-/// From now on, only their owner gets access to the files that this process creates. The files of a
-/// node or a backup contain personal data.
+/// Sets the umask so that only the owner can access new files. The files of a node or a backup
+/// contain personal data.
 pub(crate) fn keep_new_files_private() {
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
 }
@@ -30,13 +30,14 @@ pub(crate) fn create(path: &Path) -> Result<(), Failure> {
         ))
         .hint("check the permissions of this user, and whether the file system is mounted read-only")
     })?;
-    keep_others_out(path).map_err(|error| Failure::io(format!("node.data_dir: {}", path.display()), &error))
+    remove_world_access(path)
+        .map_err(|error| Failure::io(format!("node.data_dir: {}", path.display()), &error))
 }
 
 /// Removes other users' access to the data directory. An earlier release, or systemd, may have made
 /// it readable for everyone. If only a group has access, that was given on purpose and is kept. A
 /// directory with files that are not a node's is left unchanged.
-fn keep_others_out(path: &Path) -> std::io::Result<()> {
+fn remove_world_access(path: &Path) -> std::io::Result<()> {
     let open_to_all = std::fs::metadata(path)?.permissions().mode() & 0o007 != 0;
     let ours = path.join("FORMAT").exists() || std::fs::read_dir(path)?.next().is_none();
     if open_to_all && ours {
@@ -45,19 +46,19 @@ fn keep_others_out(path: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Gives everything in `directory` to the owner of the directory. root may have written it for the
-/// user of a node, who could not open it otherwise. Other users' files already have the right
-/// owner.
+/// Changes the owner of everything in `directory` to the directory's owner. root may have written
+/// the files for a node's user, who could not open them otherwise. Does nothing for other users,
+/// whose files already have the right owner.
 pub(crate) fn give_to_owner(directory: &Path) -> Result<(), Failure> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
     std::fs::metadata(directory)
-        .and_then(|metadata| give(directory, (metadata.uid(), metadata.gid())))
+        .and_then(|metadata| chown_recursively(directory, (metadata.uid(), metadata.gid())))
         .map_err(|error| Failure::io(directory.display(), &error))
 }
 
-fn give(directory: &Path, owner: (u32, u32)) -> std::io::Result<()> {
+fn chown_recursively(directory: &Path, owner: (u32, u32)) -> std::io::Result<()> {
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
         let metadata = entry.metadata()?;
@@ -65,7 +66,7 @@ fn give(directory: &Path, owner: (u32, u32)) -> std::io::Result<()> {
             lchown(entry.path(), Some(owner.0), Some(owner.1))?;
         }
         if metadata.is_dir() {
-            give(&entry.path(), owner)?;
+            chown_recursively(&entry.path(), owner)?;
         }
     }
     Ok(())
@@ -100,7 +101,7 @@ mod tests {
         }
     }
 
-    /// Only root can give files away. The files of other users are theirs anyway.
+    /// Only root can change a file's owner. For other users, the files already have the right one.
     #[test]
     fn files_belong_to_the_owner_of_their_directory() {
         let directory = tempfile::tempdir().unwrap();

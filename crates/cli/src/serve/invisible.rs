@@ -1,42 +1,44 @@
-//! Names characters that look like others or like nothing. They get into a configuration when it is
-//! copied from a web page or a chat, and the parser's message then seems wrong.
+//! Finds invisible and look-alike characters. They get into a configuration when it is copied from
+//! a web page or a chat, and the parser's message then seems wrong.
 
 use serde_json::Value;
 
-/// The first such character in a file, with its place. Comments may have any.
-pub(super) fn in_text(text: &str) -> Option<String> {
+/// Describes the first invisible or look-alike character in a file, with its line and column.
+/// Comments are ignored.
+pub(super) fn find_in_text(text: &str) -> Option<String> {
     let lines = text.trim_start_matches('\u{feff}').lines();
     lines.zip(1..).find_map(|(line, number)| {
         let code = line.split('#').next()?;
         let (what, column) = code
             .chars()
             .zip(1..)
-            .find_map(|(c, at)| Some((described(c)?, at)))?;
+            .find_map(|(c, at)| Some((describe_character(c)?, at)))?;
         Some(format!(
             "line {number} has {what} in column {column}; type this part again"
         ))
     })
 }
 
-/// The first such character in the names or values of the settings below `path`.
-pub(super) fn in_settings(path: &str, settings: &Value) -> Option<String> {
+/// Describes the first invisible or look-alike character in the names or values of the settings
+/// below `path`.
+pub(super) fn find_in_settings(path: &str, settings: &Value) -> Option<String> {
     let within = |path: &str, text: &str| {
-        let what = text.chars().find_map(described)?;
+        let what = text.chars().find_map(describe_character)?;
         Some(format!("{path} has {what}; type it again"))
     };
     match settings {
         Value::String(text) => within(path, text),
-        Value::Array(entries) => entries.iter().find_map(|entry| in_settings(path, entry)),
+        Value::Array(entries) => entries.iter().find_map(|entry| find_in_settings(path, entry)),
         Value::Object(fields) => fields.iter().find_map(|(name, value)| {
             let path = format!("{path}.{name}");
             let path = path.trim_start_matches('.');
-            within(path, name).or_else(|| in_settings(path, value))
+            within(path, name).or_else(|| find_in_settings(path, value))
         }),
         _ => None,
     }
 }
 
-fn described(character: char) -> Option<String> {
+fn describe_character(character: char) -> Option<String> {
     let name = match character {
         '\u{a0}' | '\u{2007}' | '\u{202f}' => "a no-break space",
         '\u{ad}' => "a soft hyphen",

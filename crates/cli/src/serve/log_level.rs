@@ -13,49 +13,56 @@ use tracing_subscriber::filter::{Directive, LevelFilter};
 /// openraft logs internal details at `info`, and each attempt to reach a silent member at `warn`:
 /// half a gigabyte per day. Holdfast raises one alarm for that instead. `openraft=info` shows these
 /// lines.
-const QUIET: &str = "openraft=error";
+const OPENRAFT_DIRECTIVE: &str = "openraft=error";
 
 /// The target of the audit log's lines.
-const AUDIT: &str = "audit";
+const AUDIT_TARGET: &str = "audit";
 
 /// The layers of a node were modules until release 0.5.0, and are crates now. So a directive for
 /// `holdfast_node::write` also applies to `holdfast_node_write`. One for `holdfast_node` matches
 /// both, because targets are compared by their beginning.
-const NODE_MODULE: &str = "holdfast_node::";
-const NODE_LAYER: &str = "holdfast_node_";
+const NODE_MODULE_PREFIX: &str = "holdfast_node::";
+const NODE_CRATE_PREFIX: &str = "holdfast_node_";
 
 /// The filter for log lines.
-pub(super) fn filter(setting: &str) -> Result<EnvFilter, String> {
-    with_audit(setting, LevelFilter::INFO)
+pub(super) fn build_filter(setting: &str) -> Result<EnvFilter, String> {
+    filter_with_audit(setting, LevelFilter::INFO)
 }
 
-/// The filter that an operator asks for while the node runs. `configured` is its `log.level`.
-pub(super) fn changed(setting: &str, configured: &str) -> Result<EnvFilter, String> {
-    let least = Parts::of(configured)?.audit_level().max(LevelFilter::INFO);
-    if setting != configured && Parts::of(setting)?.audit.is_some_and(|asked| asked < least) {
+/// The filter for a log level that an operator sets at run time. `configured` is the node's
+/// `log.level`.
+pub(super) fn runtime_filter(setting: &str, configured: &str) -> Result<EnvFilter, String> {
+    let least = LevelDirectives::parse(configured)?
+        .audit_level()
+        .max(LevelFilter::INFO);
+    if setting != configured
+        && LevelDirectives::parse(setting)?
+            .audit
+            .is_some_and(|asked| asked < least)
+    {
         return Err(format!(
-            "the target {AUDIT} cannot have a lower level than {least}"
+            "the target {AUDIT_TARGET} cannot have a lower level than {least}"
         ));
     }
-    with_audit(setting, least)
+    filter_with_audit(setting, least)
 }
 
 /// A warning if the setting tries to hide the audit log.
-pub(super) fn warning(setting: &str) -> Option<String> {
-    let is_too_low = Parts::of(setting).ok()?.audit? < LevelFilter::INFO;
-    is_too_low.then(|| format!("log.level: the target {AUDIT} always has at least the level info"))
+pub(super) fn audit_level_warning(setting: &str) -> Option<String> {
+    let is_too_low = LevelDirectives::parse(setting).ok()?.audit? < LevelFilter::INFO;
+    is_too_low.then(|| format!("log.level: the target {AUDIT_TARGET} always has at least the level info"))
 }
 
-fn with_audit(setting: &str, least: LevelFilter) -> Result<EnvFilter, String> {
-    let parts = Parts::of(setting)?;
-    let audit = format!("{AUDIT}={}", parts.audit_level().max(least));
-    let all = [vec![QUIET.to_owned()], parts.others, vec![audit]].concat();
+fn filter_with_audit(setting: &str, least: LevelFilter) -> Result<EnvFilter, String> {
+    let parts = LevelDirectives::parse(setting)?;
+    let audit = format!("{AUDIT_TARGET}={}", parts.audit_level().max(least));
+    let all = [vec![OPENRAFT_DIRECTIVE.to_owned()], parts.others, vec![audit]].concat();
     EnvFilter::try_new(all.join(",")).map_err(|error| error.to_string())
 }
 
-/// A setting, divided into what it says about the audit log and the rest.
+/// A `log.level` value, split into the audit log's level and the other directives.
 #[derive(Default)]
-struct Parts {
+struct LevelDirectives {
     /// The level of all targets that have none of their own.
     general: Option<LevelFilter>,
     audit: Option<LevelFilter>,
@@ -63,22 +70,25 @@ struct Parts {
     others: Vec<String>,
 }
 
-impl Parts {
-    fn of(setting: &str) -> Result<Self, String> {
-        let mut parts = Parts::default();
-        for part in directives(setting)?.split(',').filter(|part| !part.is_empty()) {
-            // Written again, a directive always has the form `target[fields]=level`.
+impl LevelDirectives {
+    fn parse(setting: &str) -> Result<Self, String> {
+        let mut parts = LevelDirectives::default();
+        for part in normalize_directives(setting)?
+            .split(',')
+            .filter(|part| !part.is_empty())
+        {
+            // A parsed and reformatted directive always has the form `target[fields]=level`.
             let plain = part
                 .parse::<Directive>()
                 .map_err(|error| error.to_string())?
                 .to_string();
-            if plain.split(['=', '[']).next() == Some(AUDIT) {
+            if plain.split(['=', '[']).next() == Some(AUDIT_TARGET) {
                 parts.audit = plain.rsplit('=').next().and_then(|level| level.parse().ok());
             } else {
                 parts.general = part.parse().ok().or(parts.general);
                 parts.others.push(part.to_owned());
-                if let Some(layer) = part.strip_prefix(NODE_MODULE) {
-                    parts.others.push(format!("{NODE_LAYER}{layer}"));
+                if let Some(layer) = part.strip_prefix(NODE_MODULE_PREFIX) {
+                    parts.others.push(format!("{NODE_CRATE_PREFIX}{layer}"));
                 }
             }
         }
@@ -90,9 +100,12 @@ impl Parts {
     }
 }
 
-fn directives(setting: &str) -> Result<String, String> {
+fn normalize_directives(setting: &str) -> Result<String, String> {
     let parts = setting.split(',').map(str::trim).filter(|part| !part.is_empty());
-    let parts: Vec<String> = parts.map(with_known_name).map(without_attempts).collect();
+    let parts: Vec<String> = parts
+        .map(normalize_level_name)
+        .map(quiet_openraft_warnings)
+        .collect();
     let has_general_level = parts.iter().any(|part| is_level(part));
     for part in &parts {
         // The `=` in `[span{field=value}]` is not followed by a level.
@@ -118,7 +131,7 @@ fn is_level(text: &str) -> bool {
 }
 
 /// Replaces `warning`, the name of the level in other programs, by `warn`.
-fn with_known_name(part: &str) -> String {
+fn normalize_level_name(part: &str) -> String {
     let (target, level) = match part.rfind('=') {
         Some(at) => part.split_at(at + 1),
         None => ("", part),
@@ -131,7 +144,7 @@ fn with_known_name(part: &str) -> String {
 
 /// Replaces `openraft=warn` by `openraft=error`. It was the default of 0.1.0, so many configuration
 /// files contain it.
-fn without_attempts(part: String) -> String {
+fn quiet_openraft_warnings(part: String) -> String {
     match part.eq_ignore_ascii_case("openraft=warn") {
         true => "openraft=error".to_owned(),
         false => part,
@@ -151,7 +164,7 @@ mod tests {
             ("WARNING", Some("warn")),
             ("info, holdfast_node=warning", Some("info,holdfast_node=warn")),
             ("holdfast_consensus=debug", Some("holdfast_consensus=debug")),
-            // These are targets, of which all lines are shown.
+            // These are targets without a level, which enable all their lines.
             ("holdfast_consensus", Some("holdfast_consensus")),
             ("info,openraft", Some("info,openraft")),
             ("[write{id=1}]", Some("[write{id=1}]")),
@@ -159,8 +172,12 @@ mod tests {
             ("verbose,holdfast_node=info", None),
             ("holdfast=loud", None),
         ] {
-            assert_eq!(directives(setting).ok().as_deref(), expected, "{setting}");
-            assert_eq!(filter(setting).is_ok(), expected.is_some(), "{setting}");
+            assert_eq!(
+                normalize_directives(setting).ok().as_deref(),
+                expected,
+                "{setting}"
+            );
+            assert_eq!(build_filter(setting).is_ok(), expected.is_some(), "{setting}");
         }
     }
 
@@ -190,7 +207,7 @@ mod tests {
             ),
             ("info,holdfast_node_duties=debug", [false, true, false]),
         ] {
-            let subscriber = tracing_subscriber::fmt().with_env_filter(filter(setting).unwrap());
+            let subscriber = tracing_subscriber::fmt().with_env_filter(build_filter(setting).unwrap());
             let shown = tracing::subscriber::with_default(subscriber.finish(), || {
                 [
                     tracing::event_enabled!(target: "holdfast_node_write::sequencer", tracing::Level::DEBUG),
@@ -211,17 +228,28 @@ mod tests {
             "holdfast_node=info",
             "[{kind}]=off",
         ] {
-            assert_eq!(shows_audit(filter(setting).unwrap()), (true, false), "{setting}");
-            assert_eq!(warning(setting), None);
-            let kept = changed(setting, "info,audit=debug").unwrap();
+            assert_eq!(
+                shows_audit(build_filter(setting).unwrap()),
+                (true, false),
+                "{setting}"
+            );
+            assert_eq!(audit_level_warning(setting), None);
+            let kept = runtime_filter(setting, "info,audit=debug").unwrap();
             assert_eq!(shows_audit(kept), (true, true), "{setting}");
         }
         for setting in ["audit=off", "debug,audit=warn", "info,audit[{kind}]=off"] {
-            assert_eq!(shows_audit(filter(setting).unwrap()), (true, false), "{setting}");
-            assert!(warning(setting).is_some() && changed(setting, "info").is_err());
-            assert!(changed(setting, setting).is_ok(), "--undo works");
+            assert_eq!(
+                shows_audit(build_filter(setting).unwrap()),
+                (true, false),
+                "{setting}"
+            );
+            assert!(audit_level_warning(setting).is_some() && runtime_filter(setting, "info").is_err());
+            assert!(runtime_filter(setting, setting).is_ok(), "--undo works");
         }
-        assert_eq!(shows_audit(changed("debug", "info").unwrap()), (true, true));
-        assert!(changed("audit=info", "audit=debug").is_err());
+        assert_eq!(
+            shows_audit(runtime_filter("debug", "info").unwrap()),
+            (true, true)
+        );
+        assert!(runtime_filter("audit=info", "audit=debug").is_err());
     }
 }

@@ -13,11 +13,12 @@ use super::log_level;
 use crate::terminal::exit::{Exit, Failure};
 
 /// Replaces the filter of the log.
-pub(super) type Filter = Box<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + Sync>;
+pub(super) type FilterReloader = Box<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + Sync>;
 
-/// Starts the log. Returns a function that changes which lines it has.
-pub(super) fn start(log: &LogSection) -> Result<Filter, Failure> {
-    let filter = log_level::filter(&log.level).map_err(|why| Failure::usage(format!("log.level: {why}")))?;
+/// Initializes logging. Returns a function that replaces the log filter.
+pub(super) fn init(log: &LogSection) -> Result<FilterReloader, Failure> {
+    let filter =
+        log_level::build_filter(&log.level).map_err(|why| Failure::usage(format!("log.level: {why}")))?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr);
@@ -25,16 +26,16 @@ pub(super) fn start(log: &LogSection) -> Result<Filter, Failure> {
         LogFormat::Json => {
             let builder = builder.json().flatten_event(true).with_filter_reloading();
             let handle = builder.reload_handle();
-            let installed = builder.finish().with(QuietEnd).try_init();
-            let filter: Filter = Box::new(move |filter| handle.reload(filter));
+            let installed = builder.finish().with(ShutdownLogFilter).try_init();
+            let filter: FilterReloader = Box::new(move |filter| handle.reload(filter));
             (installed, filter)
         }
         LogFormat::Human => {
             let colours = std::io::IsTerminal::is_terminal(&std::io::stderr());
             let builder = builder.with_ansi(colours).with_filter_reloading();
             let handle = builder.reload_handle();
-            let installed = builder.finish().with(QuietEnd).try_init();
-            let filter: Filter = Box::new(move |filter| handle.reload(filter));
+            let installed = builder.finish().with(ShutdownLogFilter).try_init();
+            let filter: FilterReloader = Box::new(move |filter| handle.reload(filter));
             (installed, filter)
         }
     };
@@ -48,17 +49,17 @@ pub(super) static STOPPING: AtomicBool = AtomicBool::new(false);
 /// Hides openraft's log lines once the node has been told to stop, because openraft reports
 /// undeliverable messages of peers as errors during a normal shutdown. If the node stops because of
 /// a failure, the lines are kept.
-struct QuietEnd;
+struct ShutdownLogFilter;
 
-impl QuietEnd {
+impl ShutdownLogFilter {
     fn concerns(metadata: &Metadata<'_>) -> bool {
         metadata.target().starts_with("openraft")
     }
 }
 
-impl<S: tracing::Subscriber> Layer<S> for QuietEnd {
+impl<S: tracing::Subscriber> Layer<S> for ShutdownLogFilter {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        if QuietEnd::concerns(metadata) {
+        if ShutdownLogFilter::concerns(metadata) {
             Interest::sometimes()
         } else {
             Interest::always()
@@ -66,7 +67,7 @@ impl<S: tracing::Subscriber> Layer<S> for QuietEnd {
     }
 
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
-        !(QuietEnd::concerns(metadata) && STOPPING.load(Ordering::Relaxed))
+        !(ShutdownLogFilter::concerns(metadata) && STOPPING.load(Ordering::Relaxed))
     }
 }
 
@@ -98,8 +99,8 @@ mod tests {
     #[test]
     fn openrafts_errors_are_hidden_only_after_a_signal_to_stop() {
         #[derive(Clone, Default)]
-        struct Written(Arc<std::sync::Mutex<Vec<u8>>>);
-        impl std::io::Write for Written {
+        struct SharedBuffer(Arc<std::sync::Mutex<Vec<u8>>>);
+        impl std::io::Write for SharedBuffer {
             fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
                 self.0.lock().unwrap().write(bytes)
             }
@@ -107,13 +108,13 @@ mod tests {
                 Ok(())
             }
         }
-        let written = Written::default();
+        let written = SharedBuffer::default();
         let writer = written.clone();
         let subscriber = tracing_subscriber::fmt()
             .with_writer(move || writer.clone())
             .with_ansi(false)
             .finish()
-            .with(QuietEnd);
+            .with(ShutdownLogFilter);
         tracing::subscriber::with_default(subscriber, || {
             for stopping in [false, true] {
                 STOPPING.store(stopping, Ordering::Relaxed);

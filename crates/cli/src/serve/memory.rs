@@ -1,4 +1,4 @@
-//! The memory budget of a node whose configuration has none: a quarter of what the process may use.
+//! The default memory budget of a node: a quarter of the memory that the process may use.
 //!
 //! The rest is not wasted, because the kernel caches the compressed files in it. A quarter also
 //! leaves room for three nodes on one machine.
@@ -6,26 +6,28 @@
 use std::fs;
 use std::path::Path;
 
-/// The least budget that covers the program, its threads and the smallest cache.
-const KEPT_MIB_MIN: u64 = 256;
+/// The smallest budget that covers the program, its threads and the smallest cache, in MiB.
+const BUDGET_MIB_MIN: u64 = 256;
 
-/// The budget on this machine, MiB. 0 if its memory is unknown.
-pub(super) fn budget_mib() -> u64 {
+/// The default budget on this machine, in MiB. 0 if the machine's memory size is unknown.
+pub(super) fn default_budget_mib() -> u64 {
     let bytes = memory_bytes(|path| fs::read_to_string(path).ok());
     (bytes.unwrap_or(0) / 4) >> 20
 }
 
-/// A warning if the node cannot keep this budget.
-pub(super) fn warning(budget_mib: u64) -> Option<String> {
-    warning_with(budget_mib, memory_bytes(|path| fs::read_to_string(path).ok()))
+/// A warning if this budget is too small for a node, or exceeds the available memory.
+pub(super) fn budget_warning(budget_mib: u64) -> Option<String> {
+    budget_warning_for(budget_mib, memory_bytes(|path| fs::read_to_string(path).ok()))
 }
 
-fn warning_with(budget_mib: u64, memory_bytes: Option<u64>) -> Option<String> {
+fn budget_warning_for(budget_mib: u64, memory_bytes: Option<u64>) -> Option<String> {
     let why = match memory_bytes.map(|bytes| bytes >> 20) {
         Some(memory_mib) if budget_mib > memory_mib => {
             format!("this process may use only {memory_mib} MiB, and would be killed as its cache fills")
         }
-        _ if budget_mib < KEPT_MIB_MIN => format!("a busy node needs {KEPT_MIB_MIN} MiB, and will exceed it"),
+        _ if budget_mib < BUDGET_MIB_MIN => {
+            format!("a busy node needs {BUDGET_MIB_MIN} MiB, and will exceed it")
+        }
         _ => return None,
     };
     Some(format!("limits.memory_budget_mib is {budget_mib}, but {why}"))
@@ -43,7 +45,8 @@ fn memory_bytes(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
             [_, "memory", group] => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
             _ => continue,
         };
-        // A container may see only its own group, as the root. A group without a limit says `max`.
+        // Check each ancestor cgroup, because a container may see its own cgroup as the root. A
+        // cgroup without a limit says `max`.
         for group in Path::new(group.trim_start_matches('/')).ancestors() {
             let limit = read(&Path::new(root).join(group).join(file));
             bytes = bytes.min(limit.and_then(|limit| limit.trim().parse().ok()).unwrap_or(bytes));
@@ -56,7 +59,7 @@ fn memory_bytes(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn gib_with(files: &[(&str, &str)]) -> Option<u64> {
+    fn detected_gib(files: &[(&str, &str)]) -> Option<u64> {
         let machine = [("/proc/meminfo", "MemTotal:       67108864 kB\nMemFree: 1 kB\n")];
         let read = |path: &Path| {
             let mut files = machine.iter().chain(files);
@@ -69,10 +72,10 @@ mod tests {
 
     #[test]
     fn a_budget_that_cannot_be_kept_is_named() {
-        assert_eq!(warning_with(256, Some(1 << 30)), None);
-        assert!(warning_with(128, None).unwrap().contains("needs 256 MiB"));
+        assert_eq!(budget_warning_for(256, Some(1 << 30)), None);
+        assert!(budget_warning_for(128, None).unwrap().contains("needs 256 MiB"));
         assert!(
-            warning_with(2_048, Some(1 << 30))
+            budget_warning_for(2_048, Some(1 << 30))
                 .unwrap()
                 .contains("only 1024 MiB")
         );
@@ -80,17 +83,17 @@ mod tests {
 
     #[test]
     fn the_lowest_limit_counts() {
-        assert_eq!(gib_with(&[]), Some(64));
+        assert_eq!(detected_gib(&[]), Some(64));
         let service = [
             ("/proc/self/cgroup", "0::/system.slice/holdfast.service\n"),
             ("/sys/fs/cgroup/system.slice/holdfast.service/memory.max", "max\n"),
             ("/sys/fs/cgroup/system.slice/memory.max", "8589934592\n"),
         ];
-        assert_eq!(gib_with(&service), Some(8));
+        assert_eq!(detected_gib(&service), Some(8));
         let older_container = [
             ("/proc/self/cgroup", "5:cpu,cpuacct:/pod/1\n4:memory:/pod/1\n"),
             ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "2147483648\n"),
         ];
-        assert_eq!(gib_with(&older_container), Some(2));
+        assert_eq!(detected_gib(&older_container), Some(2));
     }
 }

@@ -8,18 +8,18 @@ use serde_json::{Value, json};
 /// The first whole number that was given with a fraction, as in `node.id = 2.9`. The `config` crate
 /// rounds such numbers. `given` has the settings below `path` as they were written, and `read` has
 /// the same settings after conversion.
-pub(super) fn rounded(path: &str, given: &Value, read: &Value) -> Option<ConfigProblem> {
+pub(super) fn find_rounded_number(path: &str, given: &Value, read: &Value) -> Option<ConfigProblem> {
     match (given, read) {
         (Value::Object(given), Value::Object(read)) => given.iter().find_map(|(name, given)| {
             let path = match path {
                 "" => name.clone(),
                 section => format!("{section}.{name}"),
             };
-            rounded(&path, given, read.get(name)?)
+            find_rounded_number(&path, given, read.get(name)?)
         }),
         (Value::Array(given), Value::Array(read)) => {
             let mut entries = given.iter().zip(read).enumerate();
-            entries.find_map(|(at, (given, read))| rounded(&format!("{path}[{at}]"), given, read))
+            entries.find_map(|(at, (given, read))| find_rounded_number(&format!("{path}[{at}]"), given, read))
         }
         (Value::Number(given), Value::Number(read)) if given.as_f64() != read.as_f64() => {
             Some(ConfigProblem {
@@ -33,7 +33,7 @@ pub(super) fn rounded(path: &str, given: &Value, read: &Value) -> Option<ConfigP
 
 /// A data directory with `~` or a variable in its path, which only a shell replaces. An existing
 /// directory is accepted, because an earlier release may have created it under this name.
-pub(super) fn unexpanded(data_dir: &Path) -> Option<ConfigProblem> {
+pub(super) fn check_unexpanded_path(data_dir: &Path) -> Option<ConfigProblem> {
     let path = data_dir.to_string_lossy();
     let is_for_a_shell = path.starts_with('~') || path.contains('$');
     (is_for_a_shell && !data_dir.exists()).then(|| ConfigProblem {
@@ -52,7 +52,7 @@ pub(super) fn ignored_variables(
     settings: &config::Config,
     environment: impl Iterator<Item = (String, String)>,
 ) -> Vec<String> {
-    let names = names();
+    let names = setting_names();
     let warning = |(variable, value): (String, String)| {
         let name = variable.strip_prefix("HOLDFAST_")?.to_lowercase();
         let (section, field) = names
@@ -73,7 +73,7 @@ pub(super) fn ignored_variables(
 /// The section and the name of each setting. Three settings of `[tls]` are missing, because
 /// HOLDFAST_TLS_CA, HOLDFAST_TLS_CERT and HOLDFAST_TLS_KEY are for the commands that talk to a
 /// cluster.
-fn names() -> Vec<(String, String)> {
+fn setting_names() -> Vec<(String, String)> {
     let of_tls = [
         "client_ca",
         "client_name",
@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn a_fraction_is_found_wherever_a_whole_number_is_needed() {
-        let found = |given: Value, read: Value| rounded("", &given, &read).map(|problem| problem.field);
+        let found =
+            |given: Value, read: Value| find_rounded_number("", &given, &read).map(|problem| problem.field);
         let read = json!({
             "node": { "id": 3, "data_dir": "2.5" },
             "cluster": { "initial_members": [{ "id": 1 }] },
@@ -123,11 +124,11 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let literal = root.path().join("$HOME/holdfast");
         for path in [Path::new("~/holdfast"), literal.as_path()] {
-            assert!(unexpanded(path).is_some(), "{}", path.display());
+            assert!(check_unexpanded_path(path).is_some(), "{}", path.display());
         }
         std::fs::create_dir_all(&literal).unwrap();
         for path in [Path::new("data"), Path::new("/srv/data~1"), literal.as_path()] {
-            assert_eq!(unexpanded(path), None, "{}", path.display());
+            assert_eq!(check_unexpanded_path(path), None, "{}", path.display());
         }
     }
 
@@ -158,7 +159,7 @@ mod tests {
             ("HOLDFAST_LIMITS__MAX_STREAMS", "2"),
             ("HOLDFAST_TLS_CA", "ca.pem"),
             ("HOLDFAST_ENDPOINTS", "127.0.0.1:7101"),
-            // A script has passed it on as `--node-id`.
+            // The variable equals the setting, as when a script passes it to `--node-id`.
             ("HOLDFAST_NODE_ID", "3"),
         ] {
             assert_eq!(warnings(variable, value), Vec::<String>::new(), "{variable}");

@@ -22,7 +22,7 @@ use holdfast_storage::engine::{says_disk_full, says_too_many_files};
 use holdfast_storage_rocksdb::OpenOptions;
 use tokio::signal::unix::{Signal, SignalKind};
 
-use self::logging::Filter;
+use self::logging::FilterReloader;
 use self::rebuild::Rebuild;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::signals::{self, Signals};
@@ -30,40 +30,41 @@ use crate::terminal::signals::{self, Signals};
 /// Maximum number of threads for calls that wait for the disk. They start only when needed.
 const CALL_THREADS_MAX: usize = 16_384;
 /// Number of blocking threads for the engine's readers, flushes and other work.
-const OTHER_THREADS: usize = 512;
+const ENGINE_THREADS: usize = 512;
 
 /// Runs a node until it stops. `warnings` are logged first. With a `parent`, the node also stops
 /// when that process has ended.
 pub(crate) fn run(config: Config, warnings: Vec<String>, parent: Option<u32>) -> Result<(), Failure> {
     if let Some(parent) = parent {
-        end_with(parent)?;
+        exit_with_parent(parent)?;
     }
     data_dir::keep_new_files_private();
     data_dir::create(&config.node.data_dir)?;
-    let filter = logging::start(&config.log)?;
+    let filter = logging::init(&config.log)?;
     for warning in warnings {
         tracing::warn!("{warning}");
     }
     logging::log_panics();
-    raise_open_files(config.limits.max_connections as u64);
+    raise_open_file_limit(config.limits.max_connections as u64);
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     if config.limits.worker_threads > 0 {
         builder.worker_threads(config.limits.worker_threads);
     }
-    // While a disk stalls, each call may hold a thread. If none were left, the runtime would stop.
+    // While a disk stalls, each call may hold a blocking thread. If none were left, the runtime
+    // would hang.
     let calls = config
         .limits
         .max_in_flight_reads
         .saturating_add(config.limits.max_in_flight_writes);
     let runtime = builder
-        .max_blocking_threads(calls.min(CALL_THREADS_MAX) + OTHER_THREADS)
+        .max_blocking_threads(calls.min(CALL_THREADS_MAX) + ENGINE_THREADS)
         .enable_all()
         .thread_name("holdfast")
         .build()
         .map_err(|error| Failure::io("cannot start the runtime", &error))?;
-    // The panic hook has already logged where it happened.
+    // The panic hook has already logged the location of a panic.
     let ended = std::panic::catch_unwind(AssertUnwindSafe(|| {
-        runtime.block_on(serve_until_told(config, filter))
+        runtime.block_on(serve_until_signal(config, filter))
     }))
     .unwrap_or_else(|_| {
         Err(Failure::new(
@@ -78,7 +79,7 @@ pub(crate) fn run(config: Config, warnings: Vec<String>, parent: Option<u32>) ->
 }
 
 /// Makes the kernel send SIGTERM to this process when its parent ends, however that happens.
-fn end_with(parent: u32) -> Result<(), Failure> {
+fn exit_with_parent(parent: u32) -> Result<(), Failure> {
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
         .map_err(|error| Failure::io("cannot watch the parent process", &error.into()))?;
     // The parent may have ended before the call above. Then this process has a new parent.
@@ -94,13 +95,13 @@ fn end_with(parent: u32) -> Result<(), Failure> {
 }
 
 /// The failure of a node that stopped by itself.
-fn fatal(node_id: u64, reason: &str) -> Failure {
-    stopped(format!("node {node_id} stopped: {reason}"))
+fn fatal_failure(node_id: u64, reason: &str) -> Failure {
+    stop_failure(format!("node {node_id} stopped: {reason}"))
 }
 
-/// The failure of a node without data that reached no member before it started. With
-/// `automation.rebuild_empty`, its next start asks them again.
-fn begins_again(node_id: u64, reason: &str) -> Failure {
+/// The failure of a node that has no data and reached no member before it started. With
+/// `automation.rebuild_empty`, its next start contacts the members again.
+fn empty_node_failure(node_id: u64, reason: &str) -> Failure {
     Failure::new(
         Exit::Unavailable,
         format!("node {node_id} has no data, and stopped: {reason}"),
@@ -110,7 +111,7 @@ fn begins_again(node_id: u64, reason: &str) -> Failure {
 
 /// The failure of a node that cannot continue. A lack of disk space or of file descriptors loses no
 /// data, so the node may be restarted.
-fn stopped(message: String) -> Failure {
+fn stop_failure(message: String) -> Failure {
     if says_disk_full(&message) {
         Failure::new(Exit::Unavailable, message)
             .hint("free some disk space and restart this node; its data is intact")
@@ -123,7 +124,7 @@ fn stopped(message: String) -> Failure {
 
 /// Raises the limit on open files and connections to the maximum that the system allows. The
 /// default of many shells is too low for RocksDB and a few hundred clients.
-fn raise_open_files(max_connections: u64) {
+fn raise_open_file_limit(max_connections: u64) {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
@@ -136,7 +137,8 @@ fn raise_open_files(max_connections: u64) {
             tracing::warn!(%error, open_files_max = ?limit.current, "cannot raise the limit on open files")
         }
     }
-    // There are four ports, and the engine may take half of the limit.
+    // Four ports may each have `max_connections`, and the storage engine may use half of the file
+    // descriptors.
     let needed = max_connections.saturating_mul(8);
     if let Some(limit) = getrlimit(Resource::Nofile)
         .current
@@ -161,7 +163,7 @@ fn engine_options(config: &Config) -> OpenOptions {
 }
 
 /// Opens the engine and starts the node. Shuts it down cleanly after a signal.
-async fn serve_until_told(config: Config, filter: Filter) -> Result<(), Failure> {
+async fn serve_until_signal(config: Config, filter: FilterReloader) -> Result<(), Failure> {
     let mut signals = Signals::install()?;
     // SIGHUP asks for a reload. Only a node in a terminal that has nothing to reload ends as usual,
     // because the signal then means that the terminal was closed.
@@ -175,7 +177,7 @@ async fn serve_until_told(config: Config, filter: Filter) -> Result<(), Failure>
     let rebuild = Rebuild::new(&config);
     let returns_empty = config.automation.rebuild_empty;
     let start = async {
-        // Opening reads files for a long time after a crash, so it must not block the runtime.
+        // After a crash, opening RocksDB takes long, so it must not block the runtime.
         let opening = rebuild.clone();
         let opened = tokio::task::spawn_blocking(move || opening.open(config)).await;
         let opened = opened.map_err(|error| {
@@ -186,8 +188,10 @@ async fn serve_until_told(config: Config, filter: Filter) -> Result<(), Failure>
         let started =
             holdfast_node::start(opened.config, Arc::new(opened.engine), Arc::new(SystemClock)).await;
         let node = started.map_err(|error| match error {
-            StartError::IdUsed { node } if returns_empty => begins_again(node, "the others remember its id"),
-            error => rebuild.explain(not_started(&error)),
+            StartError::IdUsed { node } if returns_empty => {
+                empty_node_failure(node, "the others remember its id")
+            }
+            error => rebuild.add_restart_hint(start_failure(&error)),
         })?;
         Ok::<_, Failure>((Arc::new(node), opened.former_ids))
     };
@@ -202,24 +206,26 @@ async fn serve_until_told(config: Config, filter: Filter) -> Result<(), Failure>
     };
     if !former_ids.is_empty() {
         node.was_rebuilt(former_ids);
-        let watching = rebuild.clone().watch(Arc::downgrade(&node), 2 * reserve_bytes);
+        let watching = rebuild
+            .clone()
+            .monitor_damaged_data(Arc::downgrade(&node), 2 * reserve_bytes);
         tokio::spawn(watching);
     }
     holdfast_storage_rocksdb::describe_metrics();
     node.change_log_level_with(move |level| {
-        let changed = log_level::changed(level, &configured_level)?;
+        let changed = log_level::runtime_filter(level, &configured_level)?;
         filter(changed).map_err(|error| error.to_string())
     });
     let node_id = node.group().status().node_id;
     let failed = |reason: String| match returns_empty && !node.has_data() {
-        true => Err(begins_again(node_id, &reason)),
-        false => Err(rebuild.explain(fatal(node_id, &reason))),
+        true => Err(empty_node_failure(node_id, &reason)),
+        false => Err(rebuild.add_restart_hint(fatal_failure(node_id, &reason))),
     };
     tokio::select! {
         biased;
         // A failed node must not acknowledge anything, so there is no clean shutdown.
         reason = node.wait_fatal() => failed(reason),
-        signal = until_told(&mut signals, hang_up, &node) => {
+        signal = wait_for_stop_signal(&mut signals, hang_up, &node) => {
             logging::STOPPING.store(true, Ordering::Relaxed);
             tracing::info!(signal, "stopping: handing over leadership, then completing running requests");
             tokio::select! {
@@ -237,7 +243,7 @@ async fn serve_until_told(config: Config, filter: Filter) -> Result<(), Failure>
 
 /// The exit code for a node that did not start. Wrong settings and ports in use are errors of
 /// configuration. An unusable data directory is fatal, to protect its data.
-fn not_started(error: &StartError) -> Failure {
+fn start_failure(error: &StartError) -> Failure {
     let exit = match error {
         StartError::Config(_) | StartError::Transport(_) | StartError::Found(_) => Exit::Usage,
         // Worth a restart: the address or the other voters may become available.
@@ -253,7 +259,11 @@ fn not_started(error: &StartError) -> Failure {
 
 /// Waits for a signal that stops the node. At each `hang_up`, the node reads its certificates
 /// again.
-async fn until_told(signals: &mut Signals, hang_up: Option<Signal>, node: &NodeHandle) -> &'static str {
+async fn wait_for_stop_signal(
+    signals: &mut Signals,
+    hang_up: Option<Signal>,
+    node: &NodeHandle,
+) -> &'static str {
     let Some(mut hang_up) = hang_up else {
         return signals.next().await;
     };
@@ -273,9 +283,9 @@ mod tests {
     /// systemd restarts a node after exit code 5, but not after 2: see `cluster/holdfast.service`.
     #[test]
     fn a_node_whose_address_stays_missing_may_be_restarted() {
-        let missing = not_started(&StartError::NoSuchAddress("no such address".into()));
+        let missing = start_failure(&StartError::NoSuchAddress("no such address".into()));
         assert_eq!(missing.exit as u8, 5);
-        let taken = not_started(&StartError::Transport("the port is in use".into()));
+        let taken = start_failure(&StartError::Transport("the port is in use".into()));
         assert_eq!(taken.exit as u8, 2);
         let unit = include_str!("../../../../cluster/holdfast.service");
         assert!(unit.contains("\nRestart=on-failure\nRestartPreventExitStatus=2 9\n"));
@@ -293,7 +303,8 @@ mod tests {
 
     #[test]
     fn a_node_without_file_descriptors_may_be_restarted() {
-        let exit = |errno| fatal(1, &format!("reading failed: {}", std::io::Error::from(errno))).exit as u8;
+        let exit =
+            |errno| fatal_failure(1, &format!("reading failed: {}", std::io::Error::from(errno))).exit as u8;
         assert_eq!(exit(rustix::io::Errno::MFILE), 5);
         assert_eq!(exit(rustix::io::Errno::IO), 9);
     }

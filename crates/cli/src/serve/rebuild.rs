@@ -1,13 +1,13 @@
-//! Lets a node with damaged data begin again, if `automation.rebuild_damaged` allows it.
+//! Rebuilds a node whose data is damaged, if `automation.rebuild_damaged` allows it.
 //!
-//! The node may have lost votes and log entries that it acknowledged, so it must not take part
-//! under its old id. It sets its data aside, and begins again without data under an id that no node
-//! has had. The leader then gives it the vote of the node that it was (`rebuilding` in the crate
-//! `holdfast-node-members`). Its configuration keeps the first id.
+//! The node may have lost votes and log entries that it acknowledged, so it must not rejoin under
+//! its old ID. It moves its data aside, and restarts empty under an ID that no node has had. The
+//! leader then makes it a voter in place of its old ID (`rebuilding` in the crate
+//! `holdfast-node-members`). Its configuration keeps the original ID.
 //!
-//! A node that finds damage while it runs stops, and its next process does this. If the data is
-//! damaged again before an operator has deleted the first damaged data, the disk or the memory is
-//! probably faulty, and the node does not begin again.
+//! A node that finds damage while it runs stops, and is rebuilt at its next start. If the data is
+//! damaged again before an operator has deleted the first damaged copy, the disk or the memory is
+//! probably faulty, and the node is not rebuilt.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -17,23 +17,23 @@ use holdfast_storage::engine::EngineError;
 use holdfast_storage_rocksdb::{RocksEngine, SetAside, without_advice};
 use holdfast_types::{NodeId, REBUILD_STEP};
 
-use super::{engine_options, stopped};
+use super::{engine_options, stop_failure};
 use crate::terminal::exit::{Exit, Failure};
 
-/// How often the damaged data is measured.
-const MEASURE: Duration = Duration::from_secs(10);
+/// How often the size of the damaged data is measured.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An open data directory.
 #[derive(Debug)]
-pub(super) struct Opened {
+pub(super) struct OpenedDataDir {
     pub(super) engine: RocksEngine,
-    /// The configuration, with the present id of the node.
+    /// The configuration, with the node's current ID.
     pub(super) config: Config,
-    /// The ids that the node had before it began again, the last one at the end.
+    /// The node's IDs before each rebuild, oldest first.
     pub(super) former_ids: Vec<NodeId>,
 }
 
-/// Whether and where a node sets damaged data aside.
+/// Whether a node may be rebuilt, and where it moves its damaged data.
 #[derive(Debug, Clone)]
 pub(super) struct Rebuild {
     is_allowed: bool,
@@ -48,32 +48,33 @@ impl Rebuild {
         }
     }
 
-    /// Opens the data directory. If its data is damaged and the node may begin again, the directory
-    /// is empty afterwards, and the node has a new id.
-    pub(super) fn open(&self, mut config: Config) -> Result<Opened, Failure> {
-        let failed = |error: EngineError| stopped(error.to_string());
+    /// Opens the data directory. If its data is damaged and a rebuild is allowed, the directory is
+    /// empty afterwards, and the node has a new ID.
+    pub(super) fn open(&self, mut config: Config) -> Result<OpenedDataDir, Failure> {
+        let failed = |error: EngineError| stop_failure(error.to_string());
         let stored = self.aside.new_id().map_err(failed)?;
-        let mut former_ids = adopt(&mut config, stored.as_deref());
+        let mut former_ids = adopt_rebuilt_id(&mut config, stored.as_deref());
         let engine = match RocksEngine::open(engine_options(&config)) {
             Err(EngineError::Damaged { message }) if self.is_allowed && !self.aside.exists() => {
-                let stored = self.begin_again(&config, &message).map_err(failed)?;
-                former_ids = adopt(&mut config, Some(&stored));
+                let stored = self.set_data_aside(&config, &message).map_err(failed)?;
+                former_ids = adopt_rebuilt_id(&mut config, Some(&stored));
                 RocksEngine::open(engine_options(&config)).map_err(failed)?
             }
             Err(error @ EngineError::Damaged { .. }) if self.is_allowed => {
-                return Err(failed(error).hint(self.again()));
+                return Err(failed(error).hint(self.repeated_damage_hint()));
             }
             opened => opened.map_err(failed)?,
         };
-        Ok(Opened {
+        Ok(OpenedDataDir {
             engine,
             config,
             former_ids,
         })
     }
 
-    /// Sets the data aside. Returns the node's new id as it is stored.
-    fn begin_again(&self, config: &Config, message: &str) -> Result<String, EngineError> {
+    /// Moves the damaged data aside. Returns the stored text with the cluster ID and the node's new
+    /// ID.
+    fn set_data_aside(&self, config: &Config, message: &str) -> Result<String, EngineError> {
         let new_id = config.node.id.saturating_add(REBUILD_STEP);
         let stored = format!("{} {new_id}", config.cluster.id);
         let why = without_advice(message);
@@ -86,41 +87,41 @@ impl Rebuild {
             new_id,
             damaged_data = %directory.display(),
             damaged_bytes,
-            "the data of this node is damaged. automation.rebuild_damaged allows the node to begin again without data, so it \
+            "the data of this node is damaged. automation.rebuild_damaged allows a rebuild, so the node \
              takes a new id and gets the state from the other nodes"
         );
         Ok(stored)
     }
 
-    /// Says in the failure of a node with damaged data what happens at the next start.
-    pub(super) fn explain(&self, failure: Failure) -> Failure {
+    /// If the node failed because of damaged data, adds a hint about what its next start will do.
+    pub(super) fn add_restart_hint(&self, failure: Failure) -> Failure {
         let found = without_advice(&failure.message);
         let is_damage = found.len() < failure.message.len() || self.aside.is_damage_recorded();
         if !self.is_allowed || !is_damage || failure.exit != Exit::Fatal {
             return failure;
         }
         if self.aside.exists() {
-            return failure.hint(self.again());
+            return failure.hint(self.repeated_damage_hint());
         }
         Failure::new(Exit::Unavailable, found).hint(
-            "restart this node: it then begins again without data and gets the state from the other nodes, because \
+            "restart this node: it is then rebuilt without data and gets the state from the other nodes, because \
              automation.rebuild_damaged allows it",
         )
     }
 
-    /// What to do if the data is damaged again.
-    fn again(&self) -> String {
+    /// The hint for a node whose data is damaged again after a rebuild.
+    fn repeated_damage_hint(&self) -> String {
         format!(
-            "this node has begun again before, and its data is damaged again, so its disk or memory is probably faulty. Once \
-             they are repaired, delete {} and restart the node: it then begins again",
+            "this node was rebuilt before, and its data is damaged again, so its disk or memory is probably faulty. Once \
+             they are repaired, delete {} and restart the node: it is then rebuilt again",
             self.aside.directory().display()
         )
     }
 
-    /// Tells the node how much damaged data it keeps, as long as it runs. Deletes the damaged rows
-    /// if less than `free_bytes_min` is free on the disk, but only once the cluster has taken the
-    /// node in: until then, they may be needed to restore the cluster.
-    pub(super) async fn watch(self, node: Weak<NodeHandle>, free_bytes_min: u64) {
+    /// Reports the size of the damaged data to the node, as long as it runs. Deletes the damaged
+    /// rows if less than `free_bytes_min` is free on the disk, but only once the node is a
+    /// committed member again: until then, they may be needed to restore the cluster.
+    pub(super) async fn monitor_damaged_data(self, node: Weak<NodeHandle>, free_bytes_min: u64) {
         while let Some(running) = node.upgrade() {
             let status = running.group().status();
             let is_member = status.members.iter().any(|member| member.id == status.node_id);
@@ -129,7 +130,7 @@ impl Rebuild {
                 false => 0,
             };
             let aside = self.aside.clone();
-            let measuring = tokio::task::spawn_blocking(move || measure(&aside, free_bytes_min));
+            let measuring = tokio::task::spawn_blocking(move || trim_damaged_data(&aside, free_bytes_min));
             match measuring.await {
                 Ok(Ok(damaged)) => running.keeps_damaged_data(damaged),
                 Ok(Err(error)) => tracing::warn!(%error, "cannot measure or delete the damaged data"),
@@ -137,12 +138,12 @@ impl Rebuild {
                 Err(_) => return,
             }
             drop(running);
-            tokio::time::sleep(MEASURE).await;
+            tokio::time::sleep(MEASURE_INTERVAL).await;
         }
     }
 }
 
-fn measure(aside: &SetAside, free_bytes_min: u64) -> Result<Option<DamagedData>, EngineError> {
+fn trim_damaged_data(aside: &SetAside, free_bytes_min: u64) -> Result<Option<DamagedData>, EngineError> {
     if aside.make_room(free_bytes_min)? {
         tracing::warn!("the damaged data was deleted, because the disk is nearly full");
     }
@@ -155,9 +156,9 @@ fn measure(aside: &SetAside, free_bytes_min: u64) -> Result<Option<DamagedData>,
     }))
 }
 
-/// Gives a node that has begun again its present id, if its configuration has an earlier one.
-/// Returns its earlier ids. `stored`: the cluster and the id, as in [`Rebuild::begin_again`].
-fn adopt(config: &mut Config, stored: Option<&str>) -> Vec<NodeId> {
+/// Gives a rebuilt node its current ID, if its configuration has an earlier one. Returns its
+/// earlier IDs. `stored`: the cluster ID and the node ID, as in [`Rebuild::set_data_aside`].
+fn adopt_rebuilt_id(config: &mut Config, stored: Option<&str>) -> Vec<NodeId> {
     let present = stored.and_then(|stored| {
         let (cluster, id) = stored.split_once(' ')?;
         // Another cluster may have been restored into this directory since.
@@ -170,7 +171,7 @@ fn adopt(config: &mut Config, stored: Option<&str>) -> Vec<NodeId> {
         tracing::info!(
             configured_id = config.node.id,
             id = present,
-            "this node has begun again after its data was damaged, so it has another id than in its configuration"
+            "this node was rebuilt after its data was damaged, so it has another id than in its configuration"
         );
         config.renumber(present);
     }
@@ -185,7 +186,7 @@ mod tests {
 
     use super::*;
 
-    /// Node 3 of a cluster, which may begin again if its data is damaged.
+    /// The configuration of node 3, with `automation.rebuild_damaged` enabled.
     fn config(data_dir: &Path) -> Config {
         let mut config = Config::default();
         config.node.id = 3;
@@ -202,11 +203,11 @@ mod tests {
         config
     }
 
-    fn open(config: &Config) -> Result<Opened, Failure> {
+    fn open(config: &Config) -> Result<OpenedDataDir, Failure> {
         Rebuild::new(config).open(config.clone())
     }
 
-    fn damage(data_dir: &Path) {
+    fn corrupt_data_dir(data_dir: &Path) {
         std::fs::write(data_dir.join("db/CURRENT"), "damaged").unwrap();
     }
 
@@ -215,8 +216,8 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let config = config(root.path());
         assert!(open(&config).unwrap().former_ids.is_empty());
-        damage(root.path());
-        // The second start is an ordinary one.
+        corrupt_data_dir(root.path());
+        // The first start rebuilds the node, and the second is an ordinary one.
         for _ in 0..2 {
             let opened = open(&config).unwrap();
             assert_eq!((opened.config.node.id, opened.former_ids), (1_000_003, vec![3]));
@@ -224,7 +225,7 @@ mod tests {
             assert_eq!(opened.config.listen_peer().port(), 7303);
         }
 
-        damage(root.path());
+        corrupt_data_dir(root.path());
         let refused = open(&config).unwrap_err();
         assert_eq!(refused.exit, Exit::Fatal);
         assert!(refused.hint.unwrap().contains("damaged again"));
@@ -240,7 +241,7 @@ mod tests {
         let mut config = config(root.path());
         config.automation.rebuild_damaged = false;
         drop(open(&config).unwrap());
-        damage(root.path());
+        corrupt_data_dir(root.path());
         let refused = open(&config).unwrap_err();
         assert_eq!((refused.exit, refused.hint), (Exit::Fatal, None));
         assert!(root.path().join("db/CURRENT").exists());
@@ -251,20 +252,20 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let mut config = config(root.path());
         drop(open(&config).unwrap());
-        damage(root.path());
+        corrupt_data_dir(root.path());
         config.automation.rebuild_damaged = false;
-        let stopped = || open(&config).unwrap_err();
-        let explained = Rebuild::new(&config).explain(stopped());
-        assert_eq!(explained.exit, Exit::Fatal, "it may not begin again");
+        let open_failure = || open(&config).unwrap_err();
+        let explained = Rebuild::new(&config).add_restart_hint(open_failure());
+        assert_eq!(explained.exit, Exit::Fatal, "a rebuild is not allowed");
 
         let allowed = Rebuild {
             is_allowed: true,
             ..Rebuild::new(&config)
         };
-        let explained = allowed.explain(stopped());
+        let explained = allowed.add_restart_hint(open_failure());
         assert_eq!(explained.exit, Exit::Unavailable);
         assert!(!explained.message.contains("new id"), "{}", explained.message);
-        let other = allowed.explain(Failure::new(Exit::Fatal, "it was removed"));
+        let other = allowed.add_restart_hint(Failure::new(Exit::Fatal, "it was removed"));
         assert_eq!((other.exit, other.hint), (Exit::Fatal, None));
     }
 
@@ -272,7 +273,7 @@ mod tests {
     fn the_id_of_another_cluster_is_ignored() {
         let mut config = config(Path::new("data"));
         let stored = format!("{} 1000003", uuid::Uuid::from_u128(8));
-        assert!(adopt(&mut config, Some(&stored)).is_empty());
+        assert!(adopt_rebuilt_id(&mut config, Some(&stored)).is_empty());
         assert_eq!((config.node.id, config.cluster.initial_members.len()), (3, 1));
     }
 }

@@ -15,26 +15,26 @@ use crate::terminal::exit::Failure;
 
 /// The sources of settings that the command line names.
 #[derive(Debug, Default)]
-pub(crate) struct Sources {
+pub(crate) struct SettingSources {
     /// The TOML file (`-`: standard input).
     pub(crate) file: Option<PathBuf>,
     /// The names and values of `--set`.
     pub(crate) set: Vec<(String, String)>,
-    /// The settings that have a flag of their own. `None`: it was not given.
+    /// The settings that have a flag of their own. `None`: the flag was not given.
     pub(crate) flags: Vec<(&'static str, Option<config::Value>)>,
 }
 
 /// Reads the configuration of a node, for a command that does not start it. Settings come from the
 /// same sources as for `serve`, but not from options of the command line.
 pub(crate) fn configuration(file: &Path) -> Result<Config, Failure> {
-    let sources = Sources {
+    let sources = SettingSources {
         file: Some(file.to_owned()),
-        // No port is opened, so it does not matter who could reach it.
+        // No port is opened, so the check for unencrypted ports does not apply.
         flags: vec![("insecure", Some(true.into()))],
-        ..Sources::default()
+        ..SettingSources::default()
     };
     let settings = merge(&sources, std::env::vars())?;
-    let (config, warnings) = valid(&sources, settings)?;
+    let (config, warnings) = validate(&sources, settings)?;
     for warning in warnings {
         note!("warning: {warning}");
     }
@@ -42,32 +42,39 @@ pub(crate) fn configuration(file: &Path) -> Result<Config, Failure> {
 }
 
 /// Reads and validates the configuration. Returns it with warnings.
-pub(crate) fn valid(sources: &Sources, settings: config::Config) -> Result<(Config, Vec<String>), Failure> {
+pub(crate) fn validate(
+    sources: &SettingSources,
+    settings: config::Config,
+) -> Result<(Config, Vec<String>), Failure> {
     let given = settings.clone().try_deserialize().unwrap_or_default();
-    checked(sources, settings).map_err(|failure| explained(failure, invisible::in_settings("", &given)))
+    read_and_check(sources, settings)
+        .map_err(|failure| with_character_note(failure, invisible::find_in_settings("", &given)))
 }
 
-/// Adds an invisible character to a failure that it may have caused.
-fn explained(mut failure: Failure, invisible: Option<String>) -> Failure {
+/// Appends the description of an invisible character to a failure that it may have caused.
+fn with_character_note(mut failure: Failure, invisible: Option<String>) -> Failure {
     if let Some(found) = invisible {
         failure.message = format!("{}\n  {found}", failure.message.trim_end());
     }
     failure
 }
 
-fn checked(sources: &Sources, settings: config::Config) -> Result<(Config, Vec<String>), Failure> {
+fn read_and_check(
+    sources: &SettingSources,
+    settings: config::Config,
+) -> Result<(Config, Vec<String>), Failure> {
     let mut warnings = mistakes::ignored_variables(&settings, std::env::vars());
     let has_budget = settings.get::<config::Value>("limits.memory_budget_mib").is_ok();
-    let mut config = read(settings)?;
+    let mut config = deserialize_config(settings)?;
     if !has_budget {
-        config.limits.memory_budget_mib = memory::budget_mib().max(config.limits.memory_budget_mib);
+        config.limits.memory_budget_mib = memory::default_budget_mib().max(config.limits.memory_budget_mib);
     }
-    warnings.extend(memory::warning(config.limits.memory_budget_mib));
-    warnings.extend(log_level::warning(&config.log.level));
+    warnings.extend(memory::budget_warning(config.limits.memory_budget_mib));
+    warnings.extend(log_level::audit_level_warning(&config.log.level));
     let mut problems = config.validate().err().unwrap_or_default();
-    problems.extend(mistakes::unexpanded(&config.node.data_dir));
+    problems.extend(mistakes::check_unexpanded_path(&config.node.data_dir));
     let mut listed: Vec<String> = problems.iter().map(|problem| format!("\n  {problem}")).collect();
-    if let Err(why) = log_level::filter(&config.log.level) {
+    if let Err(why) = log_level::build_filter(&config.log.level) {
         listed.push(format!("\n  log.level: {why}"));
     }
     if listed.is_empty() {
@@ -90,13 +97,13 @@ fn checked(sources: &Sources, settings: config::Config) -> Result<(Config, Vec<S
     })
 }
 
-fn wrong(error: config::ConfigError) -> Failure {
+fn config_error(error: config::ConfigError) -> Failure {
     Failure::usage(format!("configuration: {error}"))
 }
 
 /// Merges all sources of settings.
 pub(crate) fn merge(
-    sources: &Sources,
+    sources: &SettingSources,
     environment: impl Iterator<Item = (String, String)>,
 ) -> Result<config::Config, Failure> {
     let mut builder = config::Config::builder();
@@ -115,30 +122,35 @@ pub(crate) fn merge(
     }
     let environment = config::Environment::default()
         .separator("__")
-        .source(Some(node_settings(environment)));
+        .source(Some(node_env_settings(environment)));
     builder = builder.add_source(environment.try_parsing(true));
     for (name, value) in &sources.set {
-        builder = builder.set_override(name, scalar(value)).map_err(wrong)?;
+        builder = builder
+            .set_override(name, parse_scalar(value))
+            .map_err(config_error)?;
     }
     for (name, value) in &sources.flags {
-        builder = builder.set_override_option(name, value.clone()).map_err(wrong)?;
+        builder = builder
+            .set_override_option(name, value.clone())
+            .map_err(config_error)?;
     }
     builder.build().map_err(|error| {
-        // A pipe cannot be read again.
+        // Read the file again to look for invisible characters, unless it is a pipe, which can be
+        // read only once.
         let file = sources
             .file
             .as_deref()
             .filter(|path| !is_stdin(path) && path.is_file());
         let text = file.and_then(|path| text::read(path).ok()).unwrap_or(text);
-        explained(wrong(error), invisible::in_text(&text))
+        with_character_note(config_error(error), invisible::find_in_text(&text))
     })
 }
 
 /// Reads the merged settings. An unknown setting is an error.
-fn read(settings: config::Config) -> Result<Config, Failure> {
-    let config: Config = settings.clone().try_deserialize().map_err(wrong)?;
-    let given: serde_json::Value = settings.try_deserialize().map_err(wrong)?;
-    match mistakes::rounded("", &given, &json!(config)) {
+fn deserialize_config(settings: config::Config) -> Result<Config, Failure> {
+    let config: Config = settings.clone().try_deserialize().map_err(config_error)?;
+    let given: serde_json::Value = settings.try_deserialize().map_err(config_error)?;
+    match mistakes::find_rounded_number("", &given, &json!(config)) {
         Some(problem) => Err(Failure::usage(format!("configuration: {problem}"))),
         None => Ok(config),
     }
@@ -147,7 +159,7 @@ fn read(settings: config::Config) -> Result<Config, Failure> {
 /// Selects the environment variables that are settings of a node: those with a section, and
 /// `HOLDFAST_INSECURE`. Other variables that begin with `HOLDFAST_` are for the commands that talk
 /// to a cluster.
-fn node_settings(environment: impl Iterator<Item = (String, String)>) -> config::Map<String, String> {
+fn node_env_settings(environment: impl Iterator<Item = (String, String)>) -> config::Map<String, String> {
     environment
         .filter_map(|(name, value)| Some((name.strip_prefix("HOLDFAST_")?.to_lowercase(), value)))
         .filter(|(name, _)| name.contains("__") || name == "insecure")
@@ -155,7 +167,7 @@ fn node_settings(environment: impl Iterator<Item = (String, String)>) -> config:
 }
 
 /// Parses a value from the command line as a number, a boolean or text.
-fn scalar(text: &str) -> config::Value {
+fn parse_scalar(text: &str) -> config::Value {
     if let Ok(number) = text.parse::<i64>() {
         number.into()
     } else if let Ok(flag) = text.parse::<bool>() {
@@ -170,10 +182,10 @@ mod tests {
     use super::*;
     use crate::terminal::exit::Exit;
 
-    fn sources(file: Option<PathBuf>) -> Sources {
-        Sources {
+    fn sources(file: Option<PathBuf>) -> SettingSources {
+        SettingSources {
             file,
-            ..Sources::default()
+            ..SettingSources::default()
         }
     }
 
@@ -186,10 +198,10 @@ mod tests {
     }
 
     fn load(
-        sources: &Sources,
+        sources: &SettingSources,
         environment: impl Iterator<Item = (String, String)>,
     ) -> Result<Config, Failure> {
-        merge(sources, environment).and_then(read)
+        merge(sources, environment).and_then(deserialize_config)
     }
 
     #[test]
@@ -292,7 +304,7 @@ mod tests {
         ] {
             std::fs::write(&file, text).unwrap();
             let sources = sources(Some(file.clone()));
-            let read = merge(&sources, environment(&[])).and_then(|settings| valid(&sources, settings));
+            let read = merge(&sources, environment(&[])).and_then(|settings| validate(&sources, settings));
             let message = read.unwrap_err().message;
             assert!(message.contains(expected), "{message}");
         }

@@ -12,7 +12,8 @@ use holdfast_client::{CallOptions, Client, ClientConfig, Near, TlsOptions, Token
 use holdfast_wire::convert::time;
 
 pub(crate) use self::values::{
-    duration, duration_with_unit, entries, field_name, not_empty, pair, since, time_of_day, token_text,
+    duration, duration_with_unit, field_name, not_empty, pair, parse_time_or_age, time_of_day, token_text,
+    unique_entries,
 };
 use crate::terminal::exit::Failure;
 use crate::terminal::output::Format;
@@ -159,7 +160,8 @@ pub(crate) struct Global {
 impl Global {
     /// Creates a client with these options. It connects at the first call.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
-        // clap checks `requires` before it has seen the options that follow a subcommand.
+        // This is checked by hand, because clap checks `requires` before it has seen the options
+        // that follow a subcommand.
         if self.tls_cert.is_some() != self.tls_key.is_some() {
             return Err(Failure::usage("--tls-cert and --tls-key need each other"));
         }
@@ -170,9 +172,9 @@ impl Global {
             None if self.token_file.is_some() => return Err(Failure::usage("--token-file needs --tls-ca")),
             None => None,
             Some(ca) => Some(TlsOptions {
-                ca_pem: pem::certificate(ca)?,
+                ca_pem: pem::read_certificate(ca)?,
                 identity_pem: match (&self.tls_cert, &self.tls_key) {
-                    (Some(cert), Some(key)) => Some(pem::identity(cert, key)?),
+                    (Some(cert), Some(key)) => Some(pem::read_identity(cert, key)?),
                     _ => None,
                 },
                 server_name: self.tls_server_name.clone(),
@@ -241,7 +243,7 @@ impl Global {
 
 /// Who requested a change, and why. Both are stored in the change log.
 #[derive(Debug, Clone, Default, Args)]
-pub(crate) struct Why {
+pub(crate) struct AuditArgs {
     /// Opaque ID of the person or service that requested the change.
     #[arg(long, value_name = "ID", help_heading = "Change")]
     pub(crate) actor: Option<String>,
@@ -250,8 +252,8 @@ pub(crate) struct Why {
     pub(crate) reason: Option<String>,
 }
 
-impl Why {
-    /// The API message, or `None` if neither option was given.
+impl AuditArgs {
+    /// The request context for the API, or `None` if neither option was given.
     pub(crate) fn context(&self) -> Option<v1::RequestContext> {
         if self.actor.is_none() && self.reason.is_none() {
             return None;
@@ -266,16 +268,16 @@ impl Why {
 
 /// Options of every command that changes an account.
 #[derive(Debug, Clone, Default, Args)]
-pub(crate) struct Change {
+pub(crate) struct ChangeArgs {
     /// UUIDv7 of this request, which makes it idempotent. To learn the result of an earlier
     /// attempt, retry the command with the same ID. Generated if not given.
     #[arg(long, value_name = "UUID", value_parser = not_empty, help_heading = "Change")]
     request_id: Option<String>,
     #[command(flatten)]
-    pub(crate) why: Why,
+    pub(crate) why: AuditArgs,
 }
 
-impl Change {
+impl ChangeArgs {
     /// The request ID to send with the change.
     pub(crate) fn request_id(&self) -> String {
         sent::request_id(self.request_id.as_deref())
@@ -285,12 +287,12 @@ impl Change {
 /// Catches a secret on the command line. The usual error for an unexpected argument would repeat
 /// it, and errors end up in logs.
 #[derive(Debug, Args)]
-pub(crate) struct NoSecret {
+pub(crate) struct SecretArgGuard {
     #[arg(hide = true, value_name = "SECRET")]
     misplaced: Vec<String>,
 }
 
-impl NoSecret {
+impl SecretArgGuard {
     /// Refuses the secret without showing it.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         if self.misplaced.is_empty() {
@@ -313,7 +315,7 @@ pub(crate) struct Freshness {
 }
 
 impl Freshness {
-    /// The API message. `None` means a linearizable read.
+    /// The consistency for the API. `None` means a linearizable read.
     pub(crate) fn consistency(&self) -> Result<Option<v1::Consistency>, Failure> {
         if self.stale.is_none() && self.token.is_none() {
             return Ok(None);

@@ -32,7 +32,7 @@ pub(crate) enum Exit {
     Conflict = 4,
     /// No node was able to answer in time, and nothing was changed.
     Unavailable = 5,
-    /// The change may or may not have been applied. Repeat the command with the request ID that was
+    /// The change may or may not have been applied. Retry the command with the request ID that was
     /// printed.
     UnknownOutcome = 6,
     /// The command completed, but some items were rejected.
@@ -47,7 +47,8 @@ pub(crate) enum Exit {
 }
 
 impl Exit {
-    /// A wrong file is the user's mistake. A failing disk is not.
+    /// The exit code for an I/O error. A wrong path is a usage error, and a failing disk is an
+    /// internal one.
     fn of_io(kind: ErrorKind) -> Self {
         match kind {
             ErrorKind::NotFound
@@ -62,7 +63,7 @@ impl Exit {
 }
 
 /// The table for `--help`.
-pub(crate) const HELP: &str = "\
+pub(crate) const EXIT_CODES_HELP: &str = "\
 Exit codes:
   0  success
   1  internal error, in this command or in the cluster
@@ -100,7 +101,7 @@ impl Failure {
     }
 
     /// Prints the failure as a line of the JSON log. [`report`](Self::report) then prints nothing.
-    pub(crate) fn logged(mut self) -> Self {
+    pub(crate) fn log_as_json(mut self) -> Self {
         let mut line = json!({
             "timestamp": jiff::Timestamp::now().to_string(),
             "level": "ERROR",
@@ -125,7 +126,8 @@ impl Failure {
         self
     }
 
-    /// The failure to print the result of a change. `done` says what has been changed.
+    /// Marks this as a failure to print the result of a change that succeeded. `done` describes the
+    /// change.
     pub(crate) fn after(mut self, done: impl std::fmt::Display) -> Self {
         self.message = format!("{done}, but the result cannot be printed: {}", self.message);
         self
@@ -137,10 +139,10 @@ impl Failure {
     }
 
     /// The failure of a command that the user interrupted. If it had sent a change, the hint says
-    /// how to repeat it safely.
+    /// how to retry it safely.
     pub(crate) fn interrupted() -> Self {
         const MESSAGE: &str = "interrupted";
-        let Some(request_id) = sent::last() else {
+        let Some(request_id) = sent::sent_request_id() else {
             return Self::new(Exit::Interrupted, MESSAGE);
         };
         let mut error = ClientError::local(Code::Cancelled, MESSAGE, Outcome::Unknown);

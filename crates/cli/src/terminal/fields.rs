@@ -16,15 +16,15 @@ pub(crate) struct Fields {
 }
 
 impl Fields {
-    /// The API message. `None` means all fields.
+    /// The read mask for the API. `None` means all fields.
     pub(crate) fn mask(&self) -> Option<FieldMask> {
         (!self.fields.is_empty()).then(|| FieldMask {
             paths: self.fields.clone(),
         })
     }
 
-    /// The API message for a command that shows accounts in a table, or with `--output json` as
-    /// they are. `columns` are the fields in the table.
+    /// The read mask for a command that shows accounts in a table, or in full with `--output json`.
+    /// `columns` are the fields in the table.
     pub(crate) fn mask_of_table(
         &self,
         global: &Global,

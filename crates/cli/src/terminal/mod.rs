@@ -1,4 +1,4 @@
-//! What all commands share in dealing with their user.
+//! Options, output, exit codes and signals, which all commands share.
 //!
 //! Options come in through [`args`] and [`fields`]. Results go to standard output as text or JSON
 //! ([`output`]). Everything else goes to standard error: `note!` and [`progress`]. A command ends

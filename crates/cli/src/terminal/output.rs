@@ -20,21 +20,21 @@ pub(crate) enum Format {
 /// the process exits with success.
 pub(crate) fn line(text: &str) -> Result<(), Failure> {
     match write(text)? {
-        Reader::There => Ok(()),
-        Reader::Gone => std::process::exit(0),
+        PipeState::There => Ok(()),
+        PipeState::Gone => std::process::exit(0),
     }
 }
 
 /// Whether standard output still has a reader.
-enum Reader {
+enum PipeState {
     There,
     Gone,
 }
 
-fn write(text: &str) -> Result<Reader, Failure> {
+fn write(text: &str) -> Result<PipeState, Failure> {
     match write_line(text) {
-        Ok(()) => Ok(Reader::There),
-        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Reader::Gone),
+        Ok(()) => Ok(PipeState::There),
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(PipeState::Gone),
         Err(error) => Err(Failure::new(Exit::Internal, format!("standard output: {error}"))),
     }
 }

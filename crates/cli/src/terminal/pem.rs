@@ -13,16 +13,16 @@ use rustls::{Error, InconsistentKeys};
 use crate::terminal::exit::Failure;
 
 /// The text of a file with certificates.
-pub(crate) fn certificate(path: &Path) -> Result<String, Failure> {
-    read(path, "-----BEGIN CERTIFICATE-----", "certificate")
+pub(crate) fn read_certificate(path: &Path) -> Result<String, Failure> {
+    read_pem(path, "-----BEGIN CERTIFICATE-----", "certificate")
 }
 
 /// The texts of the files with a certificate and its private key.
-pub(crate) fn identity(certificate_path: &Path, key_path: &Path) -> Result<(String, String), Failure> {
-    let certificate = certificate(certificate_path)?;
-    // There are several kinds, such as `EC PRIVATE KEY`.
-    let key = read(key_path, "PRIVATE KEY-----", "private key")?;
-    if belongs_to_another(&certificate, &key) {
+pub(crate) fn read_identity(certificate_path: &Path, key_path: &Path) -> Result<(String, String), Failure> {
+    let certificate = read_certificate(certificate_path)?;
+    // Match only the end of the PEM label, because there are several, such as `EC PRIVATE KEY`.
+    let key = read_pem(key_path, "PRIVATE KEY-----", "private key")?;
+    if is_key_mismatch(&certificate, &key) {
         return Err(Failure::usage(format!(
             "{} is the key of another certificate, not of the one in {}",
             key_path.display(),
@@ -32,8 +32,8 @@ pub(crate) fn identity(certificate_path: &Path, key_path: &Path) -> Result<(Stri
     Ok((certificate, key))
 }
 
-/// Whether the key is certainly not that of the first certificate.
-fn belongs_to_another(certificate: &str, key: &str) -> bool {
+/// Whether the key definitely does not match the first certificate.
+fn is_key_mismatch(certificate: &str, key: &str) -> bool {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect();
     let (Ok(chain), Ok(key)) = (chain, PrivateKeyDer::from_pem_slice(key.as_bytes())) else {
         return false;
@@ -46,7 +46,7 @@ fn belongs_to_another(certificate: &str, key: &str) -> bool {
 }
 
 /// Reads a PEM file that must contain `mark`.
-fn read(path: &Path, mark: &str, expected: &str) -> Result<String, Failure> {
+fn read_pem(path: &Path, mark: &str, expected: &str) -> Result<String, Failure> {
     let text = text::read(path)?;
     match text.contains(mark) {
         true => Ok(text),

@@ -34,7 +34,7 @@ pub(crate) fn listen(kind: SignalKind) -> Result<Signal, Failure> {
     signal(kind).map_err(|error| Failure::io("signals", &error))
 }
 
-/// SIGHUP, unless it is ignored. `nohup` does that, to let a program outlive its terminal.
+/// Listens for SIGHUP, unless the signal is ignored, as under `nohup`.
 pub(crate) fn hangup() -> Result<Option<Signal>, Failure> {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status

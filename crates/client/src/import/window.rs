@@ -16,22 +16,22 @@ pub(super) const BATCH_ITEMS_MAX: usize = 100;
 /// can be configured with.
 const BATCH_BYTES_MAX: usize = 256 * 1024;
 /// Maximum overhead of a message with a single item, in bytes.
-const FRAME_BYTES: usize = 32;
+const MESSAGE_OVERHEAD_BYTES: usize = 32;
 /// Maximum size of all items without a result, in bytes. A single item may be larger.
-const BYTES_MAX: usize = 16 * 1024 * 1024;
+const WINDOW_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Items without a result, oldest first.
 #[derive(Default)]
 pub(super) struct Window {
-    items: VecDeque<Waiting>,
+    items: VecDeque<PendingItem>,
     bytes: usize,
     /// The largest message that the service accepts, once it has refused one.
     message_bytes_max: Option<usize>,
-    /// The service has forgotten the results of items up to this index.
+    /// The service's results for the items up to this index have expired.
     forgotten_through: u64,
 }
 
-struct Waiting {
+struct PendingItem {
     item: v1::ImportItem,
     bytes: usize,
 }
@@ -47,7 +47,7 @@ impl Window {
 
     /// Whether there is space for another item, with at most `items_max` in total.
     pub(super) fn has_room(&self, items_max: usize) -> bool {
-        self.items.len() < items_max && self.bytes < BYTES_MAX
+        self.items.len() < items_max && self.bytes < WINDOW_BYTES_MAX
     }
 
     /// The index of the oldest item.
@@ -70,13 +70,13 @@ impl Window {
     /// Whether an item from this position on has an etag or attributes to remove.
     pub(super) fn has_edits(&self, from: usize) -> bool {
         let mut items = self.items.range(from..);
-        items.any(|Waiting { item, .. }| !item.etag.is_empty() || !item.remove_attributes.is_empty())
+        items.any(|PendingItem { item, .. }| !item.etag.is_empty() || !item.remove_attributes.is_empty())
     }
 
     pub(super) fn push(&mut self, item: v1::ImportItem) {
         let bytes = item.encoded_len();
         self.bytes += bytes;
-        self.items.push_back(Waiting { item, bytes });
+        self.items.push_back(PendingItem { item, bytes });
     }
 
     /// Removes the oldest item, which has its result.
@@ -93,16 +93,16 @@ impl Window {
         let mut batches: Vec<v1::ImportBatch> = Vec::new();
         let mut bytes = 0;
         for waiting in self.items.range(from..) {
-            if self.own_answer(waiting).is_some() {
+            if self.local_rejection(waiting).is_some() {
                 continue;
             }
-            bytes += waiting.bytes + FRAME_BYTES;
+            bytes += waiting.bytes + MESSAGE_OVERHEAD_BYTES;
             match batches.last_mut() {
                 Some(batch) if batch.items.len() < BATCH_ITEMS_MAX && bytes <= bytes_max => {
                     batch.items.push(waiting.item.clone());
                 }
                 _ => {
-                    bytes = waiting.bytes + FRAME_BYTES;
+                    bytes = waiting.bytes + MESSAGE_OVERHEAD_BYTES;
                     batches.push(v1::ImportBatch {
                         items: vec![waiting.item.clone()],
                     });
@@ -114,9 +114,9 @@ impl Window {
 
     /// Creates the result of the oldest item if the service cannot, and removes the item from the
     /// window.
-    pub(super) fn take_own_result(&mut self) -> Option<v1::ImportItemResult> {
+    pub(super) fn take_local_result(&mut self) -> Option<v1::ImportItemResult> {
         let oldest = self.items.front()?;
-        let (code, reason, message) = self.own_answer(oldest)?;
+        let (code, reason, message) = self.local_rejection(oldest)?;
         let result = v1::ImportItemResult {
             index: oldest.item.index,
             code: code as i32,
@@ -129,14 +129,14 @@ impl Window {
         Some(result)
     }
 
-    fn own_answer(&self, waiting: &Waiting) -> Option<(Code, v1::Reason, String)> {
+    fn local_rejection(&self, waiting: &PendingItem) -> Option<(Code, v1::Reason, String)> {
         if waiting.item.index <= self.forgotten_through {
             let message = "an earlier run completed this item, but its result is no longer known; check \
                            the account";
             return Some((Code::Unknown, v1::Reason::RequestIdExpired, message.to_owned()));
         }
         let limit = self.message_bytes_max?;
-        (waiting.bytes + FRAME_BYTES > limit).then(|| {
+        (waiting.bytes + MESSAGE_OVERHEAD_BYTES > limit).then(|| {
             let message = format!(
                 "the item has {} bytes, but the service accepts messages of at most {limit} bytes",
                 waiting.bytes
@@ -147,7 +147,7 @@ impl Window {
 
     /// Records that the service refused a message as too large, and its limit if it named one.
     /// Returns whether this changes what will be sent.
-    pub(super) fn refuse_larger_than(&mut self, said: Option<usize>) -> bool {
+    pub(super) fn learn_message_limit(&mut self, said: Option<usize>) -> bool {
         // If the limit is unknown, assume that the largest item cannot be sent.
         let largest = self.items.iter().map(|waiting| waiting.bytes).max().unwrap_or(0);
         let limit = said.unwrap_or(largest);
@@ -158,9 +158,9 @@ impl Window {
         news
     }
 
-    /// Records that the service has forgotten all results up to this index. Returns whether this is
-    /// new.
-    pub(super) fn forget_through(&mut self, index: u64) -> bool {
+    /// Records that the service's results up to this index have expired. Returns whether that was
+    /// not known yet.
+    pub(super) fn mark_expired_through(&mut self, index: u64) -> bool {
         let news = index > self.forgotten_through;
         self.forgotten_through = self.forgotten_through.max(index);
         news
@@ -184,7 +184,7 @@ mod tests {
         }
     }
 
-    fn window(sizes: &[usize]) -> Window {
+    fn window_of_sizes(sizes: &[usize]) -> Window {
         let mut window = Window::default();
         for (at, bytes) in sizes.iter().enumerate() {
             window.push(item(at as u64 + 1, *bytes));
@@ -192,7 +192,7 @@ mod tests {
         window
     }
 
-    fn shape(window: &Window, from: usize) -> Vec<Vec<u64>> {
+    fn batch_indexes(window: &Window, from: usize) -> Vec<Vec<u64>> {
         let indexes = |batch: v1::ImportBatch| batch.items.iter().map(|item| item.index).collect();
         window.batches(from).into_iter().map(indexes).collect()
     }
@@ -201,9 +201,12 @@ mod tests {
     fn an_item_that_does_not_fit_begins_a_new_message() {
         let mut sizes = vec![5_000; 10];
         sizes.extend([3_900_000, 5_000]);
-        let window = window(&sizes);
-        assert_eq!(shape(&window, 0), [(1..=10).collect(), vec![11], vec![12]]);
-        assert_eq!(shape(&window, 9), [[10], [11], [12]]);
+        let window = window_of_sizes(&sizes);
+        assert_eq!(
+            batch_indexes(&window, 0),
+            [(1..=10).collect(), vec![11], vec![12]]
+        );
+        assert_eq!(batch_indexes(&window, 9), [[10], [11], [12]]);
         for batch in window.batches(0) {
             let payload = Some(v1::import_accounts_request::Payload::Batch(batch));
             let message = v1::ImportAccountsRequest { payload };
@@ -213,7 +216,7 @@ mod tests {
 
     #[test]
     fn the_largest_message_of_the_smallest_limit_fits() {
-        let window = window(&[6_000; 250]);
+        let window = window_of_sizes(&[6_000; 250]);
         let batches = window.batches(0);
         assert_eq!(batches.iter().map(|batch| batch.items.len()).sum::<usize>(), 250);
         assert!(batches.iter().all(|batch| batch.encoded_len() < 512 * 1024));
@@ -221,44 +224,48 @@ mod tests {
 
     #[test]
     fn what_no_message_can_carry_is_answered_here_in_its_turn() {
-        let mut window = window(&[10, 600_000, 10]);
-        assert!(window.refuse_larger_than(Some(512 * 1024)));
+        let mut window = window_of_sizes(&[10, 600_000, 10]);
+        assert!(window.learn_message_limit(Some(512 * 1024)));
         assert!(
-            !window.refuse_larger_than(Some(512 * 1024)),
+            !window.learn_message_limit(Some(512 * 1024)),
             "no news the second time"
         );
-        assert_eq!(shape(&window, 0), [[1, 3]]);
-        assert_eq!(window.take_own_result(), None, "the first comes from the service");
+        assert_eq!(batch_indexes(&window, 0), [[1, 3]]);
+        assert_eq!(
+            window.take_local_result(),
+            None,
+            "the first comes from the service"
+        );
         window.pop();
-        let refused = window.take_own_result().unwrap();
+        let refused = window.take_local_result().unwrap();
         assert_eq!((refused.index, refused.reason()), (2, v1::Reason::LimitExceeded));
         assert_eq!(window.oldest(), Some(3));
     }
 
     #[test]
     fn a_limit_that_is_not_said_is_found() {
-        let mut window = window(&[10, 600_000, 300_000]);
-        assert!(window.refuse_larger_than(None));
-        assert_eq!(shape(&window, 0), [[1], [3]]);
+        let mut window = window_of_sizes(&[10, 600_000, 300_000]);
+        assert!(window.learn_message_limit(None));
+        assert_eq!(batch_indexes(&window, 0), [[1], [3]]);
     }
 
     #[test]
     fn forgotten_results_are_told_as_unknown() {
-        let mut window = window(&[1, 1, 1]);
-        assert!(window.forget_through(2));
-        assert_eq!(shape(&window, 0), [[3]]);
+        let mut window = window_of_sizes(&[1, 1, 1]);
+        assert!(window.mark_expired_through(2));
+        assert_eq!(batch_indexes(&window, 0), [[3]]);
         for index in [1, 2] {
-            let result = window.take_own_result().unwrap();
+            let result = window.take_local_result().unwrap();
             assert_eq!((result.index, result.code), (index, Code::Unknown as i32));
         }
-        assert_eq!(window.take_own_result(), None);
+        assert_eq!(window.take_local_result(), None);
     }
 
     #[test]
     fn there_is_room_for_one_item_of_any_size() {
         let mut window = Window::default();
         assert!(window.has_room(2));
-        window.push(item(1, BYTES_MAX));
+        window.push(item(1, WINDOW_BYTES_MAX));
         assert!(!window.has_room(2));
         window.pop();
         assert!(window.has_room(2));

@@ -7,7 +7,7 @@ use tonic::Response;
 use super::*;
 
 /// Answers as the service does: an account for each create, except that ids with "taken" exist.
-pub(crate) fn answer(
+pub(crate) fn batch_response(
     request: v1::BatchChangeAccountsRequest,
     template: Response<v1::BatchChangeAccountsResponse>,
 ) -> Response<v1::BatchChangeAccountsResponse> {
@@ -44,7 +44,7 @@ fn result_of(change: v1::BatchedChange) -> v1::BatchChangeResult {
 /// The server checks that each change has a request id.
 #[tokio::test]
 async fn a_batch_of_changes_gets_request_ids_and_is_repeated() {
-    let server = Scripted::start([unknown()]).await;
+    let server = ScriptedServer::start([fail_unknown_outcome()]).await;
     let client = client(&[&server.address]);
     let create = |id: &str| v1::BatchedChange {
         change: Some(Change::Create(v1::CreateAccountRequest {
@@ -67,7 +67,7 @@ async fn a_batch_of_changes_gets_request_ids_and_is_repeated() {
 
 #[tokio::test]
 async fn a_batch_of_lookups_needs_no_request_id() {
-    let server = Scripted::start([unknown()]).await;
+    let server = ScriptedServer::start([fail_unknown_outcome()]).await;
     let client = client(&[&server.address]);
     let request = v1::BatchLookupAccountsRequest::default();
     client

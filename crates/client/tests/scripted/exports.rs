@@ -4,7 +4,12 @@ use super::*;
 
 #[tokio::test]
 async fn an_export_is_retried_only_before_its_first_answer() {
-    let server = Scripted::start([problem(Reason::NodeNotServing), Act::Answer, Act::BreakAfter(0)]).await;
+    let server = ScriptedServer::start([
+        fail_with(Reason::NodeNotServing),
+        Behavior::Answer,
+        Behavior::BreakAfter(0),
+    ])
+    .await;
     let client = client(&[&server.address]);
     let request = v1::ExportAccountsRequest {
         parent: "realms/default".into(),
@@ -38,7 +43,7 @@ async fn an_export_is_retried_only_before_its_first_answer() {
 
 #[tokio::test]
 async fn a_stream_without_a_first_message_is_opened_again() {
-    let server = Scripted::start([Act::EndAtOnce]).await;
+    let server = ScriptedServer::start([Behavior::EndAtOnce]).await;
     let client = client(&[&server.address]);
     let request = v1::ExportAccountsRequest::default();
     let mut export = client
@@ -51,7 +56,7 @@ async fn a_stream_without_a_first_message_is_opened_again() {
 
 #[tokio::test]
 async fn a_service_that_sends_no_first_message_is_unavailable() {
-    let server = Scripted::start(vec![Act::EndAtOnce; 2]).await;
+    let server = ScriptedServer::start(vec![Behavior::EndAtOnce; 2]).await;
     let options = CallOptions {
         attempts_max: Some(2),
         ..CallOptions::default()

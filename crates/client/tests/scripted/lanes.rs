@@ -8,13 +8,13 @@ use holdfast_client::{CallOptions, Client, v1};
 use tokio::time::{Instant, sleep};
 
 use super::client;
-use super::voters::{SLOW, Voter};
+use super::voters::{FakeVoter, UNANSWERED_MARKER};
 
-/// How long a call waits for a batch in flight at most.
-const WAIT_MAX: Duration = Duration::from_millis(10);
+/// The longest time that a call waits for a batch in flight.
+const SLOT_HOLD_MAX: Duration = Duration::from_millis(10);
 const READS_PER_CHANGE: usize = 5;
 
-async fn read(client: Client, name: &str) {
+async fn read_account(client: Client, name: &str) {
     let request = v1::GetAccountRequest {
         name: name.into(),
         ..Default::default()
@@ -25,20 +25,20 @@ async fn read(client: Client, name: &str) {
         .unwrap();
 }
 
-async fn change(client: Client) {
+async fn create_account(client: Client) {
     let (request, options) = (v1::CreateAccountRequest::default(), CallOptions::default());
     client.create_account(request, &options).await.unwrap();
 }
 
-/// 128 callers make 100 calls each, of which this many are changes.
-async fn load(client: &Client, changes: usize) {
+/// Runs 128 callers that make 100 calls each, of which `changes` are writes.
+async fn run_mixed_load(client: &Client, changes: usize) {
     let caller = |number: usize| {
         let client = client.clone();
         tokio::spawn(async move {
             for call in 0..100 {
                 match (number + call * 37) % 100 < changes {
-                    true => change(client.clone()).await,
-                    false => read(client.clone(), "").await,
+                    true => create_account(client.clone()).await,
+                    false => read_account(client.clone(), "").await,
                 }
             }
         })
@@ -49,10 +49,10 @@ async fn load(client: &Client, changes: usize) {
 }
 
 /// A client that has its connections, and knows the voters and the leader.
-async fn warm(voters: &[Voter; 3], adapt: fn(&Client) -> Client) -> Client {
+async fn warmed_up_client(voters: &[FakeVoter; 3], adapt: fn(&Client) -> Client) -> Client {
     let client = adapt(&client(&[&voters[0].addresses[0]]));
     for _ in 0..20 {
-        join_all((0..4).map(|_| read(client.clone(), ""))).await;
+        join_all((0..4).map(|_| read_account(client.clone(), ""))).await;
     }
     voters.iter().for_each(|voter| drop(voter.take_batches()));
     client
@@ -60,16 +60,16 @@ async fn warm(voters: &[Voter; 3], adapt: fn(&Client) -> Client) -> Client {
 
 #[tokio::test(start_paused = true)]
 async fn only_two_batches_are_in_flight_until_their_time_is_up() {
-    let voters = Voter::start_three();
-    let client = warm(&voters, Client::gathering).await;
+    let voters = FakeVoter::start_three();
+    let client = warmed_up_client(&voters, Client::gathering).await;
     voters[0].is_frozen.store(true, Ordering::Relaxed);
     let began = Instant::now();
     for _ in 0..100 {
-        tokio::spawn(read(client.clone(), ""));
+        tokio::spawn(read_account(client.clone(), ""));
         sleep(Duration::from_millis(1)).await;
     }
-    let waits = began.elapsed().div_duration_f64(WAIT_MAX) as usize + 1;
-    sleep(2 * WAIT_MAX).await;
+    let waits = began.elapsed().div_duration_f64(SLOT_HOLD_MAX) as usize + 1;
+    sleep(2 * SLOT_HOLD_MAX).await;
     let batches = voters[0].take_batches();
     assert!(batches.len() <= 2 * (waits + 1), "{batches:?}");
     assert_eq!(batches.iter().map(|(reads, _)| reads).sum::<usize>(), 100);
@@ -77,17 +77,17 @@ async fn only_two_batches_are_in_flight_until_their_time_is_up() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lone_read_waits_for_nothing_even_beside_changes_without_an_answer() {
-    let voters = Voter::start_three();
-    let client = warm(&voters, Client::clone).await;
+    let voters = FakeVoter::start_three();
+    let client = warmed_up_client(&voters, Client::clone).await;
     let timed = async || {
         let began = Instant::now();
-        read(client.clone(), "").await;
+        read_account(client.clone(), "").await;
         began.elapsed()
     };
     let usual = timed().await;
     voters[0].is_frozen.store(true, Ordering::Relaxed);
     for _ in 0..3 {
-        (0..3).for_each(|_| drop(tokio::spawn(change(client.clone()))));
+        (0..3).for_each(|_| drop(tokio::spawn(create_account(client.clone()))));
         sleep(Duration::from_millis(1)).await;
     }
     assert!(timed().await <= usual);
@@ -96,13 +96,13 @@ async fn a_lone_read_waits_for_nothing_even_beside_changes_without_an_answer() {
 
 #[tokio::test(start_paused = true)]
 async fn the_first_answer_of_a_batch_lets_the_next_one_leave() {
-    let voters = Voter::start_three();
-    let client = warm(&voters, Client::gathering).await;
+    let voters = FakeVoter::start_three();
+    let client = warmed_up_client(&voters, Client::gathering).await;
     let mut times = Vec::new();
     for _ in 0..10 {
         let began = Instant::now();
-        tokio::spawn(read(client.clone(), SLOW));
-        read(client.clone(), "").await;
+        tokio::spawn(read_account(client.clone(), UNANSWERED_MARKER));
+        read_account(client.clone(), "").await;
         times.push(began.elapsed());
     }
     assert_eq!(voters[0].take_batches(), [(2, 0); 10]);
@@ -111,11 +111,11 @@ async fn the_first_answer_of_a_batch_lets_the_next_one_leave() {
 
 #[tokio::test(start_paused = true)]
 async fn spread_reads_have_large_batches_and_make_the_voters_equally_busy() {
-    let voters = Voter::start_three();
-    let client = warm(&voters, Client::spreading_reads).await;
+    let voters = FakeVoter::start_three();
+    let client = warmed_up_client(&voters, Client::spreading_reads).await;
     for changes in [0, 4, 7] {
-        load(&client, changes).await;
-        let batches = voters.each_ref().map(Voter::take_batches);
+        run_mixed_load(&client, changes).await;
+        let batches = voters.each_ref().map(FakeVoter::take_batches);
         assert!(
             batches
                 .iter()
@@ -135,12 +135,12 @@ async fn spread_reads_have_large_batches_and_make_the_voters_equally_busy() {
 
 #[tokio::test(start_paused = true)]
 async fn a_frozen_voter_fails_no_read_and_gets_hardly_any_more() {
-    let voters = Voter::start_three();
-    let client = warm(&voters, Client::spreading_reads).await;
+    let voters = FakeVoter::start_three();
+    let client = warmed_up_client(&voters, Client::spreading_reads).await;
     voters[1].is_frozen.store(true, Ordering::Relaxed);
     let mut reads = Vec::new();
     for _ in 0..100 {
-        reads.extend((0..10).map(|_| tokio::spawn(read(client.clone(), ""))));
+        reads.extend((0..10).map(|_| tokio::spawn(read_account(client.clone(), ""))));
         sleep(Duration::from_millis(3)).await;
     }
     for ended in join_all(reads).await {
@@ -159,10 +159,11 @@ fn a_queue_outlives_the_runtime_of_its_last_call() {
             .unwrap()
     };
     let (lasting, brief) = (runtime(), runtime());
-    let voters = lasting.block_on(async { Voter::start_three() });
-    let client = lasting.block_on(warm(&voters, Client::gathering));
-    brief.block_on(async { assert!(futures::poll!(Box::pin(read(client.clone(), ""))).is_pending()) });
+    let voters = lasting.block_on(async { FakeVoter::start_three() });
+    let client = lasting.block_on(warmed_up_client(&voters, Client::gathering));
+    brief
+        .block_on(async { assert!(futures::poll!(Box::pin(read_account(client.clone(), ""))).is_pending()) });
     drop(brief);
-    lasting.block_on(read(client, ""));
+    lasting.block_on(read_account(client, ""));
     assert_eq!(voters[0].take_batches(), [(1, 0)]);
 }

@@ -18,7 +18,7 @@ use super::{batch, imports};
 
 /// What a server does with one call.
 #[derive(Clone)]
-pub(super) enum Act {
+pub(super) enum Behavior {
     Answer,
     Fail(Status),
     /// Answer, and send this address as the leader's.
@@ -27,7 +27,7 @@ pub(super) enum Act {
     Freeze,
     /// For imports: return results for this many items, then break the stream.
     BreakAfter(usize),
-    /// The same as `BreakAfter`, but with a pause before the stream breaks.
+    /// Like `BreakAfter`, but with a pause before the stream breaks.
     BreakLater(usize, Duration),
     /// For imports: refuse messages with more bytes than this.
     RefuseAbove(usize),
@@ -39,7 +39,7 @@ pub(super) enum Act {
 
 /// What a server received with one call.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Seen {
+pub(super) struct ReceivedCall {
     pub(super) request_id: String,
     pub(super) caller: String,
     pub(super) has_timeout: bool,
@@ -49,19 +49,19 @@ pub(super) struct Seen {
 
 /// A server with a script. After the end of the script, it answers normally.
 #[derive(Clone, Default)]
-pub(super) struct Scripted {
-    pub(super) script: Arc<Mutex<VecDeque<Act>>>,
-    pub(super) seen: Arc<Mutex<Vec<Seen>>>,
+pub(super) struct ScriptedServer {
+    pub(super) script: Arc<Mutex<VecDeque<Behavior>>>,
+    pub(super) seen: Arc<Mutex<Vec<ReceivedCall>>>,
     /// Revisions of the items that imports have completed on any stream, by index.
     pub(super) settled: Arc<Mutex<std::collections::BTreeMap<u64, u64>>>,
     pub(super) address: String,
 }
 
-impl Scripted {
-    pub(super) async fn start(script: impl IntoIterator<Item = Act>) -> Self {
+impl ScriptedServer {
+    pub(super) async fn start(script: impl IntoIterator<Item = Behavior>) -> Self {
         let incoming = TcpIncoming::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = incoming.local_addr().unwrap().to_string();
-        let scripted = Scripted {
+        let scripted = ScriptedServer {
             script: Arc::new(Mutex::new(script.into_iter().collect())),
             address,
             ..Self::default()
@@ -75,7 +75,7 @@ impl Scripted {
         scripted
     }
 
-    fn note<T>(&self, request: &Request<T>, request_id: &str) -> Act {
+    fn record_call<T>(&self, request: &Request<T>, request_id: &str) -> Behavior {
         let text = |key: &str| {
             request
                 .metadata()
@@ -83,33 +83,37 @@ impl Scripted {
                 .map_or("", |value| value.to_str().unwrap())
                 .to_owned()
         };
-        self.seen.lock().unwrap().push(Seen {
+        self.seen.lock().unwrap().push(ReceivedCall {
             request_id: request_id.to_owned(),
             caller: text("holdfast-caller"),
             has_timeout: !text("grpc-timeout").is_empty(),
             traceparent: text("traceparent"),
             tracestate: text("tracestate"),
         });
-        self.script.lock().unwrap().pop_front().unwrap_or(Act::Answer)
+        self.script
+            .lock()
+            .unwrap()
+            .pop_front()
+            .unwrap_or(Behavior::Answer)
     }
 
-    async fn perform<R: Default>(&self, act: Act) -> Result<Response<R>, Status> {
+    async fn perform<R: Default>(&self, act: Behavior) -> Result<Response<R>, Status> {
         match act {
-            Act::Answer
-            | Act::BreakAfter(_)
-            | Act::BreakLater(..)
-            | Act::RefuseAbove(_)
-            | Act::Expire
-            | Act::EndAtOnce => Ok(Response::new(R::default())),
-            Act::Fail(status) => Err(status),
-            Act::NameLeader(leader) => {
+            Behavior::Answer
+            | Behavior::BreakAfter(_)
+            | Behavior::BreakLater(..)
+            | Behavior::RefuseAbove(_)
+            | Behavior::Expire
+            | Behavior::EndAtOnce => Ok(Response::new(R::default())),
+            Behavior::Fail(status) => Err(status),
+            Behavior::NameLeader(leader) => {
                 let mut response = Response::new(R::default());
                 response
                     .metadata_mut()
                     .insert("holdfast-leader", leader.parse().unwrap());
                 Ok(response)
             }
-            Act::Freeze => std::future::pending().await,
+            Behavior::Freeze => std::future::pending().await,
         }
     }
 
@@ -118,15 +122,15 @@ impl Scripted {
     }
 }
 
-type Results<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl AccountService for Scripted {
+impl AccountService for ScriptedServer {
     async fn create_account(
         &self,
         request: Request<v1::CreateAccountRequest>,
     ) -> Result<Response<v1::CreateAccountResponse>, Status> {
-        let act = self.note(&request, &request.get_ref().request_id);
+        let act = self.record_call(&request, &request.get_ref().request_id);
         self.perform(act).await
     }
 
@@ -134,33 +138,37 @@ impl AccountService for Scripted {
         &self,
         request: Request<v1::GetAccountRequest>,
     ) -> Result<Response<v1::GetAccountResponse>, Status> {
-        let act = self.note(&request, "");
+        let act = self.record_call(&request, "");
         self.perform(act).await
     }
 
-    type ImportAccountsStream = Results<v1::ImportAccountsResponse>;
+    type ImportAccountsStream = ResponseStream<v1::ImportAccountsResponse>;
 
     async fn import_accounts(
         &self,
         request: Request<Streaming<v1::ImportAccountsRequest>>,
     ) -> Result<Response<Self::ImportAccountsStream>, Status> {
-        let act = self.note(&request, "");
-        if let Act::Fail(status) = act {
+        let act = self.record_call(&request, "");
+        if let Behavior::Fail(status) = act {
             return Err(status);
         }
         let (limit, pause) = match &act {
-            Act::BreakAfter(count) => (*count, Duration::ZERO),
-            Act::BreakLater(count, pause) => (*count, *pause),
+            Behavior::BreakAfter(count) => (*count, Duration::ZERO),
+            Behavior::BreakLater(count, pause) => (*count, *pause),
             _ => (usize::MAX, Duration::ZERO),
         };
-        let message_bytes_max = if let Act::RefuseAbove(bytes) = &act {
+        let message_bytes_max = if let Behavior::RefuseAbove(bytes) = &act {
             *bytes
         } else {
             usize::MAX
         };
         let settled = self.settled.clone();
         let highest = settled.lock().unwrap().keys().next_back().copied().unwrap_or(0);
-        let forgotten_through = if matches!(act, Act::Expire) { highest } else { 0 };
+        let forgotten_through = if matches!(act, Behavior::Expire) {
+            highest
+        } else {
+            0
+        };
         let header = v1::ImportHeader {
             resume_after_index: highest,
             ..Default::default()
@@ -172,7 +180,10 @@ impl AccountService for Scripted {
         let items = request.into_inner().flat_map(move |message| {
             let items = match message {
                 Ok(message) if message.encoded_len() > message_bytes_max => {
-                    vec![Err(imports::too_large(message.encoded_len(), message_bytes_max))]
+                    vec![Err(imports::too_large_status(
+                        message.encoded_len(),
+                        message_bytes_max,
+                    ))]
                 }
                 Ok(v1::ImportAccountsRequest {
                     payload: Some(v1::import_accounts_request::Payload::Batch(batch)),
@@ -203,7 +214,7 @@ impl AccountService for Scripted {
             .chain(results.take(limit))
             .chain(broken);
         let mut response: Response<Self::ImportAccountsStream> = Response::new(Box::pin(answers));
-        if let Act::NameLeader(leader) = act {
+        if let Behavior::NameLeader(leader) = act {
             response
                 .metadata_mut()
                 .insert("holdfast-leader", leader.parse().unwrap());
@@ -211,14 +222,14 @@ impl AccountService for Scripted {
         Ok(response)
     }
 
-    type ExportAccountsStream = Results<v1::ExportAccountsResponse>;
+    type ExportAccountsStream = ResponseStream<v1::ExportAccountsResponse>;
 
     async fn export_accounts(
         &self,
         request: Request<v1::ExportAccountsRequest>,
     ) -> Result<Response<Self::ExportAccountsStream>, Status> {
-        let act = self.note(&request, "");
-        if let Act::Fail(status) = act {
+        let act = self.record_call(&request, "");
+        if let Behavior::Fail(status) = act {
             return Err(status);
         }
         let batch = v1::ExportBatch {
@@ -238,8 +249,8 @@ impl AccountService for Scripted {
             })
             .collect();
         match act {
-            Act::BreakAfter(_) => answers.push(Err(Status::unavailable("connection lost"))),
-            Act::EndAtOnce => answers.clear(),
+            Behavior::BreakAfter(_) => answers.push(Err(Status::unavailable("connection lost"))),
+            Behavior::EndAtOnce => answers.clear(),
             _ => {}
         }
         Ok(Response::new(Box::pin(futures::stream::iter(answers))))
@@ -249,7 +260,7 @@ impl AccountService for Scripted {
         &self,
         request: Request<v1::BatchGetAccountsRequest>,
     ) -> Result<Response<v1::BatchGetAccountsResponse>, Status> {
-        let act = self.note(&request, "");
+        let act = self.record_call(&request, "");
         self.perform(act).await
     }
 
@@ -257,9 +268,9 @@ impl AccountService for Scripted {
         &self,
         request: Request<v1::BatchChangeAccountsRequest>,
     ) -> Result<Response<v1::BatchChangeAccountsResponse>, Status> {
-        let act = self.note(&request, "");
+        let act = self.record_call(&request, "");
         let template = self.perform(act).await?;
-        Ok(batch::answer(request.into_inner(), template))
+        Ok(batch::batch_response(request.into_inner(), template))
     }
 
     async fn lookup_account(
@@ -273,7 +284,7 @@ impl AccountService for Scripted {
         &self,
         request: Request<v1::BatchLookupAccountsRequest>,
     ) -> Result<Response<v1::BatchLookupAccountsResponse>, Status> {
-        let act = self.note(&request, "");
+        let act = self.record_call(&request, "");
         self.perform(act).await
     }
 

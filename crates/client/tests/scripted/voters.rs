@@ -1,4 +1,5 @@
-//! Three servers that answer batches in simulated time, and note what they get. The first leads.
+//! Three fake voters that answer batches in simulated time, and record their sizes. The first is
+//! the leader.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -15,23 +16,24 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 
-use super::server::Scripted;
+use super::server::ScriptedServer;
 
-/// A call whose request has this text is never answered.
-pub(super) const SLOW: &str = "slow";
+/// A call whose request ends with this text is never answered.
+pub(super) const UNANSWERED_MARKER: &str = "slow";
 
 #[derive(Clone)]
-pub(super) struct Voter {
+pub(super) struct FakeVoter {
     pub(super) addresses: [String; 3],
-    /// Whether it accepts batches without ever answering.
+    /// Whether the voter accepts batches without ever answering.
     pub(super) is_frozen: Arc<AtomicBool>,
     /// The numbers of reads and of changes in each batch.
     batches: Arc<Mutex<Vec<(usize, usize)>>>,
 }
 
-impl Voter {
-    pub(super) fn start_three() -> [Voter; 3] {
-        // Tokio jumps to its next timer whenever it looks at the sockets, so one must be near.
+impl FakeVoter {
+    pub(super) fn start_three() -> [FakeVoter; 3] {
+        // Tokio's paused clock jumps to the next timer whenever it polls the sockets. Keep a timer
+        // 1 ms away, so that the jumps stay small.
         tokio::spawn(async {
             loop {
                 sleep(Duration::from_millis(1)).await;
@@ -45,13 +47,13 @@ impl Voter {
             .each_ref()
             .map(|port| port.local_addr().unwrap().to_string());
         ports.map(|port| {
-            let voter = Voter {
+            let voter = FakeVoter {
                 addresses: addresses.clone(),
                 is_frozen: Arc::default(),
                 batches: Arc::default(),
             };
             let server = Server::builder()
-                .add_service(AccountServiceServer::new(Scripted::default()))
+                .add_service(AccountServiceServer::new(ScriptedServer::default()))
                 .add_service(BatchServiceServer::new(voter.clone()))
                 .add_service(NodeServiceServer::new(voter.clone()));
             tokio::spawn(server.serve_with_incoming(port));
@@ -59,14 +61,14 @@ impl Voter {
         })
     }
 
-    /// The numbers of reads and of changes in each batch since the last time.
+    /// The numbers of reads and of changes in each batch since the last call of this method.
     pub(super) fn take_batches(&self) -> Vec<(usize, usize)> {
         std::mem::take(&mut self.batches.lock().unwrap())
     }
 }
 
 #[tonic::async_trait]
-impl BatchService for Voter {
+impl BatchService for FakeVoter {
     type BatchStream = BoxStream<'static, Result<v1::BatchResponse, Status>>;
 
     async fn batch(&self, request: Request<v1::BatchRequest>) -> Result<Response<Self::BatchStream>, Status> {
@@ -81,7 +83,7 @@ impl BatchService for Voter {
         }
         let answers: Vec<_> = (0..)
             .zip(&calls)
-            .filter(|(_, call)| !call.request.ends_with(SLOW.as_bytes()))
+            .filter(|(_, call)| !call.request.ends_with(UNANSWERED_MARKER.as_bytes()))
             .map(|(index, _)| v1::BatchedAnswer {
                 index,
                 leader: self.addresses[0].clone(),
@@ -101,7 +103,7 @@ impl BatchService for Voter {
 }
 
 #[tonic::async_trait]
-impl NodeService for Voter {
+impl NodeService for FakeVoter {
     async fn list_nodes(
         &self,
         _: Request<v1::ListNodesRequest>,

@@ -9,10 +9,10 @@ use rand::{RngExt, SeedableRng};
 
 use crate::plan::Plan;
 use crate::record::Population;
-use crate::tally::Tally;
+use crate::session_pool::{self, SessionPool};
+use crate::stats::ClientStats;
 use crate::target::{Change, Class, Existing, Extension, Failure, Found, Login, Session, Updated};
-use crate::visits::{self, Visits};
-use crate::workload::{FIRST_VERSION, Keys, Operation};
+use crate::workload::{FIRST_VERSION, KeyChooser, Operation};
 
 /// Maximum number of attempts at one update. Many conflicts in a row are normal if all clients
 /// update the most popular account, because each success is a conflict for all the others. But so
@@ -23,33 +23,33 @@ const UPDATE_ATTEMPTS_MAX: u32 = 10_000;
 const SESSION_BYTES: usize = 200;
 
 /// State shared by all clients of a run.
-pub(crate) struct World {
+pub(crate) struct RunState {
     pub(crate) plan: Plan,
-    keys: Keys,
-    versions: Versions,
-    /// `None`: sessions outlast the run.
-    pub(crate) visits: Option<Visits>,
+    keys: KeyChooser,
+    versions: VersionCache,
+    /// The pool of short-lived login sessions. `None`: sessions outlast the run.
+    pub(crate) visits: Option<SessionPool>,
 }
 
-impl World {
+impl RunState {
     pub(crate) fn new(plan: Plan) -> Self {
         let known = if plan.workload.needs_accounts() {
             plan.accounts
         } else {
             0
         };
-        World {
-            keys: Keys::new(plan.distribution, plan.accounts),
-            versions: Versions::new(known as usize),
+        RunState {
+            keys: KeyChooser::new(plan.distribution, plan.accounts),
+            versions: VersionCache::new(known as usize),
             visits: plan
                 .session_lifetime
-                .map(|lifetime| Visits::new(lifetime, plan.accounts)),
+                .map(|lifetime| SessionPool::new(lifetime, plan.accounts)),
             plan,
         }
     }
 
-    /// The sessions, and their lifetime.
-    fn visits(&self) -> Result<(&Visits, Duration), Failure> {
+    /// The pool of short-lived login sessions, and their lifetime. Fails if the plan has none.
+    fn session_pool(&self) -> Result<(&SessionPool, Duration), Failure> {
         let both = self.visits.as_ref().zip(self.plan.session_lifetime);
         both.ok_or_else(|| Failure::new(Class::Unsupported, "a day needs sessions with a short life"))
     }
@@ -58,32 +58,32 @@ impl World {
 /// The newest version of each account that any client of this process has seen. An application
 /// knows versions from its last read in the same way. An account not seen yet is assumed to have
 /// its first version. If that is wrong, the store reports a conflict.
-struct Versions(Vec<AtomicU64>);
+struct VersionCache(Vec<AtomicU64>);
 
-impl Versions {
+impl VersionCache {
     fn new(accounts: usize) -> Self {
-        Versions((0..accounts).map(|_| AtomicU64::new(FIRST_VERSION)).collect())
+        VersionCache((0..accounts).map(|_| AtomicU64::new(FIRST_VERSION)).collect())
     }
 
     fn get(&self, number: u64) -> u64 {
         self.0[number as usize].load(Ordering::Relaxed)
     }
 
-    fn saw(&self, number: u64, version: u64) {
+    fn observe(&self, number: u64, version: u64) {
         self.0[number as usize].fetch_max(version, Ordering::Relaxed);
     }
 }
 
 pub(crate) struct Actor<S> {
     session: S,
-    world: Arc<World>,
+    world: Arc<RunState>,
     random: StdRng,
     client: u64,
     created: u64,
 }
 
 impl<S: Session> Actor<S> {
-    pub(crate) fn new(session: S, world: Arc<World>, client: usize) -> Self {
+    pub(crate) fn new(session: S, world: Arc<RunState>, client: usize) -> Self {
         let client = client as u64;
         // `first_new` differs between runs, so each run requests accounts in another order.
         // Otherwise a repeated run would find all its accounts in caches.
@@ -98,13 +98,17 @@ impl<S: Session> Actor<S> {
     }
 
     /// Chooses the next operation at random.
-    pub(crate) fn next(&mut self) -> Operation {
+    pub(crate) fn next_operation(&mut self) -> Operation {
         self.world.plan.workload.next(&mut self.random)
     }
 
     /// Runs an operation and returns how many units of work it did: accounts for an import,
     /// otherwise 1. If the operation has several parts, their latencies are recorded in `tally`.
-    pub(crate) async fn perform(&mut self, operation: Operation, tally: &mut Tally) -> Result<u64, Failure> {
+    pub(crate) async fn perform(
+        &mut self,
+        operation: Operation,
+        tally: &mut ClientStats,
+    ) -> Result<u64, Failure> {
         match operation {
             Operation::Create => self.create(false).await.map(|()| 1),
             Operation::GatheredCreate => self.create(true).await.map(|()| 1),
@@ -117,7 +121,7 @@ impl<S: Session> Actor<S> {
             Operation::Extend => self.extend().await.map(|()| 1),
             Operation::Lookup => self.lookup().await.map(|()| 1),
             Operation::LookupAbsent => {
-                let number = self.new_number();
+                let number = self.new_account_number();
                 self.lookup_absent(number).await.map(|()| 1)
             }
             Operation::SignUp => self.sign_up(tally).await.map(|()| 1),
@@ -131,7 +135,7 @@ impl<S: Session> Actor<S> {
     }
 
     async fn create(&mut self, gathered: bool) -> Result<(), Failure> {
-        let number = self.new_number();
+        let number = self.new_account_number();
         let record = self.world.plan.population.record(number);
         if gathered {
             self.session.gathered_create(record).await?;
@@ -155,7 +159,7 @@ impl<S: Session> Actor<S> {
             };
             let current = match self.session.update(change).await? {
                 Updated::To(version) => {
-                    world.versions.saw(number, version);
+                    world.versions.observe(number, version);
                     return Ok(());
                 }
                 Updated::Conflict { current } => current,
@@ -163,9 +167,15 @@ impl<S: Session> Actor<S> {
             *conflicts += 1;
             let current = match current {
                 Some(current) => current,
-                None => self.session.get(&id).await?.ok_or_else(|| missing(&id))?.version,
+                None => {
+                    self.session
+                        .get(&id)
+                        .await?
+                        .ok_or_else(|| missing_error(&id))?
+                        .version
+                }
             };
-            world.versions.saw(number, current);
+            world.versions.observe(number, current);
         }
         Err(Failure::new(
             Class::Contended,
@@ -189,8 +199,8 @@ impl<S: Session> Actor<S> {
             Operation::UsualGet => self.session.usual_get(&id).await?,
             _ => self.session.get(&id).await?,
         };
-        let version = judge(found, &id, self.world.plan.population.payload_bytes)?;
-        self.world.versions.saw(number, version);
+        let version = verify_account(found, &id, self.world.plan.population.payload_bytes)?;
+        self.world.versions.observe(number, version);
         Ok(())
     }
 
@@ -198,8 +208,8 @@ impl<S: Session> Actor<S> {
         let population = self.world.plan.population;
         let number = self.world.keys.next(&mut self.random);
         let found = self.session.lookup(&population.email(number)).await?;
-        let version = judge(found, &population.id(number), population.payload_bytes)?;
-        self.world.versions.saw(number, version);
+        let version = verify_account(found, &population.id(number), population.payload_bytes)?;
+        self.world.versions.observe(number, version);
         Ok(())
     }
 
@@ -229,8 +239,8 @@ impl<S: Session> Actor<S> {
         };
         match found {
             Some(found) if found == id => Ok(()),
-            Some(found) => Err(mixed_up(&found, &id)),
-            None => Err(missing(&id)),
+            Some(found) => Err(wrong_account_error(&found, &id)),
+            None => Err(missing_error(&id)),
         }
     }
 
@@ -251,18 +261,22 @@ impl<S: Session> Actor<S> {
     }
 
     async fn check(&mut self) -> Result<(), Failure> {
-        let visit = self.world.visits()?.0.any(&mut self.random, Instant::now());
+        let visit = self
+            .world
+            .session_pool()?
+            .0
+            .pick_any(&mut self.random, Instant::now());
         let id = self.world.plan.population.id(visit.account);
         match self.session.check_session(&visit.key).await? {
             Some(found) if found == id => Ok(()),
-            Some(found) => Err(mixed_up(&found, &id)),
-            None => Err(missing(&format!("a session of {id}"))),
+            Some(found) => Err(wrong_account_error(&found, &id)),
+            None => Err(missing_error(&format!("a session of {id}"))),
         }
     }
 
     async fn extend(&mut self) -> Result<(), Failure> {
-        let ((visits, lifetime), began) = (self.world.visits()?, Instant::now());
-        let Some(visit) = visits.recent(&mut self.random, began) else {
+        let ((visits, lifetime), began) = (self.world.session_pool()?, Instant::now());
+        let Some(visit) = visits.pick_recent(&mut self.random, began) else {
             return self.login(true).await;
         };
         let extension = Extension {
@@ -272,7 +286,7 @@ impl<S: Session> Actor<S> {
             lifetime,
         };
         if !self.session.extend_session(extension).await? {
-            return Err(missing("a session to extend"));
+            return Err(missing_error("a session to extend"));
         }
         visits.extend(&visit, began);
         Ok(())
@@ -291,20 +305,20 @@ impl<S: Session> Actor<S> {
         Err(Failure::new(Class::WrongAnswer, what))
     }
 
-    async fn sign_up(&mut self, tally: &mut Tally) -> Result<(), Failure> {
+    async fn sign_up(&mut self, tally: &mut ClientStats) -> Result<(), Failure> {
         let population = self.world.plan.population;
-        let number = self.new_number();
+        let number = self.new_account_number();
         let begun = Instant::now();
         self.lookup_absent(number).await?;
         let asked = Instant::now();
-        tally.part(Operation::LookupAbsent, begun, asked);
+        tally.record_latency(Operation::LookupAbsent, begun, asked);
         self.session.create(population.record(number)).await?;
         let created = Instant::now();
-        tally.part(Operation::Create, asked, created);
+        tally.record_latency(Operation::Create, asked, created);
         let id = population.id(number);
         let found = self.session.get(&id).await?;
-        tally.part(Operation::Get, created, Instant::now());
-        judge(found, &id, population.payload_bytes).map(|_| ())
+        tally.record_latency(Operation::Get, created, Instant::now());
+        verify_account(found, &id, population.payload_bytes).map(|_| ())
     }
 
     async fn import(&mut self) -> Result<u64, Failure> {
@@ -321,7 +335,7 @@ impl<S: Session> Actor<S> {
 
     /// The number of a new account. Clients use disjoint sets of numbers, so they need not
     /// coordinate.
-    fn new_number(&mut self) -> u64 {
+    fn new_account_number(&mut self) -> u64 {
         let plan = &self.world.plan;
         let number = plan.first_new + self.client + self.created * plan.clients as u64;
         self.created += 1;
@@ -329,23 +343,23 @@ impl<S: Session> Actor<S> {
     }
 }
 
-/// A gathered login to the account with this number, whose session gets this key.
+/// A batched login to the account with this number. Its session gets this key.
 pub(crate) fn new_login(population: Population, number: u64, key: u128, random: &mut StdRng) -> Login {
     let mut session_value = vec![0; SESSION_BYTES];
     random.fill(session_value.as_mut_slice());
     Login {
         email: population.email(number),
-        session_key: visits::key_text(key),
+        session_key: session_pool::key_text(key),
         session_value,
         is_gathered: true,
     }
 }
 
-/// Logs in, and checks that it was to this account. Returns the session's version.
+/// Logs in, and checks that the login reached the account `id`. Returns the session's version.
 pub(crate) async fn log_in(session: &mut impl Session, id: String, login: Login) -> Result<u64, Failure> {
     match session.login(login).await? {
         Some(found) if found.account == id => Ok(found.version),
-        Some(found) => Err(mixed_up(&found.account, &id)),
+        Some(found) => Err(wrong_account_error(&found.account, &id)),
         None => {
             let what = format!("{id} has never logged in; use --prepare with this workload");
             Err(Failure::new(Class::Missing, what))
@@ -354,10 +368,10 @@ pub(crate) async fn log_in(session: &mut impl Session, id: String, login: Login)
 }
 
 /// Checks that the result is the requested account with its full payload. Returns its version.
-pub(crate) fn judge(found: Option<Found>, id: &str, payload_bytes: usize) -> Result<u64, Failure> {
-    let found = found.ok_or_else(|| missing(id))?;
+pub(crate) fn verify_account(found: Option<Found>, id: &str, payload_bytes: usize) -> Result<u64, Failure> {
+    let found = found.ok_or_else(|| missing_error(id))?;
     if found.id != id {
-        return Err(mixed_up(&found.id, id));
+        return Err(wrong_account_error(&found.id, id));
     }
     if found.payload_bytes != payload_bytes {
         let what = format!(
@@ -369,11 +383,11 @@ pub(crate) fn judge(found: Option<Found>, id: &str, payload_bytes: usize) -> Res
     Ok(found.version)
 }
 
-fn mixed_up(found: &str, id: &str) -> Failure {
+fn wrong_account_error(found: &str, id: &str) -> Failure {
     let what = format!("the store returned {found} instead of {id}");
     Failure::new(Class::WrongAnswer, what)
 }
 
-fn missing(id: &str) -> Failure {
+fn missing_error(id: &str) -> Failure {
     Failure::new(Class::Missing, format!("{id} does not exist"))
 }

@@ -1,8 +1,9 @@
 //! The driver for Holdfast. It uses the Rust SDK, as a production application would.
 //!
 //! Clients share connections, because one HTTP/2 connection carries any number of concurrent calls
-//! and sends small messages together. But then many calls travel as one group, and either the node
-//! or the load waits for the other. With a second connection, both have work most of the time.
+//! and sends small messages together. But with one connection, the calls move in lockstep, so the
+//! node and the load generator wait for each other. With a second connection, both have work most
+//! of the time.
 
 mod logins;
 
@@ -20,7 +21,7 @@ use crate::target::{
 /// A cluster under load.
 pub struct Holdfast {
     clients: Vec<Client>,
-    /// One per entry of `clients`. Each combines the gathered calls of several sessions into
+    /// One per entry of `clients`. Each combines the concurrent calls of several sessions into
     /// batches.
     gathers: Vec<Gather>,
     parent: String,
@@ -154,7 +155,7 @@ impl Session for HoldfastSession {
 
     async fn check_session(&mut self, key: &str) -> Result<Option<String>, Failure> {
         let request = self.sessions.check(&self.parent, key);
-        let session = logins::found(self.client.lookup_item(request, &self.options).await);
+        let session = logins::none_if_ended(self.client.lookup_item(request, &self.options).await);
         Ok(session.map_err(failure)?.map(|session| session.account_id))
     }
 
@@ -168,7 +169,7 @@ impl Session for HoldfastSession {
             let request = self.sessions.update(&self.parent, extension);
             client.update_item(request, options).await.map(drop)
         };
-        Ok(logins::found(done).map_err(failure)?.is_some())
+        Ok(logins::none_if_ended(done).map_err(failure)?.is_some())
     }
 
     async fn usual_get(&mut self, id: &str) -> Result<Option<Found>, Failure> {
@@ -176,7 +177,7 @@ impl Session for HoldfastSession {
     }
 
     async fn first_logins(&mut self, ids: Vec<String>) -> Result<(), Failure> {
-        logins::first(&self.client, &self.parent, ids, &self.options)
+        logins::record_first_logins(&self.client, &self.parent, ids, &self.options)
             .await
             .map_err(failure)
     }

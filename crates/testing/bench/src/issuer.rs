@@ -5,7 +5,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
 
-/// A key that signs tokens. It follows from its number, so it is no secret.
+/// A key that signs tokens. It is derived from its number, so it is not secret.
 #[derive(Debug, Clone, Copy)]
 pub struct IssuerKey(pub u8);
 
@@ -19,12 +19,12 @@ impl IssuerKey {
         json!({ "keys": keys.iter().map(published).collect::<Value>() }).to_string()
     }
 
-    /// A token with these claims.
+    /// Signs a JWT with these claims.
     pub fn sign(self, claims: &Value) -> String {
         self.sign_with(&json!({ "alg": "EdDSA", "kid": self.0.to_string() }), claims)
     }
 
-    /// The same with any header.
+    /// Signs a JWT with this header and these claims.
     pub fn sign_with(self, header: &Value, claims: &Value) -> String {
         let signed = [header, claims]
             .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))

@@ -8,19 +8,19 @@
 //! - `profile`: the fields of realistic accounts, made from `names`;
 //! - `line`: realistic accounts as lines of a file;
 //! - `workload`: which operations clients run, and how often they use each account;
-//! - `visits`: the sessions of a day, and which of them a request brings;
+//! - `session_pool`: the login sessions of a run, and which one each request presents;
 //! - `plan`: the options of a run, shared by the command lines of all drivers;
 //! - `pace`: when operations start, in a closed or an open loop, with the precise timers of
 //!   `timer`;
 //! - `actor`: one client, which runs operations and checks results: a refusal, a wrong account or a
 //!   wrong payload size is an error;
-//! - `tally`: one client's results, in its own histograms;
+//! - `stats`: one client's results, in its own histograms;
 //! - `seconds`: all clients' latencies for each second;
 //! - `run`: connects the clients, starts them together and adds up their results;
 //! - `measurement`: the result, as JSON and as a table.
 //!
-//! No client waits for another's call. They share the open loop's next operation, the newest
-//! version of each account, a day's sessions, and the latencies for each second. Each result
+//! No client waits for another's call. They share the open loop's schedule, the newest version of
+//! each account, the pool of login sessions, and the latencies for each second. Each result
 //! includes the generator's own CPU time. If that is close to what its threads can provide, the
 //! generator was the bottleneck rather than the store, and the table says so.
 //!
@@ -40,10 +40,10 @@ mod profile;
 mod record;
 mod run;
 mod seconds;
-mod tally;
+mod session_pool;
+mod stats;
 mod target;
 mod timer;
-mod visits;
 mod workload;
 
 pub use holdfast::{Holdfast, HoldfastSession, Sessions};

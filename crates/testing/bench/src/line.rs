@@ -6,7 +6,8 @@ use base64::engine::general_purpose::STANDARD;
 use crate::record::Record;
 
 impl Record {
-    /// The account that the driver imports, as JSON with a line end. `None` unless it is realistic.
+    /// The account that the driver imports, as one line of JSON. `None` unless its shape is
+    /// [realistic](crate::Shape::Realistic).
     pub fn json_line(&self) -> Option<String> {
         let profile = self.profile.as_ref()?;
         let identifier = |phone: &String| format!(r#",{{"kind":"phone","value":"{phone}"}}"#);

@@ -18,13 +18,13 @@ pub struct Measurement {
     pub store: String,
     /// How the driver reached the store, as the driver describes it.
     pub settings: BTreeMap<String, String>,
-    /// What clients did.
+    /// The workload that the clients ran.
     pub workload: Workload,
-    /// When operations started.
+    /// Whether the load was a closed or an open loop.
     pub load: Load,
     /// Number of clients.
     pub clients: usize,
-    /// How often each account was requested.
+    /// The distribution of requests over the accounts.
     pub distribution: Distribution,
     /// Number of accounts that clients worked on.
     pub accounts: u64,
@@ -61,7 +61,8 @@ pub struct Measurement {
     pub conflicts: u64,
     /// Operations of an open loop that were due, but still waited for a free client at the end.
     pub never_begun: u64,
-    /// How many of the run's sessions exist at its end. `None`: they all outlast it.
+    /// How many of the login sessions that the run created still exist at its end. `None`: they all
+    /// outlast the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub live_sessions: Option<u64>,
     /// The longest time without a successful read, in milliseconds. `None` if there was no read.
@@ -139,9 +140,9 @@ pub struct Prepared {
     pub seconds: f64,
 }
 
-/// The generator counts as the bottleneck if it is busy for more than this share of its threads'
+/// The generator counts as the bottleneck if it is busy for more than this fraction of its threads'
 /// time.
-const BUSY_MAX: f64 = 0.9;
+const CPU_BUSY_RATIO_MAX: f64 = 0.9;
 
 impl Measurement {
     /// The result as a table for people.
@@ -226,7 +227,7 @@ impl Generator {
     /// The cost in words, for a measurement of this length.
     fn describe(&self, seconds: f64) -> String {
         let busy = self.cpu_seconds / (seconds * self.threads as f64);
-        let warning = if busy > BUSY_MAX {
+        let warning = if busy > CPU_BUSY_RATIO_MAX {
             ": this limited the result, so run it on more cores"
         } else {
             ""

@@ -11,7 +11,7 @@ use crate::record::Record;
 use crate::target::{Change, Class, Failure, Found, Matches, Updated};
 
 /// The attribute that holds the payload.
-const PAYLOAD: &str = "payload";
+const PAYLOAD_ATTRIBUTE: &str = "payload";
 
 /// A request to create an account in a realm, `realms/…`. It has no request id yet: the SDK or the
 /// caller adds one.
@@ -19,7 +19,7 @@ pub fn create(parent: &str, record: Record) -> v1::CreateAccountRequest {
     v1::CreateAccountRequest {
         parent: parent.to_owned(),
         account_id: record.id.clone(),
-        account: Some(account(record)),
+        account: Some(to_account(record)),
         ..v1::CreateAccountRequest::default()
     }
 }
@@ -38,10 +38,10 @@ pub fn update(parent: &str, change: Change<'_>) -> v1::UpdateAccountRequest {
 pub fn overwrite(parent: &str, id: &str, bytes: Vec<u8>) -> v1::UpdateAccountRequest {
     v1::UpdateAccountRequest {
         account: Some(v1::Account {
-            name: name(parent, id),
+            name: account_name(parent, id),
             ..v1::Account::default()
         }),
-        set_attributes: payload(bytes),
+        set_attributes: payload_attributes(bytes),
         ..v1::UpdateAccountRequest::default()
     }
 }
@@ -49,7 +49,7 @@ pub fn overwrite(parent: &str, id: &str, bytes: Vec<u8>) -> v1::UpdateAccountReq
 /// A linearizable read by id.
 pub fn get(parent: &str, id: &str) -> v1::GetAccountRequest {
     v1::GetAccountRequest {
-        name: name(parent, id),
+        name: account_name(parent, id),
         ..v1::GetAccountRequest::default()
     }
 }
@@ -67,7 +67,7 @@ pub fn lookup(parent: &str, email: &str) -> v1::LookupAccountRequest {
     }
 }
 
-/// A linearizable read of what a login with this email and a password needs.
+/// A linearizable read of the login record for this email, with its password hash.
 pub fn login_record(parent: &str, email: &str) -> v1::GetLoginRecordRequest {
     v1::GetLoginRecordRequest {
         parent: parent.to_owned(),
@@ -78,7 +78,7 @@ pub fn login_record(parent: &str, email: &str) -> v1::GetLoginRecordRequest {
     }
 }
 
-/// A linearizable search for accounts whose email begins like this.
+/// A linearizable search for accounts whose email has this prefix.
 pub fn search(parent: &str, prefix: &str) -> v1::SearchAccountsRequest {
     v1::SearchAccountsRequest {
         parent: parent.to_owned(),
@@ -88,7 +88,7 @@ pub fn search(parent: &str, prefix: &str) -> v1::SearchAccountsRequest {
     }
 }
 
-/// The result of an update.
+/// Converts the response to an update. An etag mismatch is a conflict, not a failure.
 pub fn updated(response: Result<v1::UpdateAccountResponse, ClientError>) -> Result<Updated, Failure> {
     match response {
         Ok(response) => Ok(Updated::To(response.revision)),
@@ -102,7 +102,7 @@ pub fn updated(response: Result<v1::UpdateAccountResponse, ClientError>) -> Resu
     }
 }
 
-/// The result of a read.
+/// Converts the response to a read. `None` if the account does not exist.
 pub fn found(response: Result<Option<v1::Account>, ClientError>) -> Result<Option<Found>, Failure> {
     let account = match response {
         Ok(account) => account,
@@ -110,7 +110,11 @@ pub fn found(response: Result<Option<v1::Account>, ClientError>) -> Result<Optio
         Err(error) => return Err(failure(error)),
     };
     Ok(account.map(|account| Found {
-        payload_bytes: match account.attributes.get(PAYLOAD).map(|attribute| &attribute.value) {
+        payload_bytes: match account
+            .attributes
+            .get(PAYLOAD_ATTRIBUTE)
+            .map(|attribute| &attribute.value)
+        {
             Some(Some(Value::BytesValue(bytes))) => bytes.len(),
             _ => 0,
         },
@@ -119,7 +123,7 @@ pub fn found(response: Result<Option<v1::Account>, ClientError>) -> Result<Optio
     }))
 }
 
-/// The id of the account that can be logged in to. `None` if there is none.
+/// The account ID in a login record. `None` if no account was found.
 pub fn login_found(
     response: Result<v1::GetLoginRecordResponse, ClientError>,
 ) -> Result<Option<String>, Failure> {
@@ -160,7 +164,7 @@ pub fn failure(error: ClientError) -> Failure {
 }
 
 /// The resource name of an account.
-pub(crate) fn name(parent: &str, id: &str) -> String {
+pub(crate) fn account_name(parent: &str, id: &str) -> String {
     format!("{parent}/accounts/{id}")
 }
 
@@ -177,13 +181,13 @@ pub(crate) fn import_item(index: u64, mut record: Record) -> v1::ImportItem {
         source_row: 0,
         index,
         account_id: record.id.clone(),
-        account: Some(account(record)),
+        account: Some(to_account(record)),
         credentials: credential.into_iter().collect(),
         ..Default::default()
     }
 }
 
-fn account(record: Record) -> v1::Account {
+fn to_account(record: Record) -> v1::Account {
     let identifier = |kind: v1::IdentifierKind, value| v1::Identifier {
         kind: kind.into(),
         value,
@@ -194,7 +198,7 @@ fn account(record: Record) -> v1::Account {
             identifier(v1::IdentifierKind::Email, record.email),
             identifier(v1::IdentifierKind::Username, record.username),
         ],
-        attributes: payload(record.payload),
+        attributes: payload_attributes(record.payload),
         ..v1::Account::default()
     };
     let Some(profile) = record.profile else {
@@ -220,8 +224,8 @@ fn account(record: Record) -> v1::Account {
     }
 }
 
-fn payload(bytes: Vec<u8>) -> BTreeMap<String, v1::Attribute> {
-    BTreeMap::from([attribute(PAYLOAD, Value::BytesValue(bytes.into()))])
+fn payload_attributes(bytes: Vec<u8>) -> BTreeMap<String, v1::Attribute> {
+    BTreeMap::from([attribute(PAYLOAD_ATTRIBUTE, Value::BytesValue(bytes.into()))])
 }
 
 fn attribute(name: &str, value: Value) -> (String, v1::Attribute) {

@@ -19,17 +19,17 @@ pub(crate) struct Country {
 }
 
 impl Country {
-    /// Number of its mobile numbers, at least 8 million.
-    pub(crate) fn phones(&self) -> u64 {
+    /// How many mobile numbers can be generated for this country: at least 8 million.
+    pub(crate) fn phone_count(&self) -> u64 {
         self.mobile_prefixes.len() as u64 * 10_u64.pow(self.subscriber_digits)
     }
 
-    /// A phone number. Each `index` below [`Country::phones`] has another. The index is scattered
-    /// over the mobile numbers: it is multiplied by 7,919. This factor has no common divisor with a
-    /// power of ten, so the results differ.
+    /// A phone number that is unique for each `index` below [`Country::phone_count`]. The index is
+    /// multiplied by 7,919 to scatter it over the mobile numbers. That factor is coprime to ten, so
+    /// the results differ.
     pub(crate) fn phone(&self, index: u64) -> String {
         let subscribers = 10_u64.pow(self.subscriber_digits);
-        let place = index % self.phones();
+        let place = index % self.phone_count();
         let scattered = place.wrapping_mul(7_919).wrapping_add(4_217) % subscribers;
         let prefix = self.mobile_prefixes[(place / subscribers) as usize];
         let width = self.subscriber_digits as usize;

@@ -19,7 +19,7 @@ use crate::timer::Timer;
 
 /// The times at which a run starts, is measured, and ends. Clones share their end.
 #[derive(Debug, Clone)]
-pub(crate) struct Span {
+pub(crate) struct RunWindow {
     /// Start of the first operation.
     pub(crate) start: Instant,
     /// Start of the measurement.
@@ -28,9 +28,9 @@ pub(crate) struct Span {
     length_ns: Arc<AtomicU64>,
 }
 
-impl Span {
+impl RunWindow {
     pub(crate) fn new(start: Instant, measured: Instant, end: Instant) -> Self {
-        Span {
+        RunWindow {
             start,
             measured,
             length_ns: Arc::new(AtomicU64::new((end - start).as_nanos() as u64)),
@@ -48,8 +48,8 @@ impl Span {
         self.length_ns.fetch_min(length_ns, Ordering::Relaxed);
     }
 
-    /// Waits until the run has been over for `grace`, even if its end moves meanwhile.
-    pub(crate) async fn over_for(&self, grace: Duration) {
+    /// Waits until `grace` after the end of the run, even if the end moves meanwhile.
+    pub(crate) async fn wait_past_end(&self, grace: Duration) {
         while let Some(left) = (self.end() + grace).checked_duration_since(Instant::now()) {
             tokio::time::sleep(left.min(grace)).await;
         }
@@ -57,14 +57,14 @@ impl Span {
 }
 
 /// Tells one client when to start its operations.
-pub(crate) enum Pace {
-    Closed { span: Span },
+pub(crate) enum Pacer {
+    Closed { span: RunWindow },
     Open { schedule: Arc<Schedule>, timer: Timer },
 }
 
 /// The start of one operation.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Beginning {
+pub(crate) struct OperationStart {
     /// When the operation was due. Its latency counts from here.
     pub(crate) due: Instant,
     /// How late the generator started the operation although the client was free and waiting.
@@ -74,13 +74,13 @@ pub(crate) struct Beginning {
 
 /// The start times of an open loop, shared by its clients.
 pub(crate) struct Schedule {
-    span: Span,
+    span: RunWindow,
     interval_ns: f64,
     next: AtomicU64,
 }
 
 impl Schedule {
-    pub(crate) fn new(span: Span, per_second: f64) -> Self {
+    pub(crate) fn new(span: RunWindow, per_second: f64) -> Self {
         Schedule {
             span,
             interval_ns: 1e9 / per_second,
@@ -92,7 +92,7 @@ impl Schedule {
         self.span.start + Duration::from_nanos((arrival as f64 * self.interval_ns) as u64)
     }
 
-    /// When the operations were due that should have started before the end but never did. Call
+    /// The due times of the operations that should have started before the end but never did. Call
     /// this after the run.
     pub(crate) fn never_begun(&self) -> impl Iterator<Item = Instant> + '_ {
         let first = self.next.load(Ordering::Relaxed);
@@ -102,13 +102,13 @@ impl Schedule {
     }
 }
 
-impl Pace {
-    pub(crate) fn closed(span: Span) -> Self {
-        Pace::Closed { span }
+impl Pacer {
+    pub(crate) fn closed(span: RunWindow) -> Self {
+        Pacer::Closed { span }
     }
 
     pub(crate) fn open(schedule: Arc<Schedule>) -> io::Result<Self> {
-        Ok(Pace::Open {
+        Ok(Pacer::Open {
             schedule,
             timer: Timer::new()?,
         })
@@ -116,10 +116,12 @@ impl Pace {
 
     /// Waits for the next start. `now` is when the client's last operation ended. Returns `None`
     /// once the run is over.
-    pub(crate) async fn next(&mut self, now: Instant) -> io::Result<Option<Beginning>> {
+    pub(crate) async fn next(&mut self, now: Instant) -> io::Result<Option<OperationStart>> {
         match self {
-            Pace::Closed { span } => Ok((now < span.end()).then_some(Beginning { due: now, late: None })),
-            Pace::Open { schedule, timer } => {
+            Pacer::Closed { span } => {
+                Ok((now < span.end()).then_some(OperationStart { due: now, late: None }))
+            }
+            Pacer::Open { schedule, timer } => {
                 if now >= schedule.span.end() {
                     return Ok(None);
                 }
@@ -128,11 +130,11 @@ impl Pace {
                     return Ok(None);
                 }
                 if due <= now {
-                    return Ok(Some(Beginning { due, late: None }));
+                    return Ok(Some(OperationStart { due, late: None }));
                 }
                 timer.wait_until(due).await?;
                 let late = Some(due.elapsed());
-                Ok(Some(Beginning { due, late }))
+                Ok(Some(OperationStart { due, late }))
             }
         }
     }
@@ -143,23 +145,23 @@ impl Pace {
 mod tests {
     use super::*;
 
-    fn span() -> Span {
+    fn span() -> RunWindow {
         let start = Instant::now();
-        Span::new(start, start, start + Duration::from_millis(100))
+        RunWindow::new(start, start, start + Duration::from_millis(100))
     }
 
     #[tokio::test]
     async fn operations_that_start_late_keep_their_due_times() {
         let span = span();
         let schedule = Arc::new(Schedule::new(span.clone(), 1_000.0));
-        let mut pace = Pace::open(schedule.clone()).unwrap();
+        let mut pace = Pacer::open(schedule.clone()).unwrap();
         // No client was free for the first 50 operations.
         let late = span.start + Duration::from_millis(50);
         for arrival in 0..50 {
             let next = pace.next(late).await.unwrap().unwrap();
             assert_eq!(next.due, span.start + Duration::from_millis(arrival));
         }
-        // The other 50 never start.
+        // The other 50 operations never start.
         assert!(pace.next(span.end()).await.unwrap().is_none());
         let left: Vec<Instant> = schedule.never_begun().collect();
         assert_eq!((left.len(), left[0]), (50, late));

@@ -22,15 +22,15 @@ pub struct Options {
     /// Start this many operations per second, no matter how fast the store responds (open loop).
     /// Latency then counts from when an operation was due. By default, each client starts its next
     /// operation when the last one ends (closed loop).
-    #[arg(long, value_name = "PER_SECOND", value_parser = rate)]
+    #[arg(long, value_name = "PER_SECOND", value_parser = parse_rate)]
     pub rate: Option<f64>,
 
     /// Length of the measurement, in seconds.
-    #[arg(long, value_name = "S", default_value = "10", value_parser = measured_seconds)]
+    #[arg(long, value_name = "S", default_value = "10", value_parser = parse_nonzero_seconds)]
     pub seconds: Duration,
 
     /// How long the load runs before the measurement, in seconds.
-    #[arg(long, value_name = "S", default_value = "3", value_parser = seconds)]
+    #[arg(long, value_name = "S", default_value = "3", value_parser = parse_seconds)]
     pub warm_up: Duration,
 
     /// Number of existing accounts that clients work on [default: the number of --prepare, or
@@ -38,7 +38,7 @@ pub struct Options {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub accounts: Option<u64>,
 
-    /// How often each account is requested.
+    /// The distribution of requests over the accounts.
     #[arg(long, value_enum, default_value_t)]
     pub distribution: Distribution,
 
@@ -72,13 +72,13 @@ pub struct Options {
     pub session_lifetime: Option<Duration>,
 }
 
-/// When operations start.
+/// When operations start: in a closed or an open loop.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "loop", rename_all = "lowercase")]
 pub enum Load {
-    /// When the client's last operation ends.
+    /// Each operation starts when the client's previous one ends.
     Closed,
-    /// At a fixed rate.
+    /// Operations start at a fixed rate.
     Open {
         /// Operations per second.
         per_second: f64,
@@ -88,9 +88,9 @@ pub enum Load {
 /// What a run does.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Plan {
-    /// What clients do.
+    /// The workload that the clients run.
     pub workload: Workload,
-    /// When operations start.
+    /// Whether the load is a closed or an open loop.
     pub load: Load,
     /// Number of clients.
     pub clients: usize,
@@ -144,7 +144,7 @@ impl Options {
     }
 }
 
-fn seconds(text: &str) -> Result<Duration, String> {
+fn parse_seconds(text: &str) -> Result<Duration, String> {
     text.parse()
         .ok()
         .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
@@ -152,14 +152,14 @@ fn seconds(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| format!("`{text}` is not a number of seconds up to 604800 (a week)"))
 }
 
-fn measured_seconds(text: &str) -> Result<Duration, String> {
-    match seconds(text)? {
+fn parse_nonzero_seconds(text: &str) -> Result<Duration, String> {
+    match parse_seconds(text)? {
         Duration::ZERO => Err("a measurement must be longer than 0 seconds".to_owned()),
         duration => Ok(duration),
     }
 }
 
-fn rate(text: &str) -> Result<f64, String> {
+fn parse_rate(text: &str) -> Result<f64, String> {
     match text.parse() {
         Ok(rate) if (0.001..=10_000_000.0).contains(&rate) => Ok(rate),
         _ => Err("expected operations per second, from 0.001 to 10000000".to_owned()),

@@ -2,7 +2,8 @@
 //! hash.
 //!
 //! The fields and their values are those of `cargo xtask generate`. They compress as real ones do,
-//! and a store must parse, check and encode each of them. A payload of random bytes shows neither.
+//! and a store must parse, check and encode each of them. A payload of random bytes measures
+//! neither effect.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -49,49 +50,50 @@ pub(crate) struct Person {
 }
 
 impl Person {
-    /// The owner of account `number` of a seed. `random` must depend only on these two.
+    /// The owner of account `number` of a seed. `random` must depend only on `seed` and `number`.
     pub(crate) fn new(seed: u32, number: u64, mut random: SplitMix64) -> Self {
         let country = &COUNTRIES[(number % COUNTRIES.len() as u64) as usize];
         Person {
             seed,
             number,
             country,
-            given_name: pick(&mut random, country.given_names),
-            family_name: pick(&mut random, country.family_names),
-            domain: pick(&mut random, &DOMAINS),
+            given_name: pick_random(&mut random, country.given_names),
+            family_name: pick_random(&mut random, country.family_names),
+            domain: pick_random(&mut random, &DOMAINS),
             random,
         }
     }
 
     /// The account's number backwards, so that new identifiers are scattered among the old ones.
-    fn digits(&self) -> String {
+    fn reversed_digits(&self) -> String {
         self.number.to_string().chars().rev().collect()
     }
 
     /// The part of the email before the at sign. No other account has it.
-    pub(crate) fn mailbox(&self) -> String {
+    pub(crate) fn email_local_part(&self) -> String {
         let [given, family] = [self.given_name, self.family_name].map(ascii_handle);
-        format!("{given}.{family}{}.{}", self.digits(), self.seed)
+        format!("{given}.{family}{}.{}", self.reversed_digits(), self.seed)
     }
 
     pub(crate) fn email(&self) -> String {
-        format!("{}@{}", self.mailbox(), self.domain)
+        format!("{}@{}", self.email_local_part(), self.domain)
     }
 
     pub(crate) fn username(&self) -> String {
         format!(
             "{}_{}_{}",
             ascii_handle(self.given_name),
-            self.digits(),
+            self.reversed_digits(),
             self.seed
         )
     }
 
     pub(crate) fn profile(mut self) -> Profile {
         let random = &mut self.random;
-        // There are too few phone numbers for all seeds, and for the accounts that loads create.
+        // Only the first accounts of seed 1 get a phone number, because there are too few for all
+        // seeds and for the accounts that runs create.
         let place = self.number / COUNTRIES.len() as u64;
-        let has_phone = random.below(10) < 7 && self.seed == 1 && place < self.country.phones();
+        let has_phone = random.below(10) < 7 && self.seed == 1 && place < self.country.phone_count();
         let [salt, digest] = [2, 4].map(|words| {
             let bytes: Vec<u8> = (0..words).flat_map(|_| random.next_u64().to_le_bytes()).collect();
             STANDARD_NO_PAD.encode(bytes)
@@ -101,16 +103,16 @@ impl Person {
             locale: self.country.locale,
             time_zone: self.country.time_zone,
             source: "migration",
-            tier: pick(random, &TIERS),
+            tier: pick_random(random, &TIERS),
             birth_year: 1940 + random.below(68).cast_signed(),
             newsletter: random.below(10) < 3,
-            interests: [pick(random, &INTERESTS)],
+            interests: [pick_random(random, &INTERESTS)],
             phone: has_phone.then(|| self.country.phone(place)),
             password_hash: format!("$argon2id$v=19$m=19456,t=2,p=1${salt}${digest}"),
         }
     }
 }
 
-fn pick(random: &mut SplitMix64, items: &[&'static str]) -> &'static str {
+fn pick_random(random: &mut SplitMix64, items: &[&'static str]) -> &'static str {
     items[random.below(items.len() as u64) as usize]
 }

@@ -60,10 +60,10 @@ pub struct Record {
     pub profile: Option<Profile>,
 }
 
-/// Different constants, so that an account's id, email and user name look unrelated.
-const ID: u64 = 0x2545_f491_4f6c_dd1d;
-const EMAIL: u64 = 0x5851_f42d_4c95_7f2d;
-const USERNAME: u64 = 0x1405_7b7e_f767_814f;
+/// Salts, so that an account's id, email and user name look unrelated.
+const ID_SALT: u64 = 0x2545_f491_4f6c_dd1d;
+const EMAIL_SALT: u64 = 0x5851_f42d_4c95_7f2d;
+const USERNAME_SALT: u64 = 0x1405_7b7e_f767_814f;
 
 impl Population {
     /// Account `number` as it is created.
@@ -79,20 +79,24 @@ impl Population {
     }
 
     fn person(&self, number: u64) -> Option<Person> {
-        let random = SplitMix64::new(scatter(number ^ scatter(EMAIL ^ u64::from(self.seed))));
+        let random = SplitMix64::new(scatter(number ^ scatter(EMAIL_SALT ^ u64::from(self.seed))));
         (self.shape == Shape::Realistic).then(|| Person::new(self.seed, number, random))
     }
 
     /// The id of account `number`.
     pub fn id(&self, number: u64) -> String {
-        format!("bench-{}-{:016x}", self.seed, scatter(number ^ ID))
+        format!("bench-{}-{:016x}", self.seed, scatter(number ^ ID_SALT))
     }
 
     /// The email of account `number`.
     pub fn email(&self, number: u64) -> String {
         match self.person(number) {
             Some(person) => person.email(),
-            None => format!("u{:016x}@bench{}.example", scatter(number ^ EMAIL), self.seed),
+            None => format!(
+                "u{:016x}@bench{}.example",
+                scatter(number ^ EMAIL_SALT),
+                self.seed
+            ),
         }
     }
 
@@ -100,7 +104,7 @@ impl Population {
     /// of `accounts` accounts share it.
     pub fn email_prefix(&self, number: u64, accounts: u64) -> String {
         if let Some(person) = self.person(number) {
-            return person.mailbox();
+            return person.email_local_part();
         }
         // The email starts with a letter. After it, each hexadecimal digit excludes 15 of 16
         // accounts.
@@ -112,12 +116,12 @@ impl Population {
     pub fn username(&self, number: u64) -> String {
         match self.person(number) {
             Some(person) => person.username(),
-            None => format!("bench{}_{:016x}", self.seed, scatter(number ^ USERNAME)),
+            None => format!("bench{}_{:016x}", self.seed, scatter(number ^ USERNAME_SALT)),
         }
     }
 
-    /// A payload for account `number`. Each edition has other bytes. An account is created with
-    /// edition 1, and updates choose an edition at random.
+    /// A payload for account `number`. Each `edition` gives different bytes. An account is created
+    /// with edition 1, and updates choose an edition at random.
     pub fn payload(&self, number: u64, edition: u64) -> Vec<u8> {
         let mut bytes = SplitMix64::new(scatter(number ^ scatter(edition ^ (u64::from(self.seed) << 32))));
         let mut payload = Vec::with_capacity(self.payload_bytes + 8);
@@ -142,7 +146,7 @@ mod tests {
 
     use super::*;
 
-    const PEOPLE: Population = Population {
+    const POPULATION: Population = Population {
         seed: 1,
         payload_bytes: 1000,
         shape: Shape::Plain,
@@ -150,8 +154,8 @@ mod tests {
 
     #[test]
     fn an_account_is_the_same_in_every_process_and_release() {
-        let record = PEOPLE.record(7);
-        assert_eq!(record, PEOPLE.record(7));
+        let record = POPULATION.record(7);
+        assert_eq!(record, POPULATION.record(7));
         // Golden values: stores filled by earlier releases must still be usable.
         assert_eq!(record.id, GOLDEN_ID);
         assert_eq!(record.email, GOLDEN_EMAIL);
@@ -169,7 +173,7 @@ mod tests {
     fn no_two_accounts_share_anything() {
         let mut seen = BTreeSet::new();
         for seed in [1, 2] {
-            let people = Population { seed, ..PEOPLE };
+            let people = Population { seed, ..POPULATION };
             for number in (0..2_000).chain(u64::MAX - 100..u64::MAX) {
                 let record = people.record(number);
                 for name in [record.id, record.email, record.username] {
@@ -182,8 +186,8 @@ mod tests {
             }
         }
         assert_ne!(
-            PEOPLE.payload(3, 1),
-            PEOPLE.payload(3, 2),
+            POPULATION.payload(3, 1),
+            POPULATION.payload(3, 2),
             "an update changes the payload"
         );
     }
@@ -196,7 +200,7 @@ mod tests {
             let people = Population {
                 seed,
                 shape,
-                ..PEOPLE
+                ..POPULATION
             };
             for number in (0..1_000).chain(u64::MAX - 100..u64::MAX) {
                 let record = people.record(number);
@@ -219,11 +223,11 @@ mod tests {
     #[test]
     fn a_few_accounts_share_the_beginning_of_an_email() {
         for accounts in [1, 15, 16, 1_000, 20_000] {
-            let prefix = PEOPLE.email_prefix(0, accounts);
-            let sharing = (0..accounts).filter(|number| PEOPLE.email(*number).starts_with(&prefix));
+            let prefix = POPULATION.email_prefix(0, accounts);
+            let sharing = (0..accounts).filter(|number| POPULATION.email(*number).starts_with(&prefix));
             assert!((1..50).contains(&sharing.count()), "{accounts}: {prefix}");
         }
-        assert_eq!(PEOPLE.email_prefix(7, 1_000_000), GOLDEN_EMAIL[..5]);
+        assert_eq!(POPULATION.email_prefix(7, 1_000_000), GOLDEN_EMAIL[..5]);
     }
 
     #[test]
@@ -231,7 +235,7 @@ mod tests {
         for payload_bytes in [0, 1, 7, 8, 9, 1024, 100_000] {
             let people = Population {
                 payload_bytes,
-                ..PEOPLE
+                ..POPULATION
             };
             assert_eq!(people.payload(1, 1).len(), payload_bytes);
         }
@@ -239,7 +243,7 @@ mod tests {
         let mut counts = [0_u32; 256];
         for byte in (Population {
             payload_bytes: 256_000,
-            ..PEOPLE
+            ..POPULATION
         })
         .payload(1, 1)
         {

@@ -11,27 +11,27 @@ use rand::rngs::StdRng;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::task::JoinSet;
 
-use crate::actor::{Actor, World, judge, log_in, new_login};
+use crate::actor::{Actor, RunState, log_in, new_login, verify_account};
 use crate::measurement::{Generator, Measurement, Prepared};
-use crate::pace::{Pace, Schedule, Span};
+use crate::pace::{Pacer, RunWindow, Schedule};
 use crate::plan::{Load, Options, Plan};
 use crate::record::Population;
-use crate::seconds::Seconds;
-use crate::tally::Tally;
+use crate::seconds::LatencyTimeline;
+use crate::session_pool::dormant_key;
+use crate::stats::ClientStats;
 use crate::target::{Class, Existing, Failure, Session, Store};
-use crate::visits::dormant_key;
 use crate::workload::Workload;
 
 /// How long operations may continue after the end of the run. Longer than the deadline of any
 /// driver.
-const GRACE: Duration = Duration::from_secs(30);
+const END_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
-/// Maximum number of clients whose histograms are allocated in advance. Those of 1,024 clients take
-/// half a gigabyte.
-const GROWN_MAX: usize = 1_024;
+/// Maximum number of clients whose histograms are preallocated. The histograms of 1,024 clients
+/// take half a gigabyte.
+const PREALLOCATED_CLIENTS_MAX: usize = 1_024;
 
 /// Maximum number of clients that prepare a store at the same time.
-const PREPARING_MAX: usize = 16;
+const PREPARING_CLIENTS_MAX: usize = 16;
 
 /// Progress of a run or of `--prepare`, reported every second.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -40,7 +40,7 @@ pub struct Progress {
     pub stage: Stage,
     /// Accounts prepared, or seconds of the run that have passed.
     pub done: u64,
-    /// Accounts or seconds in total.
+    /// The total that `done` counts towards.
     pub of: u64,
     /// Successes per second since the last report.
     pub rate: f64,
@@ -53,11 +53,11 @@ pub struct Progress {
 /// One operation, as [`run_traced`] reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ended {
-    /// When it was due.
+    /// When the operation was due.
     pub due: Instant,
-    /// The time from then to its end.
+    /// The time from `due` to the operation's end.
     pub latency: Duration,
-    /// Whether it has failed.
+    /// Whether the operation has failed.
     pub failed: bool,
 }
 
@@ -89,7 +89,8 @@ pub async fn prepare<S: Store>(
     numbers: Range<u64>,
     mut watch: impl FnMut(Progress),
 ) -> Result<Prepared, Failure> {
-    let mut prepared = in_batches(Preparation::Accounts, store, options, numbers.clone(), &mut watch).await?;
+    let mut prepared =
+        prepare_in_batches(Preparation::Accounts, store, options, numbers.clone(), &mut watch).await?;
     if options.workload.is_some_and(Workload::needs_logins) {
         prepared.seconds += prepare_logins(store, options, numbers, watch).await?.seconds;
     }
@@ -104,7 +105,7 @@ pub async fn prepare_logins<S: Store>(
     watch: impl FnMut(Progress),
 ) -> Result<Prepared, Failure> {
     store.declare_sessions().await?;
-    in_batches(Preparation::Logins, store, options, numbers, watch).await
+    prepare_in_batches(Preparation::Logins, store, options, numbers, watch).await
 }
 
 /// Gives each of these accounts, which have logged in before, a session that outlasts all runs.
@@ -113,7 +114,7 @@ pub async fn prepare_sessions<S: Store>(
     options: &Options,
     numbers: Range<u64>,
 ) -> Result<Prepared, Failure> {
-    in_batches(Preparation::Sessions, store, options, numbers, |_| {}).await
+    prepare_in_batches(Preparation::Sessions, store, options, numbers, |_| {}).await
 }
 
 #[derive(Clone, Copy)]
@@ -151,7 +152,7 @@ impl Preparation {
     }
 }
 
-async fn in_batches<S: Store>(
+async fn prepare_in_batches<S: Store>(
     preparation: Preparation,
     store: &S,
     options: &Options,
@@ -166,9 +167,9 @@ async fn in_batches<S: Store>(
     let done = Arc::new(AtomicU64::new(numbers.start));
     let mut clients = JoinSet::new();
     let at_once = match preparation {
-        // Each of these clients makes one call at a time.
+        // A client that creates sessions makes only one call at a time, so use all clients.
         Preparation::Sessions => options.clients as usize,
-        _ => PREPARING_MAX.min(options.clients as usize),
+        _ => PREPARING_CLIENTS_MAX.min(options.clients as usize),
     };
     for client in 0..at_once {
         let mut session = store.session(client).await?;
@@ -191,7 +192,7 @@ async fn in_batches<S: Store>(
         tokio::select! {
             biased;
             ended = clients.join_next() => match ended {
-                Some(result) => joined(result)??,
+                Some(result) => task_result(result)??,
                 None => break,
             },
             _ = ticks.tick() => {
@@ -217,8 +218,8 @@ pub async fn run<S: Store>(
     run_traced(store, plan, watch, None, || false).await
 }
 
-/// Like [`run`], but also sends each operation to `trace`. So the caller can judge a period that it
-/// does not know in advance. The clients stop if the receiver is dropped.
+/// Like [`run`], but also sends each operation's result to `trace`, so that the caller can analyze
+/// any period afterwards. The clients stop if the receiver is dropped.
 ///
 /// The measurement ends early after the first whole second at whose end `is_enough` returns true.
 pub async fn run_traced<S: Store>(
@@ -235,44 +236,46 @@ pub async fn run_traced<S: Store>(
     if let Some(session) = sessions.first_mut()
         && plan.workload.needs_accounts()
     {
-        check_filled(session, plan.population, plan.accounts).await?;
+        check_accounts_exist(session, plan.population, plan.accounts).await?;
     }
 
-    let world = Arc::new(World::new(plan.clone()));
-    let mut tallies: Vec<Tally> = (0..plan.clients).map(|_| Tally::new(span(plan))).collect();
-    for tally in tallies.iter_mut().take(GROWN_MAX) {
-        tally.grow(plan.workload.operations());
+    let world = Arc::new(RunState::new(plan.clone()));
+    let mut tallies: Vec<ClientStats> = (0..plan.clients)
+        .map(|_| ClientStats::new(window_from_now(plan)))
+        .collect();
+    for tally in tallies.iter_mut().take(PREALLOCATED_CLIENTS_MAX) {
+        tally.preallocate(plan.workload.operations());
     }
-    let span = span(plan);
+    let span = window_from_now(plan);
     let schedule = match plan.load {
         Load::Closed => None,
         Load::Open { per_second } => Some(Arc::new(Schedule::new(span.clone(), per_second))),
     };
-    let seconds = Arc::new(Seconds::new(span.clone()));
+    let seconds = Arc::new(LatencyTimeline::new(span.clone()));
     let counters: Arc<Vec<Counters>> = Arc::new((0..plan.clients).map(|_| Counters::default()).collect());
     let mut clients = JoinSet::new();
     for (client, (session, mut tally)) in sessions.into_iter().zip(tallies).enumerate() {
         let span = span.clone();
-        tally.begin(span.clone());
+        tally.set_window(span.clone());
         let actor = Actor::new(session, world.clone(), client);
         let pace = match &schedule {
-            None => Pace::closed(span.clone()),
-            Some(schedule) => Pace::open(schedule.clone()).map_err(timer_failed)?,
+            None => Pacer::closed(span.clone()),
+            Some(schedule) => Pacer::open(schedule.clone()).map_err(timer_failed)?,
         };
         let (counters, seconds, trace) = (counters.clone(), seconds.clone(), trace.clone());
-        clients.spawn(
-            async move { work(actor, pace, (span, tally), (&counters[client], &seconds), trace).await },
-        );
+        clients.spawn(async move {
+            run_client(actor, pace, (span, tally), (&counters[client], &seconds), trace).await
+        });
     }
 
     let cpu = report_progress(&span, &counters, watch, is_enough).await;
-    let mut total = Tally::new(span.clone());
+    let mut total = ClientStats::new(span.clone());
     while let Some(result) = clients.join_next().await {
-        total.add(&joined(result)??);
+        total.add(&task_result(result)??);
     }
     let mut never_begun = 0;
     for due in schedule.iter().flat_map(|schedule| schedule.never_begun()) {
-        total.never_begun(due);
+        total.record_never_begun(due);
         never_begun += u64::from(due >= span.measured);
     }
     let plan = &Plan {
@@ -280,39 +283,39 @@ pub async fn run_traced<S: Store>(
         ..plan.clone()
     };
     Ok(Measurement {
-        live_sessions: world.visits.as_ref().map(|visits| visits.live(span.end())),
-        ..measurement(store, plan, (&total, &seconds), never_begun, cpu)
+        live_sessions: world.visits.as_ref().map(|visits| visits.live_count(span.end())),
+        ..build_measurement(store, plan, (&total, &seconds), never_begun, cpu)
     })
 }
 
-/// The times of a run that starts now.
-fn span(plan: &Plan) -> Span {
+/// The start, measurement and end times of a run that starts now.
+fn window_from_now(plan: &Plan) -> RunWindow {
     let start = Instant::now();
-    Span::new(start, start + plan.warm_up, start + plan.warm_up + plan.measured)
+    RunWindow::new(start, start + plan.warm_up, start + plan.warm_up + plan.measured)
 }
 
 /// Runs one client from its first operation to its last.
-async fn work<S: Session>(
+async fn run_client<S: Session>(
     mut actor: Actor<S>,
-    mut pace: Pace,
-    (span, mut tally): (Span, Tally),
-    (counters, seconds): (&Counters, &Seconds),
+    mut pace: Pacer,
+    (span, mut tally): (RunWindow, ClientStats),
+    (counters, seconds): (&Counters, &LatencyTimeline),
     trace: Option<Sender<Ended>>,
-) -> Result<Tally, Failure> {
-    let give_up = span.over_for(GRACE);
+) -> Result<ClientStats, Failure> {
+    let give_up = span.wait_past_end(END_GRACE_PERIOD);
     tokio::pin!(give_up);
     let mut now = Instant::now();
     while let Some(beginning) = pace.next(now).await.map_err(timer_failed)? {
         if let Some(late) = beginning.late {
-            tally.late(late);
+            tally.record_start_delay(late);
         }
-        let operation = actor.next();
+        let operation = actor.next_operation();
         let result = tokio::select! {
             biased;
             result = actor.perform(operation, &mut tally) => result,
             () = &mut give_up => Err(Failure::new(
                 Class::Unknown,
-                format!("no response {} s after the end", GRACE.as_secs()),
+                format!("no response {} s after the end", END_GRACE_PERIOD.as_secs()),
             )),
         };
         now = Instant::now();
@@ -321,8 +324,8 @@ async fn work<S: Session>(
             Err(_) => counters.errors.fetch_add(1, Ordering::Relaxed),
         };
         let failed = result.is_err();
-        tally.whole(operation, beginning.due, now, &result);
-        seconds.note(beginning.due, now);
+        tally.record_operation(operation, beginning.due, now, &result);
+        seconds.record(beginning.due, now);
         let ended = Ended {
             due: beginning.due,
             latency: now - beginning.due,
@@ -342,7 +345,7 @@ async fn work<S: Session>(
 
 /// Reports progress until the end. Returns the CPU time of the measured part.
 async fn report_progress(
-    span: &Span,
+    span: &RunWindow,
     counters: &[Counters],
     mut watch: impl FnMut(Progress),
     is_enough: impl Fn() -> bool,
@@ -383,10 +386,10 @@ async fn report_progress(
     cpu_time().saturating_sub(cpu_before)
 }
 
-fn measurement<S: Store>(
+fn build_measurement<S: Store>(
     store: &S,
     plan: &Plan,
-    (total, by_second): (&Tally, &Seconds),
+    (total, by_second): (&ClientStats, &LatencyTimeline),
     never_begun: u64,
     cpu: Duration,
 ) -> Measurement {
@@ -395,7 +398,7 @@ fn measurement<S: Store>(
         window.p99_us = by_second.p99_us(second);
     }
     let done: u64 = windows.iter().map(|window| window.done).sum();
-    let (without_read, without_write) = total.silences();
+    let (without_read, without_write) = total.longest_gaps();
     let seconds = plan.measured.as_secs_f64();
     Measurement {
         store: store.name().to_owned(),
@@ -437,7 +440,7 @@ fn measurement<S: Store>(
 
 /// Checks that the first and the last account exist. `--prepare` creates accounts in this order, so
 /// the others should exist, too.
-async fn check_filled<S: Session>(
+async fn check_accounts_exist<S: Session>(
     session: &mut S,
     population: Population,
     accounts: u64,
@@ -445,7 +448,7 @@ async fn check_filled<S: Session>(
     for number in [0, accounts - 1] {
         let id = population.id(number);
         let found = session.get(&id).await?;
-        judge(found, &id, population.payload_bytes).map_err(|failure| {
+        verify_account(found, &id, population.payload_bytes).map_err(|failure| {
             let what = format!(
                 "{}; create the accounts with --prepare {accounts}",
                 failure.message
@@ -468,6 +471,6 @@ fn timer_failed(error: std::io::Error) -> Failure {
 
 /// The result of a client's task. A task panics only because of a bug in the driver, so the run
 /// fails.
-fn joined<T>(result: Result<T, tokio::task::JoinError>) -> Result<T, Failure> {
+fn task_result<T>(result: Result<T, tokio::task::JoinError>) -> Result<T, Failure> {
     result.map_err(|error| Failure::new(Class::Other, format!("a client failed: {error}")))
 }

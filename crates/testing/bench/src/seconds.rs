@@ -7,24 +7,24 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::pace::Span;
+use crate::pace::RunWindow;
 
-/// Each power of two is divided into 2^`FINE` buckets.
-const FINE: u32 = 4;
-/// Latencies from 2^`POWERS` microseconds, which are 19 hours, are all counted in the last bucket.
-const POWERS: u32 = 36;
-const BUCKETS: usize = ((POWERS - FINE + 1) << FINE) as usize;
+/// Each power of two is divided into 2^`SUB_BUCKET_BITS` buckets.
+const SUB_BUCKET_BITS: u32 = 4;
+/// Latencies from 2^`LATENCY_BITS` microseconds (19 hours) are all counted in the last bucket.
+const LATENCY_BITS: u32 = 36;
+const BUCKETS: usize = ((LATENCY_BITS - SUB_BUCKET_BITS + 1) << SUB_BUCKET_BITS) as usize;
 
 /// Latencies for each second of the measurement.
-pub(crate) struct Seconds {
-    span: Span,
+pub(crate) struct LatencyTimeline {
+    span: RunWindow,
     counts: Vec<[AtomicU32; BUCKETS]>,
 }
 
-impl Seconds {
-    pub(crate) fn new(span: Span) -> Self {
+impl LatencyTimeline {
+    pub(crate) fn new(span: RunWindow) -> Self {
         let seconds = (span.end() - span.measured).as_secs_f64().ceil() as usize;
-        Seconds {
+        LatencyTimeline {
             span,
             counts: (0..seconds)
                 .map(|_| [const { AtomicU32::new(0) }; BUCKETS])
@@ -32,14 +32,14 @@ impl Seconds {
         }
     }
 
-    /// Counts an operation by when it was due and when it ended.
-    pub(crate) fn note(&self, due: Instant, ended: Instant) {
+    /// Records the latency of an operation in the second in which it ended.
+    pub(crate) fn record(&self, due: Instant, ended: Instant) {
         if ended < self.span.measured || ended >= self.span.end() {
             return;
         }
         let second = (ended - self.span.measured).as_secs() as usize;
         if let Some(counts) = self.counts.get(second) {
-            counts[bucket((ended - due).as_micros() as u64)].fetch_add(1, Ordering::Relaxed);
+            counts[bucket_index((ended - due).as_micros() as u64)].fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -74,31 +74,35 @@ fn p99_us(seconds: &[[AtomicU32; BUCKETS]]) -> u64 {
     for bucket in 0..BUCKETS {
         seen += count(bucket);
         if wanted > 0 && seen >= wanted {
-            return middle(bucket);
+            return bucket_midpoint(bucket);
         }
     }
     0
 }
 
-/// Small values have their own buckets. The highest bits of larger values select the bucket.
-fn bucket(value_us: u64) -> usize {
-    let value = value_us.clamp(1, (1 << POWERS) - 1);
+/// The bucket of a latency. Small values have their own buckets. For larger values, the highest
+/// bits select the bucket.
+fn bucket_index(value_us: u64) -> usize {
+    let value = value_us.clamp(1, (1 << LATENCY_BITS) - 1);
     let power = value.ilog2();
-    if power < FINE {
+    if power < SUB_BUCKET_BITS {
         return value as usize;
     }
-    let fine = (value >> (power - FINE)) as usize & ((1 << FINE) - 1);
-    ((power - FINE + 1) << FINE) as usize + fine
+    let fine = (value >> (power - SUB_BUCKET_BITS)) as usize & ((1 << SUB_BUCKET_BITS) - 1);
+    ((power - SUB_BUCKET_BITS + 1) << SUB_BUCKET_BITS) as usize + fine
 }
 
 /// The middle of a bucket's range.
-fn middle(bucket: usize) -> u64 {
-    let (row, fine) = ((bucket >> FINE) as u32, bucket as u64 & ((1 << FINE) - 1));
+fn bucket_midpoint(bucket: usize) -> u64 {
+    let (row, fine) = (
+        (bucket >> SUB_BUCKET_BITS) as u32,
+        bucket as u64 & ((1 << SUB_BUCKET_BITS) - 1),
+    );
     if row == 0 {
         return fine;
     }
     let width = 1_u64 << (row - 1);
-    ((1 << FINE) + fine) * width + width / 2
+    ((1 << SUB_BUCKET_BITS) + fine) * width + width / 2
 }
 
 #[cfg(test)]
@@ -109,32 +113,36 @@ mod tests {
     fn values_are_accurate_to_a_few_percent() {
         let mut last = 0;
         for value in (1..5_000).chain((1..400).map(|step| step * step * 977)) {
-            let bucket = bucket(value);
+            let bucket = bucket_index(value);
             assert!(bucket < BUCKETS && (value < 5_000 || bucket >= last), "{value}");
             last = last.max(bucket);
-            let near = middle(bucket) as f64 / value as f64;
-            assert!((0.96..1.04).contains(&near), "{value}: {}", middle(bucket));
+            let near = bucket_midpoint(bucket) as f64 / value as f64;
+            assert!(
+                (0.96..1.04).contains(&near),
+                "{value}: {}",
+                bucket_midpoint(bucket)
+            );
         }
-        assert_eq!(bucket(u64::MAX), BUCKETS - 1);
+        assert_eq!(bucket_index(u64::MAX), BUCKETS - 1);
     }
 
     #[test]
     fn percentiles_are_calculated_per_second_and_per_minute() {
         let start = Instant::now();
-        let span = Span::new(
+        let span = RunWindow::new(
             start,
             start + Duration::from_secs(1),
             start + Duration::from_millis(62_500),
         );
-        let seconds = Seconds::new(span);
+        let seconds = LatencyTimeline::new(span);
         let at = |ms| start + Duration::from_millis(ms);
         for number in 0..200 {
             let latency = if number < 3 { 500 } else { 10 };
-            seconds.note(at(1_600 - latency), at(1_600));
+            seconds.record(at(1_600 - latency), at(1_600));
         }
-        seconds.note(at(3_000), at(3_100));
-        seconds.note(at(0), at(999));
-        seconds.note(at(0), at(62_500));
+        seconds.record(at(3_000), at(3_100));
+        seconds.record(at(0), at(999));
+        seconds.record(at(0), at(62_500));
         assert!(
             (480_000..520_000).contains(&seconds.p99_us(0)),
             "{}",

@@ -28,7 +28,7 @@ pub trait Store: Send + Sync + 'static {
     /// store's client library.
     fn session(&self, client: usize) -> impl Future<Output = Result<Self::Session, Failure>> + Send;
 
-    /// Creates the place for the sessions of [`Session::login`], unless it exists.
+    /// Creates the table or collection for the sessions of [`Session::login`], unless it exists.
     fn declare_sessions(&self) -> impl Future<Output = Result<(), Failure>> + Send {
         std::future::ready(Ok(()))
     }
@@ -102,8 +102,8 @@ pub trait Session: Send + 'static {
         std::future::ready(Err(Failure::new(Class::Unsupported, what)))
     }
 
-    /// Restarts the idle timeout of a session, in the same way. Returns `false` if it has
-    /// ended. By default, the store cannot do this.
+    /// Restarts the idle timeout of a session. The driver may combine the calls of all clients.
+    /// Returns `false` if the session has ended. By default, the store cannot do this.
     fn extend_session(
         &mut self,
         extension: Extension<'_>,
@@ -112,7 +112,8 @@ pub trait Session: Send + 'static {
         std::future::ready(Err(Failure::new(Class::Unsupported, what)))
     }
 
-    /// Like [`Session::get`], but the driver sends it as it sends checks of sessions.
+    /// Like [`Session::get`], but batched or unbatched in the same way as the driver's session
+    /// checks.
     fn usual_get(&mut self, id: &str) -> impl Future<Output = Result<Option<Found>, Failure>> + Send {
         self.gathered_get(id)
     }
@@ -124,8 +125,8 @@ pub trait Session: Send + 'static {
         std::future::ready(Err(Failure::new(Class::Unsupported, what)))
     }
 
-    /// Returns the first accounts whose email begins like this. By default, the store cannot do
-    /// this.
+    /// Returns the first page of accounts whose email has this prefix. By default, the store cannot
+    /// do this.
     fn search(&mut self, prefix: &str) -> impl Future<Output = Result<Matches, Failure>> + Send {
         let what = format!("this store cannot search for emails that begin with {prefix}");
         std::future::ready(Err(Failure::new(Class::Unsupported, what)))
@@ -162,16 +163,16 @@ pub struct LoggedIn {
     pub version: u64,
 }
 
-/// The use of a session, with what a service knows of it after a check.
+/// A request to extend a session, with the data that a service has after checking it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Extension<'a> {
-    /// The id of its account.
+    /// The id of the session's account.
     pub account: &'a str,
-    /// Its key.
+    /// The session's key.
     pub key: &'a str,
     /// See [`LoggedIn::version`].
     pub version: u64,
-    /// Its idle timeout.
+    /// The session's idle timeout.
     pub lifetime: Duration,
 }
 

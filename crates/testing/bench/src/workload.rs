@@ -50,7 +50,7 @@ pub enum Workload {
 }
 
 /// The operations of [`Workload::Day`], and how many there are for a hundred logins.
-const DAY: [(Operation, u32); 6] = [
+const DAILY_MIX: [(Operation, u32); 6] = [
     (Operation::Check, 3_000),
     (Operation::Extend, 300),
     (Operation::UsualGet, 300),
@@ -59,9 +59,9 @@ const DAY: [(Operation, u32); 6] = [
     (Operation::SignUp, 2),
 ];
 
-fn of_the_day(random: &mut StdRng) -> Operation {
-    let mut left = random.random_range(0..DAY.iter().map(|(_, count)| count).sum::<u32>());
-    let chosen = DAY.into_iter().find(|(_, count)| {
+fn pick_daily_operation(random: &mut StdRng) -> Operation {
+    let mut left = random.random_range(0..DAILY_MIX.iter().map(|(_, count)| count).sum::<u32>());
+    let chosen = DAILY_MIX.into_iter().find(|(_, count)| {
         let is_chosen = left < *count;
         left = left.saturating_sub(*count);
         is_chosen
@@ -84,7 +84,7 @@ pub(crate) enum Operation {
     LookupAbsent,
     /// [`Operation::LookupAbsent`], [`Operation::Create`] and [`Operation::Get`] in sequence.
     SignUp,
-    /// One batch.
+    /// The import of one batch of accounts.
     Import,
     GatheredGet,
     GatheredCreate,
@@ -222,7 +222,7 @@ impl Workload {
             Workload::Login => &[Operation::Login],
             Workload::GatheredLogin => &[Operation::GatheredLogin],
             Workload::GatheredLoginRecord => &[Operation::GatheredLoginRecord],
-            // The histograms of its rare operations grow when they are needed.
+            // The rare operations are omitted, so their histograms are allocated on demand.
             Workload::Day => &[Operation::Check, Operation::Extend, Operation::UsualGet],
         }
     }
@@ -248,7 +248,7 @@ impl Workload {
             Workload::Login => Operation::Login,
             Workload::GatheredLogin => Operation::GatheredLogin,
             Workload::GatheredLoginRecord => Operation::GatheredLoginRecord,
-            Workload::Day => of_the_day(random),
+            Workload::Day => pick_daily_operation(random),
         }
     }
 }
@@ -270,19 +270,19 @@ pub enum Distribution {
 
 /// Chooses accounts at random.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Keys {
+pub(crate) enum KeyChooser {
     Uniform { accounts: u64 },
     Zipf { ranks: Zipf<f64> },
     Skewed { accounts: u64 },
 }
 
-impl Keys {
+impl KeyChooser {
     /// Chooses from the accounts `0..accounts`. There must be at least one.
     pub(crate) fn new(distribution: Distribution, accounts: u64) -> Self {
         match distribution {
-            Distribution::Uniform => Keys::Uniform { accounts },
-            Distribution::Skewed => Keys::Skewed { accounts },
-            Distribution::Zipf => Keys::Zipf {
+            Distribution::Uniform => KeyChooser::Uniform { accounts },
+            Distribution::Skewed => KeyChooser::Skewed { accounts },
+            Distribution::Zipf => KeyChooser::Zipf {
                 ranks: Zipf::new(accounts as f64, 0.99)
                     .expect("there is at least one account, and the exponent is positive"),
             },
@@ -293,10 +293,10 @@ impl Keys {
     /// scattered.
     pub(crate) fn next(&self, random: &mut StdRng) -> u64 {
         match self {
-            Keys::Uniform { accounts } => random.random_range(0..*accounts),
-            Keys::Skewed { accounts } => (*accounts as f64 * random.random::<f64>().powi(2)) as u64,
+            KeyChooser::Uniform { accounts } => random.random_range(0..*accounts),
+            KeyChooser::Skewed { accounts } => (*accounts as f64 * random.random::<f64>().powi(2)) as u64,
             // Ranks start at 1.
-            Keys::Zipf { ranks } => ranks.sample(random) as u64 - 1,
+            KeyChooser::Zipf { ranks } => ranks.sample(random) as u64 - 1,
         }
     }
 }
@@ -307,8 +307,8 @@ mod tests {
 
     use super::*;
 
-    fn counts(distribution: Distribution, accounts: u64, draws: usize) -> Vec<u64> {
-        let keys = Keys::new(distribution, accounts);
+    fn draw_counts(distribution: Distribution, accounts: u64, draws: usize) -> Vec<u64> {
+        let keys = KeyChooser::new(distribution, accounts);
         let mut random = StdRng::seed_from_u64(1);
         let mut counts = vec![0; accounts as usize];
         for _ in 0..draws {
@@ -319,11 +319,11 @@ mod tests {
 
     #[test]
     fn uniform_is_flat_and_zipf_follows_its_law() {
-        let flat = counts(Distribution::Uniform, 100, 100_000);
+        let flat = draw_counts(Distribution::Uniform, 100, 100_000);
         assert!(flat.iter().all(|count| (800..1_200).contains(count)), "{flat:?}");
 
         let (accounts, draws) = (1_000, 200_000);
-        let skewed = counts(Distribution::Zipf, accounts, draws);
+        let skewed = draw_counts(Distribution::Zipf, accounts, draws);
         let whole: f64 = (1..=accounts).map(|rank| (rank as f64).powf(-0.99)).sum();
         for rank in [1_u64, 2, 10, 100] {
             let expected = draws as f64 * (rank as f64).powf(-0.99) / whole;
@@ -340,7 +340,7 @@ mod tests {
     #[test]
     fn one_account_is_enough() {
         for distribution in [Distribution::Uniform, Distribution::Zipf] {
-            assert_eq!(counts(distribution, 1, 10), [10]);
+            assert_eq!(draw_counts(distribution, 1, 10), [10]);
         }
     }
 
@@ -360,7 +360,7 @@ mod tests {
     fn a_day_has_the_documented_mix_and_skew() {
         let mut random = StdRng::seed_from_u64(1);
         let day = Vec::from_iter((0..371_200).map(|_| Workload::Day.next(&mut random)));
-        for (operation, for_100_logins) in DAY {
+        for (operation, for_100_logins) in DAILY_MIX {
             let seen = day.iter().filter(|one| **one == operation).count() as f64;
             let expected = f64::from(for_100_logins * 100);
             assert!(
@@ -368,7 +368,7 @@ mod tests {
                 "{operation:?}: {seen}"
             );
         }
-        let skewed = counts(Distribution::Skewed, 100, 100_000);
+        let skewed = draw_counts(Distribution::Skewed, 100, 100_000);
         assert!((9_500..10_500).contains(&skewed[0]), "{skewed:?}");
     }
 

@@ -29,7 +29,7 @@ struct Faults {
 
 /// A store that keeps accounts in memory.
 #[derive(Clone)]
-struct Memory {
+struct MemoryStore {
     faults: Faults,
     start: Instant,
     state: Arc<Mutex<State>>,
@@ -42,16 +42,16 @@ struct State {
     logged_in: HashSet<String>,
 }
 
-impl Memory {
+impl MemoryStore {
     fn new(faults: Faults) -> Self {
-        Memory {
+        MemoryStore {
             faults,
             start: Instant::now(),
             state: Arc::default(),
         }
     }
 
-    async fn pause(&self) {
+    async fn inject_delay(&self) {
         let now = self.start.elapsed();
         match self.faults.stall {
             Some((from, until)) if (from..until).contains(&now) => tokio::time::sleep(until - now).await,
@@ -60,7 +60,7 @@ impl Memory {
         }
     }
 
-    fn answer(&self, id: Option<&String>) -> Option<Found> {
+    fn read_with_faults(&self, id: Option<&String>) -> Option<Found> {
         let state = self.state.lock().unwrap();
         let mut found = state.accounts.get(id?)?.clone();
         if self.faults.mixes_up {
@@ -93,8 +93,8 @@ impl Memory {
     }
 }
 
-impl Store for Memory {
-    type Session = Memory;
+impl Store for MemoryStore {
+    type Session = MemoryStore;
 
     fn name(&self) -> &str {
         "memory"
@@ -104,19 +104,19 @@ impl Store for Memory {
         BTreeMap::new()
     }
 
-    async fn session(&self, _client: usize) -> Result<Memory, Failure> {
+    async fn session(&self, _client: usize) -> Result<MemoryStore, Failure> {
         Ok(self.clone())
     }
 }
 
-impl Session for Memory {
+impl Session for MemoryStore {
     async fn create(&mut self, record: Record) -> Result<u64, Failure> {
-        self.pause().await;
+        self.inject_delay().await;
         self.insert(record).map(|()| 1)
     }
 
     async fn update(&mut self, change: Change<'_>) -> Result<Updated, Failure> {
-        self.pause().await;
+        self.inject_delay().await;
         let mut state = self.state.lock().unwrap();
         let account = state.accounts.get_mut(change.id).unwrap();
         if account.version != change.version {
@@ -129,7 +129,7 @@ impl Session for Memory {
     }
 
     async fn overwrite(&mut self, id: &str, payload: Vec<u8>) -> Result<(), Failure> {
-        self.pause().await;
+        self.inject_delay().await;
         let mut state = self.state.lock().unwrap();
         let account = state.accounts.get_mut(id).unwrap();
         account.version += 1;
@@ -138,14 +138,14 @@ impl Session for Memory {
     }
 
     async fn get(&mut self, id: &str) -> Result<Option<Found>, Failure> {
-        self.pause().await;
-        Ok(self.answer(Some(&id.to_owned())))
+        self.inject_delay().await;
+        Ok(self.read_with_faults(Some(&id.to_owned())))
     }
 
     async fn lookup(&mut self, email: &str) -> Result<Option<Found>, Failure> {
-        self.pause().await;
+        self.inject_delay().await;
         let owner = self.state.lock().unwrap().owners.get(email).cloned();
-        Ok(self.answer(owner.as_ref()))
+        Ok(self.read_with_faults(owner.as_ref()))
     }
 
     async fn login_record(&mut self, email: &str) -> Result<Option<String>, Failure> {
@@ -164,7 +164,7 @@ impl Session for Memory {
     }
 
     async fn search(&mut self, prefix: &str) -> Result<Matches, Failure> {
-        self.pause().await;
+        self.inject_delay().await;
         let state = self.state.lock().unwrap();
         let owners = state.owners.iter();
         let found = owners.filter(|(name, _)| name.contains('@') && name.starts_with(prefix));
@@ -175,7 +175,7 @@ impl Session for Memory {
     }
 
     async fn import(&mut self, records: Vec<Record>, existing: Existing) -> Result<(), Failure> {
-        self.pause().await;
+        self.inject_delay().await;
         for record in records {
             match self.insert(record) {
                 Err(_) if existing == Existing::Keep => {}
@@ -193,7 +193,7 @@ struct Command {
 }
 
 /// Runs `bench ARGS`.
-async fn bench(store: &Memory, args: &str) -> Result<Measurement, Failure> {
+async fn bench(store: &MemoryStore, args: &str) -> Result<Measurement, Failure> {
     let words = std::iter::once("bench").chain(args.split_whitespace());
     let options = Command::try_parse_from(words).unwrap().options;
     if let Some(accounts) = options.prepare {
@@ -206,7 +206,7 @@ async fn bench(store: &Memory, args: &str) -> Result<Measurement, Failure> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_workload_runs_without_errors_against_a_correct_store() {
     for workload in Workload::value_variants() {
-        let store = Memory::new(Faults::default());
+        let store = MemoryStore::new(Faults::default());
         let name = workload.name();
         // At this rate a run is long enough for every operation, also for the updates of `mix`,
         // which are 5 %.
@@ -241,7 +241,7 @@ async fn every_workload_runs_without_errors_against_a_correct_store() {
             };
             assert_eq!(parts, expected, "{args}");
 
-            // The JSON can be read back, and the table shows what matters.
+            // The JSON can be read back, and the table has the percentiles and the workload's name.
             let json = serde_json::to_string(&seen).unwrap();
             let read: Measurement = serde_json::from_str(&json).unwrap();
             assert_eq!(
@@ -263,7 +263,7 @@ async fn a_measurement_that_ends_early_counts_only_its_own_seconds() {
     for load in ["", "--rate 200"] {
         let args = format!("bench --workload create --clients 4 --warm-up 0.5 --seconds 600 {load}");
         let options = Command::parse_from(args.split_whitespace()).options;
-        let store = Memory::new(Faults {
+        let store = MemoryStore::new(Faults {
             slow: Duration::from_millis(1),
             ..Faults::default()
         });
@@ -285,7 +285,7 @@ async fn a_measurement_that_ends_early_counts_only_its_own_seconds() {
 }
 
 /// A stall of half a second, which is a third of the run.
-const STALL: Faults = Faults {
+const STALL_FAULTS: Faults = Faults {
     stall: Some((Duration::from_millis(500), Duration::from_millis(1_000))),
     slow: Duration::from_millis(1),
     mixes_up: false,
@@ -296,7 +296,7 @@ const STALL: Faults = Faults {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_open_loop_shows_a_stall_that_a_closed_one_hides() {
     let args = "--workload get --prepare 1 --batch 1 --clients 4 --warm-up 0 --seconds 1.5";
-    let closed = bench(&Memory::new(STALL), args).await.unwrap();
+    let closed = bench(&MemoryStore::new(STALL_FAULTS), args).await.unwrap();
     assert!(
         closed.all.max_us >= 300_000,
         "the stall is in the maximum: {closed:?}"
@@ -306,7 +306,7 @@ async fn an_open_loop_shows_a_stall_that_a_closed_one_hides() {
         "it affected four of thousands of operations: {closed:?}"
     );
 
-    let open = bench(&Memory::new(STALL), &format!("{args} --rate 400"))
+    let open = bench(&MemoryStore::new(STALL_FAULTS), &format!("{args} --rate 400"))
         .await
         .unwrap();
     assert!(
@@ -328,7 +328,7 @@ async fn operations_that_were_due_but_never_started_count() {
         ..Faults::default()
     };
     let args = "--workload get --prepare 1 --batch 1 --clients 1 --warm-up 0 --seconds 1 --rate 1000";
-    let seen = bench(&Memory::new(faults), args).await.unwrap();
+    let seen = bench(&MemoryStore::new(faults), args).await.unwrap();
     assert!(
         seen.never_begun > 800,
         "at most 50 of 1,000 operations could start: {seen:?}"
@@ -345,7 +345,7 @@ async fn updates_of_one_account_conflict_and_none_is_lost() {
             hides_versions,
             ..Faults::default()
         };
-        let store = Memory::new(faults);
+        let store = MemoryStore::new(faults);
         let args = "--workload update --prepare 1 --clients 8 --warm-up 0 --seconds 0.2";
         let seen = bench(&store, args).await.unwrap();
         assert!(seen.conflicts > 0, "{seen:?}");
@@ -370,7 +370,7 @@ async fn updates_of_one_account_conflict_and_none_is_lost() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn overwrites_of_one_account_never_conflict() {
-    let store = Memory::new(Faults::default());
+    let store = MemoryStore::new(Faults::default());
     let args = "--workload overwrite --prepare 1 --clients 8 --warm-up 0 --seconds 0.2";
     let seen = bench(&store, args).await.unwrap();
     assert_eq!((seen.conflicts, seen.errors), (0, 0), "{seen:?}");
@@ -382,7 +382,9 @@ async fn overwrites_of_one_account_never_conflict() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_answers_are_errors() {
     let quick = "--workload get --accounts 10 --clients 2 --warm-up 0 --seconds 0.1";
-    let empty = bench(&Memory::new(Faults::default()), quick).await.unwrap_err();
+    let empty = bench(&MemoryStore::new(Faults::default()), quick)
+        .await
+        .unwrap_err();
     assert_eq!(empty.class, Class::Missing);
     assert!(empty.message.contains("--prepare 10"), "{empty}");
 
@@ -397,7 +399,7 @@ async fn wrong_answers_are_errors() {
             ..Faults::default()
         },
     ] {
-        let mut store = Memory::new(Faults::default());
+        let mut store = MemoryStore::new(Faults::default());
         bench(&store, &format!("{quick} --prepare 10")).await.unwrap();
         store.faults = faults;
         assert_eq!(bench(&store, quick).await.unwrap_err().class, Class::WrongAnswer);
@@ -411,7 +413,7 @@ async fn wrong_answers_are_errors() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn accounts_created_twice_are_refused_and_counted() {
-    let store = Memory::new(Faults {
+    let store = MemoryStore::new(Faults {
         slow: Duration::from_millis(2),
         ..Faults::default()
     });
@@ -429,7 +431,7 @@ async fn accounts_created_twice_are_refused_and_counted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_client_is_singular() {
-    let store = Memory::new(Faults::default());
+    let store = MemoryStore::new(Faults::default());
     let args = "--workload get --prepare 1 --clients 1 --warm-up 0 --seconds 0.1";
     let table = bench(&store, args).await.unwrap().table();
     assert!(

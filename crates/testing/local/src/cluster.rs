@@ -16,20 +16,20 @@ pub const FIRST_ACCOUNT: &str = "first-account";
 
 /// Time limit for the nodes to elect a leader and respond. An election takes about a second. The
 /// rest is for slow disks and busy machines.
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Time limit of one attempt. The caller can stop waiting only between attempts.
-const ATTEMPT_LIMIT: &str = "3s";
+/// The timeout of one command. The caller can stop waiting only between commands.
+const ATTEMPT_TIMEOUT: &str = "3s";
 
 /// Time limit for the last node to join the others, or to stop because they reject it.
-const JOIN_LIMIT: Duration = Duration::from_secs(5);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time limit for a graceful stop, in which a node transfers leadership and finishes open calls.
+/// The timeout of a clean shutdown, in which a node transfers leadership and finishes open calls.
 /// After that the node is killed. This is safe, but clients see errors.
-const GRACEFUL_LIMIT: Duration = Duration::from_secs(20);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Time limit for a killed process to end.
-const KILL_LIMIT: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Three nodes on this machine, and the directory with their files.
 #[derive(Debug, Clone)]
@@ -42,7 +42,7 @@ pub struct LocalCluster {
 pub struct Stopped {
     /// Number of nodes that were running.
     pub running: usize,
-    /// Ids of those that had to be killed.
+    /// IDs of the nodes that had to be killed.
     pub killed: Vec<u64>,
 }
 
@@ -59,7 +59,7 @@ impl LocalCluster {
         &self.home
     }
 
-    /// Its nodes, whether they are running or not.
+    /// The cluster's nodes, whether they are running or not.
     pub fn nodes(&self) -> [LocalNode; 3] {
         [1, 2, 3].map(|id| LocalNode::new(id, &self.home))
     }
@@ -74,10 +74,10 @@ impl LocalCluster {
     /// home of such a cluster.
     pub fn base_port(&self) -> Option<u16> {
         let text = fs::read_to_string(self.nodes()[0].config()).ok()?;
-        if !configuration::is_ours(&text) {
+        if !configuration::is_generated(&text) {
             return None;
         }
-        let (_, port) = configuration::address(&text, Endpoint::Client)?.rsplit_once(':')?;
+        let (_, port) = configuration::find_address(&text, Endpoint::Client)?.rsplit_once(':')?;
         port.parse::<u16>().ok()?.checked_sub(1)
     }
 
@@ -92,15 +92,15 @@ impl LocalCluster {
         for node in self.nodes() {
             let path = node.config();
             if !path.exists() {
-                fs::write(&path, configuration::text(node.id, base_port, cluster_id))
+                fs::write(&path, configuration::render(node.id, base_port, cluster_id))
                     .map_err(|why| LocalError::io(format!("cannot write {}", path.display()), why))?;
             }
         }
         self.add_root_key()
     }
 
-    /// Names a root key in each configuration that does not mention one, not even in a comment.
-    /// Creates the key for that. A key that is named but missing is not replaced.
+    /// Adds a root key to each configuration that does not mention one, not even in a comment, and
+    /// creates the key file for it. A key that is configured but missing is not replaced.
     pub fn add_root_key(&self) -> Result<(), LocalError> {
         for path in self.nodes().map(|node| node.config()) {
             let failed = |why| LocalError::io(format!("cannot add the root key to {}", path.display()), why);
@@ -123,7 +123,7 @@ impl LocalCluster {
             let path = node.config();
             let text = fs::read_to_string(&path)
                 .map_err(|why| LocalError::io(format!("cannot read {}", path.display()), why))?;
-            configuration::address(&text, endpoint)
+            configuration::find_address(&text, endpoint)
                 .map(str::to_owned)
                 .ok_or_else(|| {
                     let what = format!("cannot find the addresses in {}", path.display());
@@ -164,7 +164,7 @@ impl LocalCluster {
     /// Fails if a node ends, and soon after `interrupted` returns `true`.
     pub fn wait_until_ready(&self, binary: &Path, interrupted: &dyn Fn() -> bool) -> Result<(), LocalError> {
         let mut last = String::new();
-        let answered = self.wait_while_nodes_run(ANSWER_LIMIT, interrupted, || {
+        let answered = self.wait_while_nodes_run(READY_TIMEOUT, interrupted, || {
             match self.read_first_account(binary) {
                 Ok(()) => true,
                 Err(why) => {
@@ -175,15 +175,15 @@ impl LocalCluster {
         })?;
         if !answered {
             return Err(LocalError::NoAnswer {
-                limit: ANSWER_LIMIT,
+                limit: READY_TIMEOUT,
                 why: last,
                 home: self.home.clone(),
             });
         }
         // Two of three nodes are enough for the cluster to respond, even if they reject the third.
         // If an alarm remains, the status shows it.
-        self.wait_while_nodes_run(JOIN_LIMIT, interrupted, || {
-            self.run(binary, &["cluster", "status", "--timeout", ATTEMPT_LIMIT])
+        self.wait_while_nodes_run(JOIN_TIMEOUT, interrupted, || {
+            self.run(binary, &["cluster", "status", "--timeout", ATTEMPT_TIMEOUT])
                 .is_ok_and(|status| !String::from_utf8_lossy(&status.stdout).contains("ALARM"))
         })?;
         Ok(())
@@ -212,7 +212,7 @@ impl LocalCluster {
     }
 
     fn read_first_account(&self, binary: &Path) -> Result<(), String> {
-        let read = ["account", "get", FIRST_ACCOUNT, "--timeout", ATTEMPT_LIMIT];
+        let read = ["account", "get", FIRST_ACCOUNT, "--timeout", ATTEMPT_TIMEOUT];
         if self.run(binary, &read)?.status.success() {
             return Ok(());
         }
@@ -226,7 +226,7 @@ impl LocalCluster {
             "--email",
             "ada@example.com",
             "--timeout",
-            ATTEMPT_LIMIT,
+            ATTEMPT_TIMEOUT,
         ];
         let created = self.run(binary, &create)?;
         if created.status.success() {
@@ -257,14 +257,14 @@ impl LocalCluster {
             node.signal("TERM");
         }
         let still_running = || running.iter().filter(|node| node.pid().is_some());
-        wait_until(GRACEFUL_LIMIT, || {
+        wait_until(SHUTDOWN_TIMEOUT, || {
             in_a_hurry() || still_running().next().is_none()
         });
         let killed: Vec<&LocalNode> = still_running().collect();
         for node in &killed {
             node.signal("KILL");
         }
-        if !wait_until(KILL_LIMIT, || still_running().next().is_none()) {
+        if !wait_until(KILL_TIMEOUT, || still_running().next().is_none()) {
             return Err(LocalError::StillRunning);
         }
         for node in self.nodes() {
@@ -305,7 +305,7 @@ mod tests {
             LocalCluster::new(directory.path()).unwrap(),
             directory.path().join("root.key"),
         );
-        let earlier = configuration::text(1, 8100, "id");
+        let earlier = configuration::render(1, 8100, "id");
         fs::write(cluster.nodes()[0].config(), &earlier).unwrap();
         cluster.lay_out(8100, "id").unwrap();
         let first = fs::read_to_string(&key).unwrap();
@@ -325,7 +325,8 @@ mod tests {
                 .iter()
                 .all(|text| text.matches(ROOT_KEY_TABLE).count() == 1)
         );
-        // Another key would only hide that the right one is lost.
+        // A missing key is not recreated, because a new one would only hide that the right one is
+        // lost.
         fs::remove_file(&key).unwrap();
         cluster.lay_out(8100, "id").unwrap();
         assert!(!key.exists());

@@ -4,15 +4,15 @@ use std::path::Path;
 
 use crate::layout::{Endpoint, Layout};
 
-/// The first line of each configuration file. It identifies a cluster's home.
-const TITLE: &str = "# One of three nodes on this machine, without certificates.";
+/// The first line of each generated configuration file. It marks a directory as a local cluster's.
+const HEADER_LINE: &str = "# One of three nodes on this machine, without certificates.";
 
 /// The configuration of a node. Its paths are relative to the cluster's home.
-pub(crate) fn text(node: u64, base_port: u16, cluster_id: &str) -> String {
+pub(crate) fn render(node: u64, base_port: u16, cluster_id: &str) -> String {
     let data_dir = format!("node{node}");
     let sections = Layout::new(base_port, cluster_id).configuration(node, Path::new(&data_dir), true);
     format!(
-        r#"{TITLE}
+        r#"{HEADER_LINE}
 # It is written once, so you can change it. Restart the node afterwards.
 
 {sections}
@@ -30,12 +30,12 @@ ballast_mib = 64
 }
 
 /// Whether `text` is a configuration made by this crate.
-pub(crate) fn is_ours(text: &str) -> bool {
-    text.starts_with(TITLE)
+pub(crate) fn is_generated(text: &str) -> bool {
+    text.starts_with(HEADER_LINE)
 }
 
 /// The address of an endpoint in a configuration made by this crate.
-pub(crate) fn address(text: &str, endpoint: Endpoint) -> Option<&str> {
+pub(crate) fn find_address(text: &str, endpoint: Endpoint) -> Option<&str> {
     let setting = match endpoint {
         Endpoint::Client => "client",
         Endpoint::Admin => "admin",
@@ -54,12 +54,15 @@ mod tests {
 
     #[test]
     fn addresses_are_read_back_from_the_configuration() {
-        let text = text(2, 7100, "id");
-        assert!(is_ours(&text));
-        let found = Endpoint::ALL.map(|endpoint| address(&text, endpoint).unwrap());
+        let text = render(2, 7100, "id");
+        assert!(is_generated(&text));
+        let found = Endpoint::ALL.map(|endpoint| find_address(&text, endpoint).unwrap());
         let expected = ["7102", "7202", "7302", "7402"].map(|port| format!("127.0.0.1:{port}"));
         assert_eq!(found.as_slice(), expected.as_slice());
-        assert_eq!(address("client=\"a:1\" # mine", Endpoint::Client), Some("a:1"));
-        assert_eq!(address("[node]\nid = 1\n", Endpoint::Client), None);
+        assert_eq!(
+            find_address("client=\"a:1\" # mine", Endpoint::Client),
+            Some("a:1")
+        );
+        assert_eq!(find_address("[node]\nid = 1\n", Endpoint::Client), None);
     }
 }

@@ -8,16 +8,16 @@ use std::process::Command;
 /// name another cluster have no effect.
 pub fn client_command(binary: &Path, endpoints: &[String], admin_endpoints: &[String]) -> Command {
     let mut command = Command::new(binary);
-    forget(&mut command, |_| true);
+    remove_env_vars(&mut command, |_| true);
     command
         .env("HOLDFAST_ENDPOINTS", endpoints.join(","))
         .env("HOLDFAST_ADMIN_ENDPOINTS", admin_endpoints.join(","));
     command
 }
 
-/// Removes variables from the environment of `command`. `unwanted` gets the part of the name after
-/// `HOLDFAST_`, and decides.
-pub(crate) fn forget(command: &mut Command, unwanted: impl Fn(&str) -> bool) {
+/// Removes `HOLDFAST_` variables from the environment of `command`, if `unwanted` returns true for
+/// the rest of their name.
+pub(crate) fn remove_env_vars(command: &mut Command, unwanted: impl Fn(&str) -> bool) {
     for (name, _) in std::env::vars_os() {
         let is_unwanted = name
             .to_str()

@@ -9,7 +9,7 @@ use std::time::Duration;
 pub enum LocalError {
     /// A file or a process could not be used.
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: String,
         /// The system's error.
         why: std::io::Error,
@@ -18,9 +18,9 @@ pub enum LocalError {
     NodeEnded {
         /// The node's number.
         node: u64,
-        /// The path of its log.
+        /// The path of the node's log.
         log: PathBuf,
-        /// The last lines of its log.
+        /// The last lines of the node's log.
         last_lines: String,
     },
     /// All nodes run, but the cluster does not answer.

@@ -1,10 +1,10 @@
-//! Where the nodes of a cluster listen, and the part of their configurations that says so.
+//! The addresses of a cluster's nodes, and the sections of their configurations that set them.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-/// Number of nodes that found a cluster, unless its [`Layout`] has another.
+/// The default number of nodes that bootstrap a cluster.
 pub const FOUNDERS: u64 = 3;
 
 /// The base port that gives the nodes their default ports.
@@ -45,11 +45,11 @@ impl Endpoint {
 pub struct Layout {
     /// The loopback address that all nodes listen on.
     pub host: Ipv4Addr,
-    /// The port from which those of the nodes are counted. See [`Endpoint`].
+    /// The base of the nodes' port numbers. See [`Endpoint`].
     pub base_port: u16,
     /// The cluster's id, a UUID.
     pub cluster_id: String,
-    /// Number of nodes that found the cluster. Their ids start at 1.
+    /// Number of nodes that bootstrap the cluster. Their ids start at 1.
     pub founders: u64,
 }
 
@@ -64,7 +64,7 @@ impl Layout {
         }
     }
 
-    /// Ids of the nodes that found the cluster.
+    /// Ids of the nodes that bootstrap the cluster.
     pub fn founder_ids(&self) -> RangeInclusive<u64> {
         1..=self.founders
     }
@@ -79,14 +79,15 @@ impl Layout {
         format!("{}:{}", self.host, self.port(endpoint, node))
     }
 
-    /// `HOST:PORT` of each founder.
+    /// `HOST:PORT` of each initial member.
     pub fn addresses(&self, endpoint: Endpoint) -> Vec<String> {
         let address = |node| self.address(endpoint, node);
         self.founder_ids().map(address).collect()
     }
 
-    /// The sections `[node]`, `[cluster]` and `[listen]` of a node's configuration. Only a founder
-    /// gets the initial members. Any other node waits until it is added to the cluster.
+    /// The sections `[node]`, `[cluster]` and `[listen]` of a node's configuration. Only a node
+    /// that bootstraps the cluster gets `initial_members`. Any other node waits until it is added
+    /// to the cluster.
     pub fn configuration(&self, node: u64, data_dir: &Path, is_founder: bool) -> String {
         let member = |id| {
             let [client, admin, peer, _] = Endpoint::ALL.map(|endpoint| self.address(endpoint, id));
@@ -161,7 +162,8 @@ mod tests {
 
     #[test]
     fn a_taken_port_is_found() {
-        // Other tests look for free ports at the same time, but not between thousands.
+        // Other tests look for free ports at the same time, but from base ports that end in 100,
+        // not 500.
         let base = free_base_port_from(10_500).unwrap();
         let _other = TcpListener::bind((Ipv4Addr::LOCALHOST, base + 203)).unwrap();
         assert_eq!(taken_port(base), Some(base + 203));

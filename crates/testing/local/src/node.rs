@@ -14,10 +14,10 @@ use crate::{environment, processes, wait_until};
 /// Sections of the configuration that differ between nodes. `HOLDFAST_` variables for them are
 /// meant for another node, and are removed. Others, such as `HOLDFAST_LOG__LEVEL`, apply to these
 /// nodes too.
-const SECTIONS_OF_OTHER_NODES: [&str; 4] = ["NODE__", "CLUSTER__", "LISTEN__", "TLS__"];
+const PER_NODE_SECTIONS: [&str; 4] = ["NODE__", "CLUSTER__", "LISTEN__", "TLS__"];
 
-/// Lines of a log in an error message.
-const LAST_LINES: usize = 15;
+/// How many of the last log lines an error message includes.
+const LOG_TAIL_LINES: usize = 15;
 
 /// A node of a cluster on this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,28 +36,28 @@ impl LocalNode {
         }
     }
 
-    fn file(&self, extension: &str) -> PathBuf {
+    fn file_path(&self, extension: &str) -> PathBuf {
         self.home.join(format!("node{}.{extension}", self.id))
     }
 
-    /// Path of its configuration.
+    /// Path of the node's configuration.
     pub fn config(&self) -> PathBuf {
-        self.file("toml")
+        self.file_path("toml")
     }
 
-    /// Path of its data directory.
+    /// Path of the node's data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.home.join(format!("node{}", self.id))
     }
 
-    /// Path of its log.
+    /// Path of the node's log.
     pub fn log(&self) -> PathBuf {
-        self.file("log")
+        self.file_path("log")
     }
 
-    /// Path of the file with its process id.
+    /// Path of the file with the node's process id.
     pub fn pid_file(&self) -> PathBuf {
-        self.file("pid")
+        self.file_path("pid")
     }
 
     /// The node's process, if it is running. A pid file may be left over from a crash, so the
@@ -76,10 +76,8 @@ impl LocalNode {
     /// The command `holdfast serve --config FILE` for this node. `binary` is an absolute path.
     pub fn serve_command(&self, binary: &Path) -> Command {
         let mut command = Command::new(binary);
-        environment::forget(&mut command, |name| {
-            SECTIONS_OF_OTHER_NODES
-                .iter()
-                .any(|section| name.starts_with(section))
+        environment::remove_env_vars(&mut command, |name| {
+            PER_NODE_SECTIONS.iter().any(|section| name.starts_with(section))
         });
         command.arg("serve").arg("--config").arg(self.config());
         command
@@ -91,10 +89,10 @@ impl LocalNode {
             .create(true)
             .append(true)
             .open(self.log())
-            .map_err(|why| self.problem("cannot open its log", why))?;
+            .map_err(|why| self.io_error("cannot open its log", why))?;
         let errors = log
             .try_clone()
-            .map_err(|why| self.problem("cannot share its log", why))?;
+            .map_err(|why| self.io_error("cannot share its log", why))?;
         command
             .current_dir(&self.home)
             .stdin(Stdio::null())
@@ -103,7 +101,7 @@ impl LocalNode {
         Ok(())
     }
 
-    fn problem(&self, what: &str, why: std::io::Error) -> LocalError {
+    fn io_error(&self, what: &str, why: std::io::Error) -> LocalError {
         LocalError::io(format!("node {}: {what}", self.id), why)
     }
 
@@ -115,17 +113,17 @@ impl LocalNode {
         let mut command = self.serve_command(binary);
         self.log_output(&mut command)?;
         let mut pid_file =
-            File::create(self.pid_file()).map_err(|why| self.problem("cannot create its pid file", why))?;
+            File::create(self.pid_file()).map_err(|why| self.io_error("cannot create its pid file", why))?;
         let mut child = command
             .args(arguments)
             .process_group(0)
             .spawn()
-            .map_err(|why| self.problem("cannot start it", why))?;
+            .map_err(|why| self.io_error("cannot start it", why))?;
         if let Err(why) = writeln!(pid_file, "{}", child.id()) {
-            // Without its id, the process could not be stopped later.
+            // Without a pid file, the process could not be stopped later, so kill it now.
             let _ = child.kill();
             let _ = child.wait();
-            return Err(self.problem("cannot write its pid file", why));
+            return Err(self.io_error("cannot write its pid file", why));
         }
         // The command line, by which `pid` recognises the process, may take a moment to appear.
         wait_until(Duration::from_secs(1), || {
@@ -142,7 +140,7 @@ impl LocalNode {
     /// Sends a signal to the process that [`start`](Self::start) has started, if it is running.
     pub(crate) fn signal(&self, signal: &str) {
         if let Some(pid) = self.pid() {
-            let _ = processes::send(pid, signal);
+            let _ = processes::send_signal(pid, signal);
         }
     }
 
@@ -155,11 +153,11 @@ impl LocalNode {
         }
     }
 
-    /// The last lines of its log.
+    /// The last lines of the node's log.
     pub fn last_lines(&self) -> String {
         let text = fs::read_to_string(self.log()).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(LAST_LINES)..].join("\n")
+        lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
     }
 }
 

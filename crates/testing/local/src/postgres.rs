@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
-/// The user and the group that own no files on Linux.
-const UNPRIVILEGED: u32 = 65_534;
+/// The ID of the user and the group `nobody`, which own no files on Linux.
+const NOBODY_UID: u32 = 65_534;
 
-/// The programs of the newest server that Debian has installed. They are not on the `PATH`.
+/// The `bin` directory of the newest PostgreSQL that Debian has installed. It is not on the `PATH`.
 pub fn newest_of_debian() -> Option<PathBuf> {
     let entries = fs::read_dir("/usr/lib/postgresql").ok()?.flatten();
     let versions = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
@@ -33,11 +33,11 @@ pub fn create(programs: &Path, data: &Path) -> Command {
     command
 }
 
-/// Creates the data directory of a standby. It gets the primary's files of settings.
+/// Creates the data directory of a standby, with a copy of the primary's configuration files.
 pub fn create_standby(programs: &Path, data: &Path, primary: SocketAddr) -> Command {
     let mut command = unprivileged(&programs.join("pg_basebackup"));
     command.args(["--checkpoint=fast", "--write-recovery-conf"]);
-    command.args(connection(primary)).arg("--pgdata").arg(data);
+    command.args(connection_args(primary)).arg("--pgdata").arg(data);
     command
 }
 
@@ -54,7 +54,7 @@ pub fn server(programs: &Path, data: &Path, address: SocketAddr) -> Command {
 pub fn sql(programs: &Path, address: SocketAddr, text: &str) -> Command {
     let mut command = Command::new(programs.join("psql"));
     command.args(["--no-psqlrc", "--tuples-only", "--no-align", "--dbname=postgres"]);
-    command.args(connection(address)).args(["--command", text]);
+    command.args(connection_args(address)).args(["--command", text]);
     command
 }
 
@@ -63,27 +63,27 @@ pub fn sql(programs: &Path, address: SocketAddr, text: &str) -> Command {
 /// # Errors
 /// If the owner cannot be changed.
 pub fn give(path: &Path) -> io::Result<()> {
-    let user = other_user();
+    let user = server_uid();
     chown(path, user, user)
 }
 
 /// A command that runs as the same user as the server.
 pub fn unprivileged(program: &Path) -> Command {
     let mut command = Command::new(program);
-    if let Some(user) = other_user() {
+    if let Some(user) = server_uid() {
         command.uid(user).gid(user).current_dir("/");
     }
     command
 }
 
 /// The user that runs the server, unless it is the user of this process.
-fn other_user() -> Option<u32> {
-    // The standard library has no `geteuid`. This directory belongs to the effective user.
+fn server_uid() -> Option<u32> {
+    // The standard library has no `geteuid`, but `/proc/self` belongs to the effective user.
     let is_root = fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0);
-    is_root.then_some(UNPRIVILEGED)
+    is_root.then_some(NOBODY_UID)
 }
 
-fn connection(address: SocketAddr) -> [String; 3] {
+fn connection_args(address: SocketAddr) -> [String; 3] {
     [
         "--username=postgres".to_owned(),
         format!("--host={}", address.ip()),

@@ -41,7 +41,8 @@ impl Processes {
 
     /// Sends a signal, such as `TERM`, to a node.
     pub fn signal(&self, node: u64, signal: &str) -> Result<(), LocalError> {
-        send(self.pid(node)?, signal).map_err(|why| LocalError::io(format!("cannot signal node {node}"), why))
+        send_signal(self.pid(node)?, signal)
+            .map_err(|why| LocalError::io(format!("cannot signal node {node}"), why))
     }
 
     /// Waits until a node has ended. Returns `None` if it still runs after `limit`, or has no
@@ -95,7 +96,7 @@ fn not_running(node: u64) -> LocalError {
 
 /// Sends a signal to a process. This uses the shell's built-in `kill`, because the program `kill`
 /// may not be installed.
-pub(crate) fn send(pid: u32, signal: &str) -> std::io::Result<()> {
+pub(crate) fn send_signal(pid: u32, signal: &str) -> std::io::Result<()> {
     let status = Command::new("sh")
         .args(["-c", &format!("kill -{signal} {pid}")])
         .stderr(Stdio::null())
@@ -116,7 +117,7 @@ mod tests {
 
     use super::*;
 
-    fn sleeper() -> Command {
+    fn sleep_command() -> Command {
         let mut command = Command::new("sleep");
         command.arg("60");
         command
@@ -125,8 +126,8 @@ mod tests {
     #[test]
     fn a_node_has_one_process_until_it_is_stopped() {
         let mut processes = Processes::default();
-        processes.spawn(2, sleeper()).unwrap();
-        assert!(processes.spawn(2, sleeper()).is_err());
+        processes.spawn(2, sleep_command()).unwrap();
+        assert!(processes.spawn(2, sleep_command()).is_err());
         assert_eq!(processes.running(), [2]);
         let status = processes.stop(2, "TERM", Duration::from_secs(30)).unwrap();
         assert_eq!(status.signal(), Some(15));
@@ -138,11 +139,11 @@ mod tests {
     fn no_process_is_left_behind() {
         let mut processes = Processes::default();
         let pids = [1, 2].map(|node| {
-            processes.spawn(node, sleeper()).unwrap();
+            processes.spawn(node, sleep_command()).unwrap();
             processes.pid(node).unwrap()
         });
         let exist = || pids.map(|pid| Path::new(&format!("/proc/{pid}")).exists());
-        // A process ignores this signal, like a node that hangs.
+        // Processes ignore SIGWINCH by default, which simulates a node that hangs.
         assert!(processes.stop(1, "WINCH", Duration::ZERO).is_err());
         assert_eq!(exist(), [false, true]);
         drop(processes);

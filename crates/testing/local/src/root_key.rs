@@ -1,6 +1,6 @@
 //! The root key of a cluster on this machine.
 //!
-//! It lies beside the data, which is good enough for trials. A server keeps it elsewhere.
+//! The key is stored beside the data, which is good enough for trials. A server keeps it elsewhere.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -9,7 +9,7 @@ use std::path::Path;
 
 use crate::error::LocalError;
 
-const FILE: &str = "root.key";
+const KEY_FILE_NAME: &str = "root.key";
 
 /// The table of a configuration that names the key. The node must run in the cluster's home.
 /// Releases before 0.3.0 refuse it.
@@ -17,15 +17,16 @@ pub const ROOT_KEY_TABLE: &str = "[root_key]\nfile = \"root.key\"\n";
 
 /// Gives the cluster in `home` a random root key, unless it has one.
 pub fn ensure_root_key(home: &Path) -> Result<(), LocalError> {
-    let path = home.join(FILE);
+    let path = home.join(KEY_FILE_NAME);
     if path.exists() {
         return Ok(());
     }
-    create(&path).map_err(|why| LocalError::io(format!("cannot write {}", path.display()), why))
+    create_key_file(&path).map_err(|why| LocalError::io(format!("cannot write {}", path.display()), why))
 }
 
-/// This does not use `holdfast-keys`, because `cargo xtask` would have to compile it.
-fn create(path: &Path) -> io::Result<()> {
+/// Writes a random root key. This does not use `holdfast-keys`, because `cargo xtask` would have to
+/// compile it.
+fn create_key_file(path: &Path) -> io::Result<()> {
     let mut key = [0; 32];
     File::open("/dev/urandom")?.read_exact(&mut key)?;
     let digits: String = key.iter().map(|byte| format!("{byte:02x}")).collect();

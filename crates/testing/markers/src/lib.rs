@@ -63,7 +63,7 @@ macro_rules! unlucky {
 #[inline(always)]
 pub fn reached(name: &'static str) {
     #[cfg(madsim)]
-    simulated::count(name);
+    simulated::count_reached(name);
     #[cfg(not(madsim))]
     let _ = name;
 }
@@ -72,7 +72,7 @@ pub fn reached(name: &'static str) {
 #[inline(always)]
 pub async fn crash_point(name: &'static str) {
     #[cfg(madsim)]
-    if simulated::ask(name) {
+    if simulated::cuts_power_at(name) {
         std::future::pending::<()>().await;
     }
     #[cfg(not(madsim))]

@@ -11,7 +11,7 @@ pub type CrashHook = Box<dyn FnMut(&'static str) -> bool + Send>;
 /// Decides whether [`unlucky!`](crate::unlucky!) is true for this name, this time.
 pub type LuckHook = Box<dyn FnMut(&'static str) -> bool + Send>;
 
-static REACHED: Mutex<BTreeMap<&'static str, u64>> = Mutex::new(BTreeMap::new());
+static REACHED_COUNTS: Mutex<BTreeMap<&'static str, u64>> = Mutex::new(BTreeMap::new());
 static CRASH_HOOK: Mutex<Option<CrashHook>> = Mutex::new(None);
 static LUCK_HOOK: Mutex<Option<LuckHook>> = Mutex::new(None);
 #[cfg(feature = "planted")]
@@ -30,7 +30,7 @@ pub fn set_luck_hook(hook: LuckHook) {
 
 /// How often each branch and crash point was reached, and each unlikely branch taken, so far.
 pub fn counts() -> BTreeMap<&'static str, u64> {
-    lock(&REACHED).clone()
+    lock(&REACHED_COUNTS).clone()
 }
 
 /// Plants a bug for the rest of this process.
@@ -44,12 +44,12 @@ pub(crate) fn is_planted(name: &str) -> bool {
     lock(&PLANTED).as_deref() == Some(name)
 }
 
-pub(crate) fn count(name: &'static str) {
-    *lock(&REACHED).entry(name).or_default() += 1;
+pub(crate) fn count_reached(name: &'static str) {
+    *lock(&REACHED_COUNTS).entry(name).or_default() += 1;
 }
 
-pub(crate) fn ask(name: &'static str) -> bool {
-    count(name);
+pub(crate) fn cuts_power_at(name: &'static str) -> bool {
+    count_reached(name);
     // The hook is taken out of the mutex while it runs, because the hook itself may reach another
     // crash point.
     let Some(mut hook) = lock(&CRASH_HOOK).take() else {
@@ -63,7 +63,7 @@ pub(crate) fn ask(name: &'static str) -> bool {
 pub(crate) fn is_unlucky(name: &'static str) -> bool {
     let unlucky = lock(&LUCK_HOOK).as_mut().is_some_and(|hook| hook(name));
     if unlucky {
-        count(name);
+        count_reached(name);
     }
     unlucky
 }

@@ -13,30 +13,31 @@ const fn real_or_simulated<T: Copy>(real: T, simulated: T) -> T {
 /// wait for the step.
 pub const STEP_ITEMS_MAX: usize = real_or_simulated(128, 2);
 
-/// The most rows that a step of a realm's purge visits.
+/// Maximum number of rows that one step of a realm's purge reads.
 pub const PURGE_ROWS_MAX: usize = real_or_simulated(512, 8);
 
-/// The most rows that a step of a redaction reads.
+/// Maximum number of rows that one step of a redaction reads.
 pub const REDACTION_ROWS_MAX: usize = real_or_simulated(512, 64);
 
-/// The most rows that a step of a visit reads.
+/// Maximum number of rows that one step of the re-encryption scan reads.
 pub const VISIT_ROWS_MAX: usize = real_or_simulated(4_096, 32);
 
-/// The most rows that a step of a visit writes.
+/// Maximum number of rows that one step of the re-encryption scan writes.
 pub const VISIT_WRITES_MAX: usize = real_or_simulated(128, 4);
 
-/// Number of marks in the cache of hot rows. Each takes 8 bytes. The simulation has few, so that
-/// keys share them.
+/// Number of write-tracking slots in the cache of hot rows. Each takes 8 bytes. The simulation has
+/// few, so that keys share them.
 pub const HOT_ROW_MARKS: usize = real_or_simulated(1 << 18, 1 << 8);
 
-/// A snapshot of a smaller state takes only seconds.
+/// The size from which a state counts as large. A snapshot of a smaller state takes only seconds.
 pub const LARGE_STATE_BYTES: u64 = real_or_simulated(1 << 30, 0);
 
-/// Maximum number of entries in a file of the ledger of erasures. A copy also checks about this
-/// many at most.
+/// Maximum number of entries in a file of the erasure ledger. Copying the ledger also checks about
+/// this many at most.
 pub const LEDGER_FILE_ENTRIES: u64 = real_or_simulated(50_000, 2);
 
-/// The accounts that a step of bulk work writes at a width of 1, and the range of that number.
+/// How many accounts a step of bulk work writes when the CPU budget allows one concurrent step, and
+/// the minimum and maximum at other budgets.
 pub const STEP_ACCOUNTS: (f64, [usize; 2]) = real_or_simulated((96.0, [16, 256]), (6.0, [2, 256]));
 
 /// While other log entries are in progress, an entry is proposed only once it has this many
@@ -46,20 +47,20 @@ pub const ROUND_REQUESTS: usize = real_or_simulated(32, 1);
 /// Maximum number of items in one job of an import.
 pub const IMPORT_JOB_ITEMS_MAX: usize = real_or_simulated(256, 4);
 
-/// Maximum number of due changes that are read at once.
+/// Maximum number of scheduled changes, such as purges, that are read at once.
 pub const DUE_MAX: usize = real_or_simulated(10_000, 4);
 
-/// For how long a leap of running clocks is ignored.
+/// How long a forward jump of the wall clock is ignored while a node runs.
 pub const LEAP_IGNORED: Duration = Duration::from_secs(real_or_simulated(300, 30));
 
-/// How long a time server gets to correct the clocks after a start, milliseconds.
+/// How long NTP gets to correct the clocks after a start, in milliseconds.
 pub const TIME_SERVER_WAIT_MS: u64 = real_or_simulated(900_000, 60_000);
 
-/// How far the archived log is examined is stored after this many files.
+/// The progress of the scan of the archived log is saved after this many files.
 pub const EXAMINED_FILES: usize = real_or_simulated(1_000, 2);
 
-/// A slide records the use of its account for retention if the last record is this old, in
-/// milliseconds.
+/// Sliding a session records its account's activity for retention, if the last record is this old,
+/// in milliseconds.
 pub const ACCOUNT_USE_RESOLUTION_MS: u64 = real_or_simulated(3_600_000, 1_000);
 
 /// The shortest time after which retention may delete an unused account, in milliseconds.

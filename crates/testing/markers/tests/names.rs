@@ -17,7 +17,7 @@ const MACROS: [(&str, bool); 4] = [
 
 /// All source files of the crates, except `markers` and `sim`, which mention the macros without
 /// marking anything.
-fn sources() -> Vec<PathBuf> {
+fn source_files() -> Vec<PathBuf> {
     let mut waiting = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")];
     let mut files = Vec::new();
     while let Some(directory) = waiting.pop() {
@@ -40,7 +40,7 @@ fn sources() -> Vec<PathBuf> {
 
 /// The text after each call of a macro, with its line. Ignores strings and comments that mention
 /// the macro.
-fn calls<'s>(text: &'s str, call: &'static str) -> impl Iterator<Item = (usize, &'s str)> {
+fn macro_calls<'s>(text: &'s str, call: &'static str) -> impl Iterator<Item = (usize, &'s str)> {
     text.match_indices(call).filter_map(move |(at, _)| {
         let line_start = text[..at].rfind('\n').map_or(0, |newline| newline + 1);
         let before = &text[line_start..at];
@@ -52,12 +52,12 @@ fn calls<'s>(text: &'s str, call: &'static str) -> impl Iterator<Item = (usize, 
 }
 
 /// Every name, with the macros and places that use it.
-fn marks() -> BTreeMap<String, Vec<(&'static str, String)>> {
+fn marks_by_name() -> BTreeMap<String, Vec<(&'static str, String)>> {
     let mut found: BTreeMap<String, Vec<(&'static str, String)>> = BTreeMap::new();
-    for path in sources() {
+    for path in source_files() {
         let text = fs::read_to_string(&path).unwrap();
         for (call, _) in MACROS {
-            for (line, rest) in calls(&text, call) {
+            for (line, rest) in macro_calls(&text, call) {
                 let place = format!("{}:{line}", path.display());
                 let name = rest
                     .strip_prefix('"')
@@ -74,7 +74,7 @@ fn marks() -> BTreeMap<String, Vec<(&'static str, String)>> {
 
 #[test]
 fn a_name_says_one_place() {
-    let marks = marks();
+    let marks = marks_by_name();
     assert!(marks.len() > 100, "only {} marks were found", marks.len());
     for (name, places) in marks {
         let several = places.iter().all(|(call, _)| MACROS.contains(&(*call, true)));
@@ -93,7 +93,7 @@ fn a_name_says_room_and_event() {
                 .chars()
                 .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-')
     };
-    for (name, places) in marks() {
+    for (name, places) in marks_by_name() {
         let parts: Vec<&str> = name.split('.').collect();
         let rooms = match places[0].0 {
             "planted!(" => 0,
@@ -109,7 +109,7 @@ fn a_name_says_room_and_event() {
 #[test]
 fn only_calls_are_marks() {
     let text = "reached!(\"a.b\"); // reached!(\"c.d\")\n    split(\"reached!(\") unreached!(\"e.f\")\n{ reached!(\n \"g.h\") }";
-    let found: Vec<_> = calls(text, "reached!(")
+    let found: Vec<_> = macro_calls(text, "reached!(")
         .map(|(line, rest)| (line, &rest[..5]))
         .collect();
     assert_eq!(found, [(1, "\"a.b\""), (3, "\"g.h\"")]);

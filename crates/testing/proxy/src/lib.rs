@@ -1,6 +1,6 @@
-//! A TCP proxy for tests. It plays a slow or broken link, a tunnel or a balancer.
+//! A TCP proxy for tests. It simulates a slow or broken link, a tunnel or a load balancer.
 //!
-//! Only the bytes towards the target are counted and held up. If one side closes a connection, the
+//! Only the bytes towards the target are counted and delayed. If one side closes a connection, the
 //! other side's is closed too.
 //!
 //! The proxy runs on the test's runtime, so it follows a paused clock. That is why it is not part
@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep_until};
 
 /// Forwards connections to a target, until it is dropped.
 pub struct Proxy {
-    /// Where it listens.
+    /// The address on which the proxy listens.
     pub address: SocketAddr,
     shared: Arc<Shared>,
     accepting: JoinHandle<()>,
@@ -29,13 +29,13 @@ pub struct Proxy {
 
 struct Shared {
     connections: Mutex<Connections>,
-    /// The bytes that all connections have brought to the target.
+    /// The bytes that all connections have forwarded to the target.
     bytes: watch::Sender<usize>,
-    /// The bytes that one connection may bring.
+    /// Each connection stalls once it has forwarded this many bytes.
     allowed: watch::Sender<usize>,
     /// Bytes per second for all connections together. `None`: no limit.
     rate: watch::Sender<Option<u32>>,
-    /// When the bytes that are on their way will have arrived.
+    /// When the rate-limited link is free again.
     busy_until: Mutex<Instant>,
 }
 
@@ -80,12 +80,12 @@ impl Proxy {
         self.shared.connections.lock().accepted
     }
 
-    /// The bytes that all connections have brought to the target.
+    /// The bytes that all connections have forwarded to the target.
     pub fn bytes(&self) -> usize {
         *self.shared.bytes.borrow()
     }
 
-    /// Waits until this many bytes have been brought to the target.
+    /// Waits until this many bytes have been forwarded to the target.
     ///
     /// # Panics
     /// If the deadline passes first.
@@ -96,7 +96,7 @@ impl Proxy {
         assert!(waited, "only {} of {bytes} bytes have arrived", self.bytes());
     }
 
-    /// Holds each connection up once it has brought this many bytes.
+    /// Stalls each connection once it has forwarded this many bytes.
     pub fn allow(&self, bytes: usize) {
         self.shared.allowed.send_replace(bytes);
     }
@@ -106,7 +106,7 @@ impl Proxy {
         self.shared.rate.send_replace(Some(bytes_per_second));
     }
 
-    /// Lets nothing arrive at the target.
+    /// Stops forwarding to the target, without closing connections.
     pub fn block(&self) {
         self.limit(0);
     }
@@ -117,7 +117,7 @@ impl Proxy {
         self.shared.rate.send_replace(None);
     }
 
-    /// Changes the target. Open connections stay where they are.
+    /// Changes the target for new connections. Open connections keep the old target.
     pub fn lead_to(&self, target: String) {
         self.shared.connections.lock().target = target;
     }
@@ -128,10 +128,10 @@ impl Proxy {
         self.cut().await;
     }
 
-    /// Closes all connections, also those that are held up.
+    /// Closes all connections, including stalled ones.
     pub async fn cut(&self) {
         for task in self.abort_connections() {
-            // It does not matter how a connection has ended.
+            // Ignore how the connection's task has ended.
             drop(task.await);
         }
     }
@@ -167,12 +167,12 @@ impl Shared {
         let (from_caller, mut to_caller) = caller.split();
         let (mut from_target, to_target) = target.split();
         tokio::select! {
-            ended = self.bring(from_caller, to_target) => ended,
+            ended = self.forward_to_target(from_caller, to_target) => ended,
             ended = io::copy(&mut from_target, &mut to_caller) => ended.map(drop),
         }
     }
 
-    async fn bring(&self, mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
+    async fn forward_to_target(&self, mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
         let (mut allowed, mut rates) = (self.allowed.subscribe(), self.rate.subscribe());
         let mut buffer = vec![0; 8 << 10];
         let mut brought = 0;
@@ -185,7 +185,7 @@ impl Shared {
             let unblocked = rates.wait_for(|rate| *rate != Some(0));
             let rate = *unblocked.await.expect("the sender is in `self`");
             if let Some(rate) = rate {
-                sleep_until(self.occupy(Duration::from_secs(read as u64) / rate)).await;
+                sleep_until(self.reserve_link_time(Duration::from_secs(read as u64) / rate)).await;
             }
             to.write_all(&buffer[..read]).await?;
             brought += read;
@@ -193,7 +193,7 @@ impl Shared {
         }
     }
 
-    fn occupy(&self, time: Duration) -> Instant {
+    fn reserve_link_time(&self, time: Duration) -> Instant {
         let mut until = self.busy_until.lock();
         *until = Instant::now().max(*until) + time;
         *until

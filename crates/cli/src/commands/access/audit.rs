@@ -7,7 +7,7 @@ use holdfast_types::counted;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
-use crate::terminal::args::{Freshness, Global, not_empty, since};
+use crate::terminal::args::{Freshness, Global, not_empty, parse_time_or_age};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 
@@ -28,10 +28,10 @@ pub(crate) struct Audit {
     account: Option<String>,
     /// Only records from this time on, such as 2026-01-31T12:00:00Z, or from this long ago, such as
     /// 2h.
-    #[arg(long, value_name = "TIME", value_parser = since)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_or_age)]
     since: Option<Timestamp>,
     /// Only records before this time.
-    #[arg(long, value_name = "TIME", value_parser = since)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_or_age)]
     until: Option<Timestamp>,
     /// Maximum number of records to show. 0 shows all.
     #[arg(long, value_name = "N", default_value_t = 100)]
@@ -98,8 +98,8 @@ pub(super) async fn run(audit: &Audit, global: &Global) -> Result<(), Failure> {
         let page = client.list_audit_records(request.clone(), &global.call()).await?;
         for record in &page.records {
             match global.output {
-                Format::Json => output::line(&document(record).to_string())?,
-                Format::Human => rows.push(row(record)),
+                Format::Json => output::line(&record_json(record).to_string())?,
+                Format::Human => rows.push(record_row(record)),
             }
             left -= 1;
         }
@@ -139,7 +139,7 @@ fn kind_name(record: &v1::AuditRecord) -> &'static str {
     record.kind().as_str_name().trim_start_matches("AUDIT_KIND_")
 }
 
-fn document(record: &v1::AuditRecord) -> Value {
+fn record_json(record: &v1::AuditRecord) -> Value {
     let context = record.context.clone().unwrap_or_default();
     json!({
         "call_time": record.call_time.map(time_text),
@@ -159,7 +159,7 @@ fn document(record: &v1::AuditRecord) -> Value {
     })
 }
 
-fn row(record: &v1::AuditRecord) -> Vec<String> {
+fn record_row(record: &v1::AuditRecord) -> Vec<String> {
     let method = record.method.rsplit('/').next().unwrap_or_default();
     let method = match record.count {
         0 | 1 => method.to_owned(),
@@ -205,7 +205,7 @@ mod tests {
             ..v1::AuditRecord::default()
         };
         assert_eq!(
-            row(&record)[..6],
+            record_row(&record)[..6],
             [
                 "1970-01-01T00:00:00Z",
                 "REFUSAL",
@@ -215,6 +215,6 @@ mod tests {
                 "ROLE_MISSING"
             ]
         );
-        assert_eq!(document(&record)["call_time"], "1970-01-01T00:00:00Z");
+        assert_eq!(record_json(&record)["call_time"], "1970-01-01T00:00:00Z");
     }
 }

@@ -4,7 +4,7 @@ use clap::Args;
 use holdfast_client::v1;
 
 use super::show;
-use crate::terminal::args::{Global, Why};
+use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::Failure;
 
 /// Remove all access rules, so that every caller may do everything again. Certificates stay
@@ -15,7 +15,7 @@ pub(crate) struct Clear {
     #[arg(long)]
     validate_only: bool,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Runs the command.
@@ -33,7 +33,7 @@ pub(super) async fn run(clear: &Clear, global: &Global) -> Result<(), Failure> {
         realm_rules: Vec::new(),
     };
     let response = client.update_access(request, &global.call()).await?;
-    show::rules(
+    show::print_rules(
         global,
         response.access,
         &response.consistency_token,

@@ -21,5 +21,5 @@ pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
         consistency: list.freshness.consistency()?,
     };
     let response = global.client()?.get_access(request, &global.call()).await?;
-    show::rules(global, response.access, &response.consistency_token, false)
+    show::print_rules(global, response.access, &response.consistency_token, false)
 }

@@ -10,7 +10,7 @@ mod whoami;
 
 use clap::Subcommand;
 
-pub(crate) use self::set::role;
+pub(crate) use self::set::parse_role;
 pub(crate) use self::show::role_names;
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;

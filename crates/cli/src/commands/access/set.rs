@@ -5,11 +5,11 @@ use holdfast_client::v1;
 use holdfast_types::PATTERN;
 
 use super::show;
-use crate::terminal::args::{Global, Why, not_empty};
+use crate::terminal::args::{AuditArgs, Global, not_empty};
 use crate::terminal::exit::Failure;
 
-/// The rule for callers without one of their own.
-const OTHERS: &str = "*";
+/// The caller name of the default rule, which applies to callers without a rule of their own.
+const DEFAULT_CALLER: &str = "*";
 
 /// Set the roles of callers, in one atomic change.
 ///
@@ -25,7 +25,7 @@ const OTHERS: &str = "*";
 pub(crate) struct Set {
     /// A caller's name or a pattern, and its roles, such as shop.internal=application or
     /// match:*.shop.svc=reader.
-    #[arg(value_name = "NAME=ROLE,…", required = true, value_parser = rule)]
+    #[arg(value_name = "NAME=ROLE,…", required = true, value_parser = parse_rule)]
     rules: Vec<v1::AccessRule>,
     /// Grant the roles only in this realm. The caller's other rules stay.
     #[arg(long, value_name = "REALM", value_parser = not_empty)]
@@ -37,11 +37,11 @@ pub(crate) struct Set {
     #[arg(long)]
     validate_only: bool,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Parses `NAME=ROLE,ROLE`. The name may contain `=`, as in `CN=shop`.
-fn rule(text: &str) -> Result<v1::AccessRule, String> {
+fn parse_rule(text: &str) -> Result<v1::AccessRule, String> {
     let Some((caller, roles)) = text.rsplit_once('=') else {
         return Err(format!("`{text}` is not NAME=ROLE,…; NAME= removes the rule"));
     };
@@ -49,13 +49,13 @@ fn rule(text: &str) -> Result<v1::AccessRule, String> {
     Ok(v1::AccessRule {
         caller: caller.trim().to_owned(),
         roles: roles
-            .map(|name| role(name).map(Into::into))
+            .map(|name| parse_role(name).map(Into::into))
             .collect::<Result<_, _>>()?,
     })
 }
 
 /// Parses the name of a role.
-pub(crate) fn role(name: &str) -> Result<v1::Role, String> {
+pub(crate) fn parse_role(name: &str) -> Result<v1::Role, String> {
     v1::Role::from_str_name(&format!("ROLE_{}", name.trim().to_ascii_uppercase()))
         .filter(|role| *role != v1::Role::Unspecified)
         .ok_or_else(|| {
@@ -65,10 +65,10 @@ pub(crate) fn role(name: &str) -> Result<v1::Role, String> {
         })
 }
 
-/// Refuses the first rules if they do not mention all other callers. These would be refused at
-/// once, and every application would stop.
-fn check_first(current: &[v1::AccessRule], new: &[v1::AccessRule]) -> Result<(), Failure> {
-    if !current.is_empty() || new.iter().any(|rule| rule.caller == OTHERS) {
+/// Refuses a cluster's first access rules unless they include the default rule `*`. Without it, all
+/// other callers would be refused at once, and every application would stop.
+fn check_first_rules(current: &[v1::AccessRule], new: &[v1::AccessRule]) -> Result<(), Failure> {
+    if !current.is_empty() || new.iter().any(|rule| rule.caller == DEFAULT_CALLER) {
         return Ok(());
     }
     let why = "these would be the first rules, and all other callers would be refused at once";
@@ -83,11 +83,12 @@ pub(super) async fn run(set: &Set, global: &Global) -> Result<(), Failure> {
         .get_access(v1::GetAccessRequest::default(), &global.call())
         .await?;
     let current = found.access.unwrap_or_default();
-    check_first(&current.rules, &set.rules)?;
+    check_first_rules(&current.rules, &set.rules)?;
     for v1::AccessRule { caller, roles } in &set.rules {
-        // No pattern can make operators, so their names are meant as they are.
+        // A pattern cannot grant the operator role, so a `*` in an operator's name is meant
+        // literally.
         let suits_pattern = !roles.is_empty() && !roles.contains(&v1::Role::Operator.into());
-        if caller != OTHERS && caller.contains('*') && !caller.starts_with(PATTERN) && suits_pattern {
+        if caller != DEFAULT_CALLER && caller.contains('*') && !caller.starts_with(PATTERN) && suits_pattern {
             note!(
                 "`{caller}` covers only the caller with exactly that name; if you mean many callers, use `{PATTERN}{caller}`"
             );
@@ -111,14 +112,14 @@ pub(super) async fn run(set: &Set, global: &Global) -> Result<(), Failure> {
     };
     let response = client.update_access(request, &global.call()).await?;
     let access = response.access.unwrap_or_default();
-    let are_first = current.rules.is_empty() && access.rules.iter().all(|rule| rule.caller != OTHERS);
+    let are_first = current.rules.is_empty() && access.rules.iter().all(|rule| rule.caller != DEFAULT_CALLER);
     if are_first && !set.validate_only {
         note!(
             "these are the first rules: all other callers are refused from now on. `*=ROLE,…` is the rule \
              for them"
         );
     }
-    let shown = show::rules(
+    let shown = show::print_rules(
         global,
         Some(access),
         &response.consistency_token,
@@ -136,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_rule_has_a_name_and_roles() {
-        let parsed = |text: &str| rule(text).map(|rule| (rule.caller, rule.roles));
+        let parsed = |text: &str| parse_rule(text).map(|rule| (rule.caller, rule.roles));
         let (login, operator) = (v1::Role::Login as i32, v1::Role::Operator as i32);
         assert_eq!(
             parsed("ops.internal=login,Operator"),
@@ -154,13 +155,13 @@ mod tests {
     #[test]
     fn the_first_rules_must_mention_all_other_callers() {
         let rules = |texts: &[&str]| -> Vec<v1::AccessRule> {
-            texts.iter().map(|text| rule(text).unwrap()).collect()
+            texts.iter().map(|text| parse_rule(text).unwrap()).collect()
         };
         let mine = rules(&["ops.internal=operator"]);
-        assert!(check_first(&[], &mine).is_err());
-        assert!(check_first(&mine, &mine).is_ok());
+        assert!(check_first_rules(&[], &mine).is_err());
+        assert!(check_first_rules(&mine, &mine).is_ok());
         for others in ["*=login", "*="] {
-            assert!(check_first(&[], &rules(&["ops.internal=operator", others])).is_ok());
+            assert!(check_first_rules(&[], &rules(&["ops.internal=operator", others])).is_ok());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Prints rules and the names of roles.
+//! Prints access rules and role names.
 
 use holdfast_client::v1;
 use holdfast_formats::json::time_text;
@@ -18,14 +18,14 @@ pub(crate) fn role_names(roles: impl Iterator<Item = v1::Role>) -> Vec<String> {
     roles.map(role_name).collect()
 }
 
-/// The roles in single realms, as JSON.
-pub(super) fn realm_rules(rules: &[v1::RealmRule]) -> Vec<Value> {
+/// The access rules that apply to a single realm, as JSON.
+pub(super) fn realm_rules_json(rules: &[v1::RealmRule]) -> Vec<Value> {
     let rule = |rule: &v1::RealmRule| json!({ "caller": rule.caller, "realm": rule.realm, "roles": role_names(rule.roles()) });
     rules.iter().map(rule).collect()
 }
 
-/// Prints the rules in a response.
-pub(super) fn rules(
+/// Prints the access rules in a response.
+pub(super) fn print_rules(
     global: &Global,
     access: Option<v1::Access>,
     token: &[u8],
@@ -45,7 +45,7 @@ pub(super) fn rules(
     let document = json!({
         "etag": access.etag,
         "rules": rules,
-        "realm_rules": realm_rules(&access.realm_rules),
+        "realm_rules": realm_rules_json(&access.realm_rules),
         "revoked_certificates": revoked.iter().map(revocation).collect::<Vec<_>>(),
         "stopped_callers": stopped.iter().map(stop).collect::<Vec<_>>(),
         "consistency_token": token_text(token),

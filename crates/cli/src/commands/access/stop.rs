@@ -4,7 +4,7 @@ use clap::Args;
 use holdfast_client::v1;
 use serde_json::json;
 
-use crate::terminal::args::{Global, Why, not_empty, token_text};
+use crate::terminal::args::{AuditArgs, Global, not_empty, token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -21,7 +21,7 @@ pub(crate) struct Stop {
     #[arg(long)]
     undo: bool,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Runs the command.
@@ -33,7 +33,7 @@ pub(super) async fn run(stop: &Stop, global: &Global) -> Result<(), Failure> {
         context: stop.why.context(),
     };
     let response = client.stop_caller(request, &global.call()).await?;
-    // A mistyped name would look like a success.
+    // A mistyped caller name would look like a success, so print hints that reveal a typo.
     if stop.undo {
         for other in response.access.unwrap_or_default().stopped_callers {
             note!("{:?} is still stopped", other.caller);

@@ -5,7 +5,7 @@ use holdfast_client::v1;
 use holdfast_formats::json::time_text;
 use serde_json::json;
 
-use super::show::{realm_rules, role_names};
+use super::show::{realm_rules_json, role_names};
 use crate::terminal::args::{Freshness, Global};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
@@ -29,7 +29,7 @@ pub(super) async fn run(whoami: &Whoami, global: &Global) -> Result<(), Failure>
         "certified": caller.certified,
         "enforced": caller.enforced,
         "roles": roles,
-        "realm_rules": realm_rules(&caller.realm_rules),
+        "realm_rules": realm_rules_json(&caller.realm_rules),
         "certificate_serial_number": caller.certificate_serial_number,
         "certificate_expire_time": caller.certificate_expire_time.map(time_text),
     });

@@ -10,9 +10,9 @@ use holdfast_formats::json::{
 };
 use holdfast_formats::read::one_account;
 
-use super::reference::{issuer_and_subject, value};
+use super::reference::{issuer_and_subject, parse_value};
 use super::show;
-use crate::terminal::args::{Change, Global, entries, not_empty, pair};
+use crate::terminal::args::{ChangeArgs, Global, not_empty, pair, unique_entries};
 use crate::terminal::exit::Failure;
 
 /// Create an account.
@@ -31,13 +31,13 @@ pub(crate) struct Create {
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
     /// Email address. The first one becomes the primary address. May be repeated.
-    #[arg(long, value_name = "ADDRESS", value_parser = |text: &str| value(v1::IdentifierKind::Email, text))]
+    #[arg(long, value_name = "ADDRESS", value_parser = |text: &str| parse_value(v1::IdentifierKind::Email, text))]
     email: Vec<String>,
     /// Phone number. May be repeated.
-    #[arg(long, value_name = "NUMBER", value_parser = |text: &str| value(v1::IdentifierKind::Phone, text))]
+    #[arg(long, value_name = "NUMBER", value_parser = |text: &str| parse_value(v1::IdentifierKind::Phone, text))]
     phone: Vec<String>,
     /// User name. May be repeated.
-    #[arg(long, value_name = "NAME", value_parser = |text: &str| value(v1::IdentifierKind::Username, text))]
+    #[arg(long, value_name = "NAME", value_parser = |text: &str| parse_value(v1::IdentifierKind::Username, text))]
     username: Vec<String>,
     /// Subject at an external issuer. May be repeated.
     #[arg(long, value_name = "ISSUER=SUBJECT", value_parser = issuer_and_subject)]
@@ -60,7 +60,7 @@ pub(crate) struct Create {
     #[arg(long, value_name = "FILE")]
     from_json: Option<PathBuf>,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 /// Runs the command.
@@ -79,10 +79,10 @@ pub(crate) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
             field.clone_from(value);
         }
     }
-    json.identifiers.extend(identifiers(create));
+    json.identifiers.extend(given_identifiers(create));
     json.attributes
-        .extend(attributes("attribute", &create.attribute)?);
-    json.labels.extend(entries("label", &create.label)?);
+        .extend(parse_attributes("attribute", &create.attribute)?);
+    json.labels.extend(unique_entries("label", &create.label)?);
     json.restrictions
         .extend(create.restriction.iter().map(RestrictionJson::new));
     let account_id = std::mem::take(&mut json.account_id);
@@ -106,10 +106,10 @@ pub(crate) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
         read_mask: None,
     };
     let response = global.client()?.create_account(request, &global.call()).await?;
-    show::changed(global, "created", response.account, &response.consistency_token)
+    show::print_changed(global, "created", response.account, &response.consistency_token)
 }
 
-fn identifiers(create: &Create) -> Vec<IdentifierJson> {
+fn given_identifiers(create: &Create) -> Vec<IdentifierJson> {
     let simple = [
         ("EMAIL", &create.email),
         ("PHONE", &create.phone),
@@ -142,12 +142,12 @@ fn identifiers(create: &Create) -> Vec<IdentifierJson> {
 }
 
 /// Attributes from the command line: JSON if the value is valid JSON, otherwise text.
-pub(super) fn attributes(
+pub(super) fn parse_attributes(
     option: &str,
     pairs: &[(String, String)],
 ) -> Result<BTreeMap<String, AttributeForm>, Failure> {
     let mut attributes = BTreeMap::new();
-    for (name, text) in entries(option, pairs)? {
+    for (name, text) in unique_entries(option, pairs)? {
         let form = AttributeForm::from_argument(&text)
             .map_err(|why| Failure::usage(format!("attribute {name}: {why}")))?;
         attributes.insert(name, form);

@@ -4,7 +4,7 @@ use clap::Args;
 use holdfast_client::v1;
 
 use super::show;
-use crate::terminal::args::{Change, Global, not_empty};
+use crate::terminal::args::{ChangeArgs, Global, not_empty};
 use crate::terminal::exit::Failure;
 
 /// Delete an account.
@@ -19,7 +19,7 @@ pub(crate) struct Delete {
     #[arg(long, value_name = "ETAG", value_parser = not_empty)]
     etag: Option<String>,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 /// Runs the command.
@@ -32,5 +32,5 @@ pub(crate) async fn run(delete: &Delete, global: &Global) -> Result<(), Failure>
         read_mask: None,
     };
     let response = global.client()?.delete_account(request, &global.call()).await?;
-    show::changed(global, "deleted", response.account, &response.consistency_token)
+    show::print_changed(global, "deleted", response.account, &response.consistency_token)
 }

@@ -4,8 +4,8 @@ use clap::Args;
 use holdfast_client::v1;
 use serde_json::json;
 
-use crate::commands::reach::Whose;
-use crate::terminal::args::{Change, Global};
+use crate::commands::reach::SessionOwner;
+use crate::terminal::args::{ChangeArgs, Global};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -20,7 +20,7 @@ pub(crate) struct EndSessions {
     #[arg(value_name = "ACCOUNT")]
     account: String,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 /// Runs the command.
@@ -33,7 +33,7 @@ pub(crate) async fn run(command: &EndSessions, global: &Global) -> Result<(), Fa
         kept_session: None,
     };
     let response = global.client()?.end_sessions(request, &global.call()).await?;
-    let (collections, text) = Whose::Account(&name).told(response.reach);
+    let (collections, text) = SessionOwner::Account(&name).end_sessions_report(response.reach);
     let document = json!({ "name": name, "revision": response.revision, "collections": collections });
     output::result(global.output, &document, || text)
 }

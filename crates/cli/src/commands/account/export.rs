@@ -1,7 +1,7 @@
-//! `holdfast account export`: everything about one person, for a request for access.
+//! `holdfast account export`: everything stored about one person, for a GDPR access request.
 //!
 //! The cluster's stream has three [sections](Section). Each entry becomes a JSON value, which a
-//! [`Document`] writes at once. So both formats have the same content, and memory does not grow
+//! [`DocumentFormat`] writes at once. So both formats have the same content, and memory does not grow
 //! with the number of items.
 
 mod html;
@@ -18,8 +18,8 @@ use serde_json::{Value, json};
 
 use crate::commands::consent::record_json;
 use crate::commands::credential::show as credential;
-use crate::commands::export::target::{Draft, Target};
-use crate::terminal::args::{Freshness, Global, Why};
+use crate::commands::export::target::{StagedFile, Target};
+use crate::terminal::args::{AuditArgs, Freshness, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
@@ -34,7 +34,7 @@ pub(crate) struct Export {
     account: String,
     /// Format of the export [default: html if the file's name ends with .html, otherwise json].
     #[arg(long, value_enum)]
-    format: Option<Form>,
+    format: Option<ExportFormat>,
     /// File to write (`-`: standard output). It appears only when it is complete, and only its
     /// owner can read it.
     #[arg(long, default_value = "-")]
@@ -46,18 +46,18 @@ pub(crate) struct Export {
     #[command(flatten)]
     freshness: Freshness,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Form {
+enum ExportFormat {
     /// One JSON document.
     Json,
     /// One page that a person can read in a browser.
     Html,
 }
 
-/// The parts of an export, in their order.
+/// The sections of an export, in output order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Section {
     Accounts,
@@ -67,28 +67,29 @@ enum Section {
 
 const SECTIONS: [Section; 3] = [Section::Accounts, Section::Changes, Section::Items];
 
-/// What an export says before its sections.
-struct Head {
+/// The metadata at the start of an export.
+struct ExportHeader {
     account_id: String,
     export_time: String,
     withheld_collections: Vec<String>,
 }
 
-/// A form of the export. Each section is written once, also if it is empty.
-trait Document {
-    fn begin(&self, out: &mut dyn Write, head: &Head) -> io::Result<()>;
+/// An output format of the export. Each section is written once, even if it is empty.
+trait DocumentFormat {
+    fn begin(&self, out: &mut dyn Write, head: &ExportHeader) -> io::Result<()>;
     fn begin_section(&self, out: &mut dyn Write, section: Section) -> io::Result<()>;
     /// `before` is the number of earlier entries in the section.
     fn entry(&self, out: &mut dyn Write, section: Section, before: u64, entry: Value) -> io::Result<()>;
     fn end_section(&self, out: &mut dyn Write, section: Section, entries: u64) -> io::Result<()>;
-    /// Without this end, a reader must see that the export is incomplete.
+    /// Writes the end marker. If it is missing, a reader must be able to tell that the export is
+    /// incomplete.
     fn end(&self, out: &mut dyn Write) -> io::Result<()>;
 }
 
 /// Runs the command.
 pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure> {
     let failed = |error: io::Error| Failure::io(export.file.display(), &error);
-    let target = Target::of(&export.file)?;
+    let target = Target::resolve(&export.file)?;
     let request = v1::ExportPersonalDataRequest {
         name: global.account_name(&export.account),
         consistency: export.freshness.consistency()?,
@@ -106,7 +107,7 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
             export.write(stream, pipe).await?
         }
         Target::File(path) => {
-            let draft = Draft::new(&path).map_err(failed)?;
+            let draft = StagedFile::new(&path).map_err(failed)?;
             let counts = export.write(stream, &draft.file).await?;
             draft.publish().map_err(failed)?;
             counts
@@ -125,11 +126,11 @@ impl Export {
         let failed = |error: io::Error| Failure::io(self.file.display(), &error);
         let ending = self.file.extension().unwrap_or_default();
         let is_page = ending.eq_ignore_ascii_case("html") || ending.eq_ignore_ascii_case("htm");
-        let document: &dyn Document = match (self.format, is_page) {
-            (Some(Form::Html), _) | (None, true) => &html::Html,
-            (Some(Form::Json), _) | (None, false) => &json::Json,
+        let document: &dyn DocumentFormat = match (self.format, is_page) {
+            (Some(ExportFormat::Html), _) | (None, true) => &html::Html,
+            (Some(ExportFormat::Json), _) | (None, false) => &json::Json,
         };
-        let mut writer = Writer::new(document, BufWriter::new(out));
+        let mut writer = SectionWriter::new(document, BufWriter::new(out));
         let broken = |error| Failure::from(error).hint("the export is incomplete; run the command again");
         while let Some(message) = stream.next_message().await.map_err(broken)? {
             if !writer.add(message).map_err(failed)? {
@@ -141,18 +142,18 @@ impl Export {
     }
 }
 
-/// Hands the messages of the stream to a document.
-struct Writer<'d, W> {
-    document: &'d dyn Document,
+/// Writes the messages of the export stream in a document format, section by section.
+struct SectionWriter<'d, W> {
+    document: &'d dyn DocumentFormat,
     out: W,
     /// The index of the open section. `None` before the first message.
     open: Option<usize>,
     counts: [u64; 3],
 }
 
-impl<'d, W: Write> Writer<'d, W> {
-    fn new(document: &'d dyn Document, out: W) -> Self {
-        Writer {
+impl<'d, W: Write> SectionWriter<'d, W> {
+    fn new(document: &'d dyn DocumentFormat, out: W) -> Self {
+        SectionWriter {
             document,
             out,
             open: None,
@@ -160,11 +161,12 @@ impl<'d, W: Write> Writer<'d, W> {
         }
     }
 
-    /// Returns `false` if the message belongs to a section that is closed.
+    /// Writes a message's entries. Returns `false` if an entry belongs to a section that is already
+    /// closed.
     fn add(&mut self, message: v1::ExportPersonalDataResponse) -> io::Result<bool> {
         if self.open.is_none() {
             let first = message.accounts.first().and_then(|one| one.account.as_ref());
-            let head = Head {
+            let head = ExportHeader {
                 account_id: first.map(|account| account_id(&account.name)).unwrap_or_default(),
                 export_time: message.export_time.map(time_text).unwrap_or_default(),
                 withheld_collections: message.withheld_collections,
@@ -194,7 +196,7 @@ impl<'d, W: Write> Writer<'d, W> {
             if self.open > Some(at) {
                 return Ok(false);
             }
-            self.advance(at)?;
+            self.advance_to_section(at)?;
             self.document
                 .entry(&mut self.out, section, self.counts[at], entry)?;
             self.counts[at] += 1;
@@ -203,7 +205,7 @@ impl<'d, W: Write> Writer<'d, W> {
     }
 
     /// Closes sections until the one with this index is open.
-    fn advance(&mut self, to: usize) -> io::Result<()> {
+    fn advance_to_section(&mut self, to: usize) -> io::Result<()> {
         let open = self.open.unwrap_or_default();
         for (at, section) in SECTIONS.into_iter().enumerate().take(to).skip(open) {
             self.document
@@ -217,7 +219,7 @@ impl<'d, W: Write> Writer<'d, W> {
     }
 
     fn finish(mut self) -> io::Result<[u64; 3]> {
-        self.advance(SECTIONS.len())?;
+        self.advance_to_section(SECTIONS.len())?;
         self.document.end(&mut self.out)?;
         self.out.flush()?;
         Ok(self.counts)
@@ -238,37 +240,37 @@ fn account_json(one: v1::PersonalAccount) -> Value {
 mod tests {
     use super::*;
 
-    const MARKUP: &str = "</td><script>alert('x')</script>\"&\u{1b}";
+    const HOSTILE_MARKUP: &str = "</td><script>alert('x')</script>\"&\u{1b}";
 
-    /// An account and two items, in which every text is markup.
-    fn messages() -> [v1::ExportPersonalDataResponse; 2] {
+    /// An account and two items, in which every string is HTML that must be escaped.
+    fn markup_messages() -> [v1::ExportPersonalDataResponse; 2] {
         let attribute = v1::Attribute {
-            value: Some(v1::attribute::Value::StringValue(MARKUP.into())),
+            value: Some(v1::attribute::Value::StringValue(HOSTILE_MARKUP.into())),
             ..Default::default()
         };
         let account = v1::PersonalAccount {
             account: Some(v1::Account {
                 name: "realms/default/accounts/<b>".into(),
-                display_name: MARKUP.into(),
-                attributes: [(MARKUP.to_owned(), attribute)].into(),
+                display_name: HOSTILE_MARKUP.into(),
+                attributes: [(HOSTILE_MARKUP.to_owned(), attribute)].into(),
                 labels: [("etag".to_owned(), "kept".to_owned())].into(),
                 ..Default::default()
             }),
-            pending_identifiers: vec![MARKUP.into()],
+            pending_identifiers: vec![HOSTILE_MARKUP.into()],
             ..Default::default()
         };
         let item = |value| v1::Item {
-            name: format!("realms/default/accounts/<b>/collections/notes/items/{MARKUP}"),
+            name: format!("realms/default/accounts/<b>/collections/notes/items/{HOSTILE_MARKUP}"),
             value: Some(value),
             ..Default::default()
         };
         let first = v1::ExportPersonalDataResponse {
             accounts: vec![account],
-            withheld_collections: vec![MARKUP.into()],
+            withheld_collections: vec![HOSTILE_MARKUP.into()],
             ..Default::default()
         };
         let values = [
-            v1::item::Value::Json(MARKUP.into()),
+            v1::item::Value::Json(HOSTILE_MARKUP.into()),
             v1::item::Value::Data("Zoë's note".into()),
         ];
         let second = v1::ExportPersonalDataResponse {
@@ -278,38 +280,38 @@ mod tests {
         [first, second]
     }
 
-    fn written(document: &dyn Document, is_finished: bool) -> String {
+    fn render_export(document: &dyn DocumentFormat, is_finished: bool) -> String {
         let mut out = Vec::new();
-        let mut writer = Writer::new(document, &mut out);
-        for message in messages() {
+        let mut writer = SectionWriter::new(document, &mut out);
+        for message in markup_messages() {
             assert!(writer.add(message).unwrap());
         }
         if is_finished {
             assert_eq!(writer.finish().unwrap(), [1, 0, 2]);
         } else {
-            assert!(!writer.add(messages()[0].clone()).unwrap());
+            assert!(!writer.add(markup_messages()[0].clone()).unwrap());
         }
         String::from_utf8(out).unwrap()
     }
 
     #[test]
     fn the_json_is_valid_only_if_it_is_complete() {
-        let whole: Value = serde_json::from_str(&written(&json::Json, true)).unwrap();
-        assert_eq!(whole["accounts"][0]["account"]["display_name"], MARKUP);
+        let whole: Value = serde_json::from_str(&render_export(&json::Json, true)).unwrap();
+        assert_eq!(whole["accounts"][0]["account"]["display_name"], HOSTILE_MARKUP);
         assert_eq!(whole["changes"], json!([]));
-        assert_eq!(whole["items"][0]["key"], MARKUP);
-        assert!(serde_json::from_str::<Value>(&written(&json::Json, false)).is_err());
+        assert_eq!(whole["items"][0]["key"], HOSTILE_MARKUP);
+        assert!(serde_json::from_str::<Value>(&render_export(&json::Json, false)).is_err());
     }
 
     #[test]
     fn the_page_escapes_all_text_and_says_whether_it_is_complete() {
-        let page = written(&html::Html, true);
+        let page = render_export(&html::Html, true);
         assert!(
             !page.contains("<script") && !page.contains("<b>") && !page.contains('\u{1b}'),
             "{page}"
         );
         assert_eq!(page.matches("&lt;script&gt;").count(), 8, "{page}");
         assert!(page.contains("Zoë&#39;s note") && page.contains("kept"), "{page}");
-        assert!(page.contains(html::END) && !written(&html::Html, false).contains(html::END));
+        assert!(page.contains(html::PAGE_END) && !render_export(&html::Html, false).contains(html::PAGE_END));
     }
 }

@@ -28,5 +28,5 @@ pub(crate) async fn run(get: &Get, global: &Global) -> Result<(), Failure> {
         read_mask: get.fields.mask(),
     };
     let response = global.client()?.get_account(request, &global.call()).await?;
-    show::account(global, response.account, &response.consistency_token)
+    show::print_account(global, response.account, &response.consistency_token)
 }

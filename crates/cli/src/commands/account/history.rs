@@ -52,7 +52,7 @@ pub(crate) async fn run(history: &History, global: &Global) -> Result<(), Failur
                         .map_err(|error| Failure::new(Exit::Internal, error.to_string()))?;
                     output::line(&line)?;
                 }
-                Format::Human => rows.push(row(&change)),
+                Format::Human => rows.push(change_row(&change)),
             }
             left -= 1;
         }
@@ -78,14 +78,14 @@ pub(crate) async fn run(history: &History, global: &Global) -> Result<(), Failur
     Ok(())
 }
 
-fn row(change: &ChangeJson) -> Vec<String> {
+fn change_row(change: &ChangeJson) -> Vec<String> {
     vec![
         change.change_time.clone().unwrap_or_default(),
         format!("{} {}", change.kind, change.other_account_id)
             .trim_end()
             .to_owned(),
         change.revision.to_string(),
-        fields(change),
+        changed_fields(change),
         change.actor.clone(),
         change.reason.clone(),
         change.caller.clone(),
@@ -93,7 +93,7 @@ fn row(change: &ChangeJson) -> Vec<String> {
 }
 
 /// The changed fields, or the changed items.
-fn fields(change: &ChangeJson) -> String {
+fn changed_fields(change: &ChangeJson) -> String {
     let item = |item: &serde_json::Value| {
         let sign = if item["deleted"] == true { "-" } else { "+" };
         format!(

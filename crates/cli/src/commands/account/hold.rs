@@ -4,7 +4,7 @@ use clap::Args;
 use holdfast_client::v1;
 
 use super::show;
-use crate::terminal::args::{Change, Global, Why, not_empty};
+use crate::terminal::args::{AuditArgs, ChangeArgs, Global, not_empty};
 use crate::terminal::exit::Failure;
 
 /// Place a legal hold, which blocks the account's purge and preserves its data until it is lifted.
@@ -17,7 +17,7 @@ pub(crate) struct Hold {
     #[arg(long = "case", value_name = "REFERENCE", value_parser = not_empty)]
     case_reference: String,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 /// Show an account as it was when a legal hold was placed.
@@ -30,7 +30,7 @@ pub(crate) struct Held {
     #[arg(long = "case", value_name = "REFERENCE", value_parser = not_empty)]
     case_reference: String,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Lift the legal hold for one case.
@@ -46,11 +46,11 @@ pub(crate) struct LiftHold {
     #[arg(long = "case", value_name = "REFERENCE", value_parser = not_empty)]
     case_reference: String,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 /// Runs `account hold`.
-pub(crate) async fn place(hold: &Hold, global: &Global) -> Result<(), Failure> {
+pub(crate) async fn place_hold(hold: &Hold, global: &Global) -> Result<(), Failure> {
     let request = v1::PlaceLegalHoldRequest {
         name: global.account_name(&hold.account),
         case_reference: hold.case_reference.clone(),
@@ -59,11 +59,11 @@ pub(crate) async fn place(hold: &Hold, global: &Global) -> Result<(), Failure> {
         read_mask: None,
     };
     let response = global.client()?.place_legal_hold(request, &global.call()).await?;
-    show::changed(global, "held", response.account, &response.consistency_token)
+    show::print_changed(global, "held", response.account, &response.consistency_token)
 }
 
 /// Runs `account held`.
-pub(crate) async fn show(held: &Held, global: &Global) -> Result<(), Failure> {
+pub(crate) async fn show_held_account(held: &Held, global: &Global) -> Result<(), Failure> {
     let request = v1::GetHeldAccountRequest {
         name: global.account_name(&held.account),
         case_reference: held.case_reference.clone(),
@@ -79,10 +79,11 @@ pub(crate) async fn show(held: &Held, global: &Global) -> Result<(), Failure> {
              these are later ones"
         );
     }
-    show::account(global, response.account, &response.consistency_token)
+    show::print_account(global, response.account, &response.consistency_token)
 }
 
-/// Placing a hold is the last change of the values that it keeps.
+/// Whether the account was updated after the hold was placed. If so, these are not the preserved
+/// values, because their last change is the hold itself.
 fn is_later_than_its_hold(account: &v1::Account, case: &str) -> bool {
     let order = |time: Option<prost_types::Timestamp>| time.map(|time| (time.seconds, time.nanos));
     let mut holds = account.legal_holds.iter();
@@ -90,7 +91,7 @@ fn is_later_than_its_hold(account: &v1::Account, case: &str) -> bool {
 }
 
 /// Runs `account lift-hold`.
-pub(crate) async fn lift(lift: &LiftHold, global: &Global) -> Result<(), Failure> {
+pub(crate) async fn lift_hold(lift: &LiftHold, global: &Global) -> Result<(), Failure> {
     let request = v1::LiftLegalHoldRequest {
         name: global.account_name(&lift.account),
         case_reference: lift.case_reference.clone(),
@@ -99,5 +100,5 @@ pub(crate) async fn lift(lift: &LiftHold, global: &Global) -> Result<(), Failure
         read_mask: None,
     };
     let response = global.client()?.lift_legal_hold(request, &global.call()).await?;
-    show::changed(global, "changed", response.account, &response.consistency_token)
+    show::print_changed(global, "changed", response.account, &response.consistency_token)
 }

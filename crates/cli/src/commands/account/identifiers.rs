@@ -5,10 +5,10 @@ use holdfast_client::v1;
 use holdfast_types::RealmConfig;
 use v1::identifier_change::Change as OneChange;
 
-use super::reference::{new_value, reference};
-use super::spelling::{is_spelt_like, position, rules};
-use super::{show, taken};
-use crate::terminal::args::{Change, Global, not_empty};
+use super::reference::{parse_new_value, parse_reference};
+use super::spelling::{fetch_spelling_rules, find_identifier, has_exact_spelling};
+use super::{identifier_conflict, show};
+use crate::terminal::args::{ChangeArgs, Global, not_empty};
 use crate::terminal::exit::Failure;
 
 /// Add, remove, replace, move and verify identifiers of an account in one atomic change.
@@ -22,10 +22,10 @@ pub(crate) struct Identifiers {
     #[arg(value_name = "ACCOUNT")]
     account: String,
     /// Add an identifier.
-    #[arg(long, value_name = "KIND=VALUE", value_parser = reference)]
+    #[arg(long, value_name = "KIND=VALUE", value_parser = parse_reference)]
     add: Vec<v1::IdentifierReference>,
     /// Remove an identifier. No other account can use it until its quarantine ends.
-    #[arg(long, value_name = "KIND=VALUE", value_parser = reference)]
+    #[arg(long, value_name = "KIND=VALUE", value_parser = parse_reference)]
     remove: Vec<v1::IdentifierReference>,
     /// Replace the value of an identifier.
     #[arg(long, num_args = 2, value_names = ["KIND=OLD", "NEW"])]
@@ -34,10 +34,10 @@ pub(crate) struct Identifiers {
     #[arg(long = "move", num_args = 2, value_names = ["KIND=VALUE", "FROM"])]
     moved: Vec<String>,
     /// Make an identifier the primary one of its kind.
-    #[arg(long, value_name = "KIND=VALUE", value_parser = reference)]
+    #[arg(long, value_name = "KIND=VALUE", value_parser = parse_reference)]
     primary: Vec<v1::IdentifierReference>,
     /// Mark an identifier as verified.
-    #[arg(long, value_name = "KIND=VALUE", value_parser = reference)]
+    #[arg(long, value_name = "KIND=VALUE", value_parser = parse_reference)]
     verify: Vec<v1::IdentifierReference>,
     /// Verification method, for --verify.
     #[arg(long, value_name = "METHOD", default_value = "operator")]
@@ -45,8 +45,8 @@ pub(crate) struct Identifiers {
     /// Change only if the account has this etag.
     #[arg(long, value_name = "ETAG", value_parser = not_empty)]
     etag: Option<String>,
-    #[command(flatten)]
-    change: Change,
+    #[identifiers_command(flatten)]
+    change: ChangeArgs,
 }
 
 /// Runs the command.
@@ -65,12 +65,12 @@ pub(crate) async fn run(identifiers: &Identifiers, global: &Global) -> Result<()
         found.account.unwrap_or_default().identifiers
     };
     let rules = if needs_rules(identifiers, &known) {
-        rules(&client, global, &known, seen).await
+        fetch_spelling_rules(&client, global, &known, seen).await
     } else {
         RealmConfig::default()
     };
-    let mut changes = changes(identifiers, &known, &rules)?;
-    changes.extend(moves(identifiers, global)?);
+    let mut changes = build_changes(identifiers, &known, &rules)?;
+    changes.extend(identifier_moves(identifiers, global)?);
     if changes.is_empty() {
         return Err(Failure::usage(
             "nothing to change; see `holdfast account identifiers --help`",
@@ -88,8 +88,8 @@ pub(crate) async fn run(identifiers: &Identifiers, global: &Global) -> Result<()
         read_mask: None,
     };
     match client.change_identifiers(request.clone(), &global.call()).await {
-        Ok(response) => show::changed(global, "changed", response.account, &response.consistency_token),
-        Err(error) => Err(taken::explained(error, &client, global, &request).await),
+        Ok(response) => show::print_changed(global, "changed", response.account, &response.consistency_token),
+        Err(error) => Err(identifier_conflict::explain_conflict(error, &client, global, &request).await),
     }
 }
 
@@ -102,7 +102,7 @@ fn needs_rules(identifiers: &Identifiers, known: &[v1::Identifier]) -> bool {
         return false;
     };
     let is_certain = match identifiers.add.as_slice() {
-        [] => known.iter().any(|known| is_spelt_like(typed, known)),
+        [] => known.iter().any(|known| has_exact_spelling(typed, known)),
         [new] => new == typed,
         _ => false,
     };
@@ -111,19 +111,19 @@ fn needs_rules(identifiers: &Identifiers, known: &[v1::Identifier]) -> bool {
 
 /// The changes to request: one for each identifier, even if several options refer to it. `known`
 /// are the current identifiers of the account.
-fn changes(
+fn build_changes(
     identifiers: &Identifiers,
     known: &[v1::Identifier],
     rules: &RealmConfig,
 ) -> Result<Vec<OneChange>, Failure> {
-    let mut added: Vec<v1::Identifier> = identifiers.add.iter().map(identifier).collect();
+    let mut added: Vec<v1::Identifier> = identifiers.add.iter().map(to_identifier).collect();
     let mut replaced = Vec::new();
     for pair in identifiers.replace.chunks(2) {
         let [old, new] = pair else { continue };
-        let old = reference(old).map_err(Failure::usage)?;
+        let old = parse_reference(old).map_err(Failure::usage)?;
         let new = v1::Identifier {
-            value: new_value(&old, new).map_err(Failure::usage)?,
-            ..identifier(&old)
+            value: parse_new_value(&old, new).map_err(Failure::usage)?,
+            ..to_identifier(&old)
         };
         replaced.push((old, new));
     }
@@ -133,10 +133,11 @@ fn changes(
         verify_time: None,
     };
     for typed in &identifiers.primary {
-        marked(typed, known, rules, &mut added, &mut replaced).primary = Some(true);
+        find_mark_target(typed, known, rules, &mut added, &mut replaced).primary = Some(true);
     }
     for typed in &identifiers.verify {
-        marked(typed, known, rules, &mut added, &mut replaced).verification = Some(verification.clone());
+        find_mark_target(typed, known, rules, &mut added, &mut replaced).verification =
+            Some(verification.clone());
     }
     let removed = identifiers.remove.iter().cloned().map(OneChange::Remove);
     let replaced = replaced.into_iter().map(|(old, new)| {
@@ -153,11 +154,11 @@ fn changes(
         .collect())
 }
 
-/// The identifiers that other accounts lose to this one.
-fn moves(identifiers: &Identifiers, global: &Global) -> Result<Vec<OneChange>, Failure> {
+/// The changes for `--move`, each of which takes an identifier from another account.
+fn identifier_moves(identifiers: &Identifiers, global: &Global) -> Result<Vec<OneChange>, Failure> {
     let pairs = identifiers.moved.chunks_exact(2);
     let moved = pairs.map(|pair| {
-        let identifier = reference(&pair[0]).map_err(Failure::usage)?;
+        let identifier = parse_reference(&pair[0]).map_err(Failure::usage)?;
         Ok(OneChange::Move(v1::IdentifierMove {
             identifier: Some(identifier),
             from_account: global.account_name(&pair[1]),
@@ -169,20 +170,20 @@ fn moves(identifiers: &Identifiers, global: &Global) -> Result<Vec<OneChange>, F
 /// Finds the identifier to mark as primary or verified. It may be added by the same command, as a
 /// new identifier or as a replacement. Otherwise it is an existing identifier of the account, which
 /// then replaces itself in its stored form, so that neither its spelling nor its meaning changes.
-fn marked<'c>(
+fn find_mark_target<'c>(
     typed: &v1::IdentifierReference,
     known: &[v1::Identifier],
     rules: &RealmConfig,
     added: &'c mut [v1::Identifier],
     replaced: &'c mut Vec<(v1::IdentifierReference, v1::Identifier)>,
 ) -> &'c mut v1::Identifier {
-    if let Some(at) = position(typed, added.iter(), rules) {
+    if let Some(at) = find_identifier(typed, added.iter(), rules) {
         return &mut added[at];
     }
-    let at = match position(typed, replaced.iter().map(|(_, new)| new), rules) {
+    let at = match find_identifier(typed, replaced.iter().map(|(_, new)| new), rules) {
         Some(at) => at,
         None => {
-            replaced.push(itself(typed, known, rules));
+            replaced.push(self_replacement(typed, known, rules));
             replaced.len() - 1
         }
     };
@@ -191,32 +192,32 @@ fn marked<'c>(
 
 /// A change that replaces an identifier by itself, so that it can be marked. If the identifier is
 /// not among the known ones, it is sent as typed, and the server decides.
-fn itself(
+fn self_replacement(
     typed: &v1::IdentifierReference,
     known: &[v1::Identifier],
     rules: &RealmConfig,
 ) -> (v1::IdentifierReference, v1::Identifier) {
-    let Some(at) = position(typed, known.iter(), rules) else {
-        return (typed.clone(), identifier(typed));
+    let Some(at) = find_identifier(typed, known.iter(), rules) else {
+        return (typed.clone(), to_identifier(typed));
     };
     let stored = &known[at];
     let mut old = typed.clone();
     // The exact spelling is replaced by the stored canonical value, which the server always
     // recognises. Another spelling is sent as typed, so that the server refuses it if it means
     // another identifier.
-    if is_spelt_like(typed, stored) {
+    if has_exact_spelling(typed, stored) {
         old.value.clone_from(&stored.canonical_value);
     }
     let new = v1::Identifier {
         canonical_value: stored.canonical_value.clone(),
         normalizer_version: stored.normalizer_version,
         value: stored.value.clone(),
-        ..identifier(typed)
+        ..to_identifier(typed)
     };
     (old, new)
 }
 
-fn identifier(reference: &v1::IdentifierReference) -> v1::Identifier {
+fn to_identifier(reference: &v1::IdentifierReference) -> v1::Identifier {
     v1::Identifier {
         kind: reference.kind,
         issuer: reference.issuer.clone(),
@@ -229,19 +230,19 @@ fn identifier(reference: &v1::IdentifierReference) -> v1::Identifier {
 mod tests {
     use super::*;
 
-    fn typed(text: &str) -> v1::IdentifierReference {
-        reference(text).unwrap()
+    fn parsed_reference(text: &str) -> v1::IdentifierReference {
+        parse_reference(text).unwrap()
     }
 
-    fn stored(text: &str, canonical: &str) -> v1::Identifier {
+    fn stored_identifier(text: &str, canonical: &str) -> v1::Identifier {
         v1::Identifier {
             canonical_value: canonical.into(),
             normalizer_version: 1,
-            ..identifier(&typed(text))
+            ..to_identifier(&parsed_reference(text))
         }
     }
 
-    fn rules(email_local_part_case_insensitive: bool, default_phone_region: &str) -> RealmConfig {
+    fn realm_config(email_local_part_case_insensitive: bool, default_phone_region: &str) -> RealmConfig {
         RealmConfig {
             email_local_part_case_insensitive,
             default_phone_region: default_phone_region.into(),
@@ -249,29 +250,29 @@ mod tests {
         }
     }
 
-    fn command(add: &[&str], verify: &[&str]) -> Identifiers {
+    fn identifiers_command(add: &[&str], verify: &[&str]) -> Identifiers {
         Identifiers {
             account: "ada".into(),
-            add: add.iter().map(|text| typed(text)).collect(),
+            add: add.iter().map(|text| parsed_reference(text)).collect(),
             remove: Vec::new(),
             replace: Vec::new(),
             moved: Vec::new(),
             primary: Vec::new(),
-            verify: verify.iter().map(|text| typed(text)).collect(),
+            verify: verify.iter().map(|text| parsed_reference(text)).collect(),
             method: "operator".into(),
             etag: None,
-            change: Change::default(),
+            change: ChangeArgs::default(),
         }
     }
 
     #[test]
     fn marking_an_identifier_keeps_its_stored_form() {
         let known = [
-            stored("email=Ada@Example.org", "ada@example.org"),
-            stored("phone=044 668 18 00", "+41446681800"),
-            stored("username=νικος", "νικος"),
+            stored_identifier("email=Ada@Example.org", "ada@example.org"),
+            stored_identifier("phone=044 668 18 00", "+41446681800"),
+            stored_identifier("username=νικος", "νικος"),
         ];
-        for rules in [rules(true, ""), rules(true, "CH")] {
+        for rules in [realm_config(true, ""), realm_config(true, "CH")] {
             for (spelling, at) in [
                 ("email=ADA@EXAMPLE.ORG", 0),
                 ("email=ａｄａ＠example.org", 0),
@@ -279,44 +280,63 @@ mod tests {
                 ("phone=044/668 18 00", 1),
                 ("username=ΝΙΚΟΣ", 2),
             ] {
-                let (old, new) = itself(&typed(spelling), &known, &rules);
+                let (old, new) = self_replacement(&parsed_reference(spelling), &known, &rules);
                 assert_eq!(new, known[at], "{spelling}");
-                assert_eq!(old, typed(spelling), "the server decides whether it is the same");
+                assert_eq!(
+                    old,
+                    parsed_reference(spelling),
+                    "the server decides whether it is the same"
+                );
             }
         }
-        // The region may have changed since the number was added.
-        let (old, new) = itself(&typed("phone=044 668 18 00"), &known, &rules(true, "DE"));
+        // The realm's default phone region may have changed since the number was added.
+        let (old, new) = self_replacement(
+            &parsed_reference("phone=044 668 18 00"),
+            &known,
+            &realm_config(true, "DE"),
+        );
         assert_eq!((old.value.as_str(), new), ("+41446681800", known[1].clone()));
-        let (old, new) = itself(&typed("username=ada"), &known, &rules(true, ""));
+        let (old, new) = self_replacement(&parsed_reference("username=ada"), &known, &realm_config(true, ""));
         assert_eq!(
             (old, new),
-            (typed("username=ada"), identifier(&typed("username=ada")))
+            (
+                parsed_reference("username=ada"),
+                to_identifier(&parsed_reference("username=ada"))
+            )
         );
     }
 
     #[test]
     fn addresses_that_differ_in_case_are_distinguished() {
         let known = [
-            stored("email=Ann@example.com", "Ann@example.com"),
-            stored("email=ann@example.com", "ann@example.com"),
+            stored_identifier("email=Ann@example.com", "Ann@example.com"),
+            stored_identifier("email=ann@example.com", "ann@example.com"),
         ];
         for (spelling, at) in [
             ("email=Ann@example.com", 0),
             ("email=ann@example.com", 1),
             ("email=ann@EXAMPLE.com", 1),
         ] {
-            let (_, new) = itself(&typed(spelling), &known, &rules(false, ""));
+            let (_, new) = self_replacement(&parsed_reference(spelling), &known, &realm_config(false, ""));
             assert_eq!(new, known[at], "{spelling}");
         }
-        let (_, new) = itself(&typed("email=ann@example.com"), &known, &rules(true, ""));
+        let (_, new) = self_replacement(
+            &parsed_reference("email=ann@example.com"),
+            &known,
+            &realm_config(true, ""),
+        );
         assert_eq!(new, known[1], "the exact spelling needs no rules");
-        let (_, new) = itself(&typed("email=ANN@example.com"), &known, &rules(false, ""));
+        let (_, new) = self_replacement(
+            &parsed_reference("email=ANN@example.com"),
+            &known,
+            &realm_config(false, ""),
+        );
         assert_eq!(new.canonical_value, "", "the account does not have this address");
 
         // Another address is added, and the existing one is verified.
-        let command = command(&["email=Ann@example.com"], &["email=ann@example.com"]);
+        let command = identifiers_command(&["email=Ann@example.com"], &["email=ann@example.com"]);
         assert!(needs_rules(&command, &known[1..]));
-        let changes = changes(&command, &known[1..], &rules(false, "")).unwrap();
+        let changes = build_changes(&command, &known[1..], &realm_config(false, "")).unwrap();
         let [OneChange::Add(added), OneChange::Replace(_)] = &changes[..] else {
             panic!("{changes:?}");
         };
@@ -329,20 +349,20 @@ mod tests {
             ("phone=044 668 18 00", "phone=+41446681800"),
             ("phone=+41446681800", "phone=044 668 18 00"),
         ] {
-            let command = command(&[add], &[verify]);
+            let command = identifiers_command(&[add], &[verify]);
             assert!(needs_rules(&command, &[]));
-            let changes = changes(&command, &[], &rules(true, "CH")).unwrap();
+            let changes = build_changes(&command, &[], &realm_config(true, "CH")).unwrap();
             let [OneChange::Add(added)] = &changes[..] else {
                 panic!("{changes:?}");
             };
-            assert_eq!(added.value, typed(add).value);
+            assert_eq!(added.value, parsed_reference(add).value);
             assert!(added.verification.is_some());
         }
     }
 
     #[test]
     fn the_realms_rules_are_read_only_if_they_matter() {
-        let known = [stored("email=Ada@example.org", "ada@example.org")];
+        let known = [stored_identifier("email=Ada@example.org", "ada@example.org")];
         let commands: [(&[&str], &[&str], bool); 7] = [
             (&[], &[], false),
             (&["phone=+41446681800"], &[], false),
@@ -354,7 +374,7 @@ mod tests {
         ];
         for (add, verify, needed) in commands {
             assert_eq!(
-                needs_rules(&command(add, verify), &known),
+                needs_rules(&identifiers_command(add, verify), &known),
                 needed,
                 "{add:?} {verify:?}"
             );
@@ -363,12 +383,15 @@ mod tests {
 
     #[test]
     fn options_for_the_same_identifier_become_one_change() {
-        let known = [stored("phone=+1 202 555 0143", "+12025550143")];
+        let known = [stored_identifier("phone=+1 202 555 0143", "+12025550143")];
         let identifiers = Identifiers {
-            remove: vec![typed("username=ada")],
+            remove: vec![parsed_reference("username=ada")],
             replace: vec!["email=old@example.org".into(), "email=new@example.org".into()],
-            primary: vec![typed("email=ADA@example.org"), typed("phone=+12025550143")],
-            ..command(
+            primary: vec![
+                parsed_reference("email=ADA@example.org"),
+                parsed_reference("phone=+12025550143"),
+            ],
+            ..identifiers_command(
                 &["email=ada@example.org"],
                 &[
                     "phone=+1 202 555-0143",
@@ -377,7 +400,7 @@ mod tests {
                 ],
             )
         };
-        let changes = changes(&identifiers, &known, &rules(true, "")).unwrap();
+        let changes = build_changes(&identifiers, &known, &realm_config(true, "")).unwrap();
         let marks = |new: &v1::Identifier| (new.value.clone(), new.primary, new.verification.is_some());
         let summary: Vec<_> = changes
             .iter()

@@ -9,8 +9,8 @@ use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::fields::Fields;
 use crate::terminal::output::{self, Format};
 
-/// The fields of an account that the table of a [`Printer`] shows.
-pub(super) const COLUMNS: [&str; 5] = ["account_id", "state", "etag", "display_name", "identifiers"];
+/// The fields of an account that the table of a [`AccountPrinter`] shows.
+pub(super) const TABLE_FIELDS: [&str; 5] = ["account_id", "state", "etag", "display_name", "identifiers"];
 
 /// List accounts.
 #[derive(Debug, Args)]
@@ -34,7 +34,7 @@ pub(crate) struct List {
 /// Runs the command.
 pub(crate) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
-    let read_mask = list.fields.mask_of_table(global, &COLUMNS)?;
+    let read_mask = list.fields.mask_of_table(global, &TABLE_FIELDS)?;
     print_pages(
         global.output,
         list.limit,
@@ -65,7 +65,7 @@ pub(super) async fn print_pages(
 ) -> Result<(), Failure> {
     let mut left = if limit == 0 { u64::MAX } else { limit };
     let mut page_token = String::new();
-    let mut printer = Printer::new(format);
+    let mut printer = AccountPrinter::new(format);
     loop {
         let page_size = page_size_max.min(i32::try_from(left).unwrap_or(i32::MAX));
         let (accounts, next) = read(page_size, page_token).await?;
@@ -81,22 +81,22 @@ pub(super) async fn print_pages(
 }
 
 /// Prints a list of accounts that arrives in pages.
-struct Printer {
+struct AccountPrinter {
     format: Format,
     rows: Vec<Vec<String>>,
     is_empty: bool,
 }
 
-impl Printer {
+impl AccountPrinter {
     fn new(format: Format) -> Self {
-        Printer {
+        AccountPrinter {
             format,
             rows: Vec::new(),
             is_empty: true,
         }
     }
 
-    /// Prints an account, or keeps it for the table.
+    /// Prints an account as JSON, or buffers its row for the table.
     fn add(&mut self, account: v1::Account) -> Result<(), Failure> {
         self.is_empty = false;
         let account = AccountJson::from(account);
@@ -107,10 +107,10 @@ impl Printer {
                 output::line(&line)
             }
             Format::Human => {
-                self.rows.push(row(&account));
+                self.rows.push(account_row(&account));
                 // Print a long list in parts instead of collecting all of it in memory.
                 if self.rows.len() >= 1_000 {
-                    self.print()
+                    self.print_table()
                 } else {
                     Ok(())
                 }
@@ -120,7 +120,7 @@ impl Printer {
 
     /// Prints the remaining rows. `more` says that the cluster has further accounts.
     fn finish(mut self, more: bool) -> Result<(), Failure> {
-        self.print()?;
+        self.print_table()?;
         if self.format == Format::Json {
             return Ok(());
         }
@@ -132,7 +132,7 @@ impl Printer {
         Ok(())
     }
 
-    fn print(&mut self) -> Result<(), Failure> {
+    fn print_table(&mut self) -> Result<(), Failure> {
         if self.rows.is_empty() {
             return Ok(());
         }
@@ -143,7 +143,7 @@ impl Printer {
     }
 }
 
-fn row(account: &AccountJson) -> Vec<String> {
+fn account_row(account: &AccountJson) -> Vec<String> {
     let mut identifiers: Vec<&str> = account
         .identifiers
         .iter()

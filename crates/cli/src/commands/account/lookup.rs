@@ -4,7 +4,7 @@ use clap::Args;
 use holdfast_client::v1;
 use holdfast_formats::json::kind;
 
-use super::reference::{issuer_and_subject, value};
+use super::reference::{issuer_and_subject, parse_value};
 use super::{lookup_many, show};
 use crate::terminal::args::{Freshness, Global};
 use crate::terminal::exit::Failure;
@@ -38,9 +38,9 @@ pub(crate) struct Lookup {
 
 /// Runs the command.
 pub(crate) async fn run(lookup: &Lookup, global: &Global) -> Result<(), Failure> {
-    let first = reference(lookup, &lookup.value)?;
+    let first = parse_identifier(lookup, &lookup.value)?;
     if !lookup.more.is_empty() {
-        let more = lookup.more.iter().map(|value| reference(lookup, value));
+        let more = lookup.more.iter().map(|value| parse_identifier(lookup, value));
         let wanted: Result<Vec<_>, Failure> = std::iter::once(Ok(first)).chain(more).collect();
         return lookup_many::run(&wanted?, &lookup.freshness, &lookup.fields, global).await;
     }
@@ -51,11 +51,11 @@ pub(crate) async fn run(lookup: &Lookup, global: &Global) -> Result<(), Failure>
         read_mask: lookup.fields.mask(),
     };
     let response = global.client()?.lookup_account(request, &global.call()).await?;
-    show::matched(global, response)
+    show::print_lookup(global, response)
 }
 
 /// The identifier that the user typed as `text`.
-fn reference(lookup: &Lookup, text: &str) -> Result<v1::IdentifierReference, Failure> {
+fn parse_identifier(lookup: &Lookup, text: &str) -> Result<v1::IdentifierReference, Failure> {
     let is_pair = lookup.kind == v1::IdentifierKind::External && lookup.issuer.is_empty();
     let (issuer, value) = match is_pair {
         true => issuer_and_subject(text).map_err(|why| {
@@ -63,7 +63,7 @@ fn reference(lookup: &Lookup, text: &str) -> Result<v1::IdentifierReference, Fai
         })?,
         false if lookup.kind == v1::IdentifierKind::External => (lookup.issuer.clone(), text.to_owned()),
         false => {
-            let value = value(lookup.kind, text).map_err(Failure::usage)?;
+            let value = parse_value(lookup.kind, text).map_err(Failure::usage)?;
             (lookup.issuer.clone(), value)
         }
     };

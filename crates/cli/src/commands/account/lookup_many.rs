@@ -13,7 +13,7 @@ use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::fields::Fields;
 use crate::terminal::output::{self, Format};
 
-/// Finds the accounts of these identifiers.
+/// Looks up the account of each identifier, in batches.
 pub(super) async fn run(
     wanted: &[v1::IdentifierReference],
     freshness: &Freshness,
@@ -39,13 +39,13 @@ pub(super) async fn run(
             return Err(Failure::new(Exit::Internal, why));
         }
         // Accounts that do not fit into the response are looked up again. The first always fits.
-        let fitting = results.iter().position(does_not_fit).unwrap_or(batch.len());
+        let fitting = results.iter().position(exceeds_size_limit).unwrap_or(batch.len());
         left = &left[fitting.max(1)..];
         for (identifier, result) in batch.iter().zip(results).take(fitting.max(1)) {
             missing += usize::from(result.account.is_none());
             match global.output {
-                Format::Json => output::line(&document(identifier, result).to_string())?,
-                Format::Human => rows.push(row(identifier, result)),
+                Format::Json => output::line(&result_json(identifier, result).to_string())?,
+                Format::Human => rows.push(result_row(identifier, result)),
             }
         }
     }
@@ -63,17 +63,17 @@ pub(super) async fn run(
     Ok(())
 }
 
-fn does_not_fit(result: &v1::BatchLookupResult) -> bool {
+fn exceeds_size_limit(result: &v1::BatchLookupResult) -> bool {
     result
         .error
         .as_ref()
         .is_some_and(|error| error.reason == "LIMIT_EXCEEDED")
 }
 
-/// The result of an identifier as JSON.
-fn document(identifier: &v1::IdentifierReference, result: v1::BatchLookupResult) -> Value {
+/// The lookup result for one identifier, as JSON.
+fn result_json(identifier: &v1::IdentifierReference, result: v1::BatchLookupResult) -> Value {
     let mut document = json!({
-        "identifier": reference::text(identifier),
+        "identifier": reference::reference_text(identifier),
         "account": result.account.map(AccountJson::from),
     });
     if let Some(matched) = result.matched_identifier {
@@ -85,7 +85,7 @@ fn document(identifier: &v1::IdentifierReference, result: v1::BatchLookupResult)
     document
 }
 
-fn row(identifier: &v1::IdentifierReference, result: v1::BatchLookupResult) -> Vec<String> {
+fn result_row(identifier: &v1::IdentifierReference, result: v1::BatchLookupResult) -> Vec<String> {
     let typed = identifier.value.clone();
     match (result.account.map(AccountJson::from), result.error) {
         (Some(account), _) => vec![typed, account.account_id, account.state, account.display_name],
@@ -101,7 +101,7 @@ fn row(identifier: &v1::IdentifierReference, result: v1::BatchLookupResult) -> V
 mod tests {
     use super::*;
 
-    fn result(reason: &str) -> v1::BatchLookupResult {
+    fn failed_result(reason: &str) -> v1::BatchLookupResult {
         v1::BatchLookupResult {
             error: Some(v1::BatchError {
                 reason: reason.to_owned(),
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn an_identifier_without_an_account_has_a_line_too() {
-        let identifier = reference::reference("email=a@example.com").unwrap();
+        let identifier = reference::parse_reference("email=a@example.com").unwrap();
         let found = v1::BatchLookupResult {
             account: Some(v1::Account {
                 account_id: "ann".to_owned(),
@@ -123,11 +123,14 @@ mod tests {
         };
         for (result, account) in [
             (found, "ann"),
-            (result("IDENTIFIER_NOT_FOUND"), "(none)"),
-            (result("INVALID_FIELD"), "(invalid)"),
+            (failed_result("IDENTIFIER_NOT_FOUND"), "(none)"),
+            (failed_result("INVALID_FIELD"), "(invalid)"),
         ] {
-            assert_eq!(row(&identifier, result.clone())[..2], ["a@example.com", account]);
-            let document = document(&identifier, result);
+            assert_eq!(
+                result_row(&identifier, result.clone())[..2],
+                ["a@example.com", account]
+            );
+            let document = result_json(&identifier, result);
             assert_eq!(document["identifier"], "email=a@example.com");
             assert_eq!(document["account"].is_null(), account != "ann", "{document}");
             assert_eq!(document["error"].is_null(), account == "ann", "{document}");

@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use clap::{ArgGroup, Args};
 use holdfast_undo::Matching;
 
-use crate::commands::undo::writing::Writing;
+use crate::commands::undo::writing::WriteArgs;
 use crate::terminal::args::{Global, pair};
 use crate::terminal::exit::Failure;
 
@@ -32,7 +32,7 @@ pub(crate) struct Where {
     #[arg(long, value_name = "N", requires = "values")]
     limit: Option<NonZeroU64>,
     #[command(flatten)]
-    writing: Writing,
+    writing: WriteArgs,
 }
 
 /// Runs the command.
@@ -61,7 +61,7 @@ pub(crate) async fn run(command: &Where, global: &Global) -> Result<(), Failure>
     )?;
     command
         .writing
-        .report(global, None, &[], None, async || {
+        .run_rounds(global, None, &[], None, async || {
             Box::pin(matching.next_round()).await
         })
         .await

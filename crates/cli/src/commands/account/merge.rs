@@ -4,7 +4,7 @@ use clap::Args;
 use holdfast_client::v1;
 
 use super::show;
-use crate::terminal::args::{Change, Global};
+use crate::terminal::args::{ChangeArgs, Global};
 use crate::terminal::exit::Failure;
 
 /// Merge two accounts of one person.
@@ -21,7 +21,7 @@ pub(crate) struct Merge {
     #[arg(value_name = "OTHER")]
     other: String,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 /// Undo the merge of an account into another one.
@@ -31,7 +31,7 @@ pub(crate) struct Unmerge {
     #[arg(value_name = "OTHER")]
     other: String,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 /// Runs `account merge`.
@@ -45,11 +45,11 @@ pub(crate) async fn merge(merge: &Merge, global: &Global) -> Result<(), Failure>
     };
     let response = global.client()?.merge_accounts(request, &global.call()).await?;
     let change = format!("merged with {}", merge.other);
-    show::changed(global, &change, response.account, &response.consistency_token)
+    show::print_changed(global, &change, response.account, &response.consistency_token)
 }
 
 /// Runs `account unmerge`.
-pub(crate) async fn undo(unmerge: &Unmerge, global: &Global) -> Result<(), Failure> {
+pub(crate) async fn undo_merge(unmerge: &Unmerge, global: &Global) -> Result<(), Failure> {
     let request = v1::UndoMergeRequest {
         name: global.account_name(&unmerge.other),
         request_id: unmerge.change.request_id(),
@@ -57,5 +57,5 @@ pub(crate) async fn undo(unmerge: &Unmerge, global: &Global) -> Result<(), Failu
         read_mask: None,
     };
     let response = global.client()?.undo_merge(request, &global.call()).await?;
-    show::changed(global, "separated", response.account, &response.consistency_token)
+    show::print_changed(global, "separated", response.account, &response.consistency_token)
 }

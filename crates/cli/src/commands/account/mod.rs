@@ -7,6 +7,7 @@ mod export;
 mod get;
 mod history;
 mod hold;
+mod identifier_conflict;
 mod identifiers;
 mod list;
 mod lookup;
@@ -20,7 +21,6 @@ mod restrict;
 mod search;
 pub(crate) mod show;
 mod spelling;
-mod taken;
 mod undelete;
 mod update;
 
@@ -67,14 +67,14 @@ pub(crate) async fn run(command: &Account, global: &Global) -> Result<(), Failur
         Account::Delete(delete) => delete::run(delete, global).await,
         Account::Undelete(undelete) => undelete::run(undelete, global).await,
         Account::Purge(purge) => purge::run(purge, global).await,
-        Account::Restrict(restrict) => restrict::add(restrict, global).await,
-        Account::Unrestrict(unrestrict) => restrict::remove(unrestrict, global).await,
+        Account::Restrict(restrict) => restrict::add_restriction(restrict, global).await,
+        Account::Unrestrict(unrestrict) => restrict::remove_restriction(unrestrict, global).await,
         Account::EndSessions(end) => end_sessions::run(end, global).await,
-        Account::Hold(hold) => hold::place(hold, global).await,
-        Account::Held(held) => hold::show(held, global).await,
-        Account::LiftHold(lift) => hold::lift(lift, global).await,
+        Account::Hold(hold) => hold::place_hold(hold, global).await,
+        Account::Held(held) => hold::show_held_account(held, global).await,
+        Account::LiftHold(lift) => hold::lift_hold(lift, global).await,
         Account::Merge(merge) => merge::merge(merge, global).await,
-        Account::Unmerge(unmerge) => merge::undo(unmerge, global).await,
+        Account::Unmerge(unmerge) => merge::undo_merge(unmerge, global).await,
         Account::List(list) => list::run(list, global).await,
         Account::Search(search) => search::run(search, global).await,
         Account::Export(export) => export::run(export, global).await,

@@ -4,7 +4,7 @@ use clap::Args;
 use holdfast_client::v1;
 
 use super::show;
-use crate::terminal::args::{Change, Global, not_empty};
+use crate::terminal::args::{ChangeArgs, Global, not_empty};
 use crate::terminal::exit::Failure;
 
 /// Erase the data of an account permanently, without a grace period.
@@ -19,7 +19,7 @@ pub(crate) struct Purge {
     #[arg(long, value_name = "ETAG", value_parser = not_empty)]
     etag: Option<String>,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 /// Runs the command.
@@ -37,5 +37,5 @@ pub(crate) async fn run(purge: &Purge, global: &Global) -> Result<(), Failure> {
         read_mask: None,
     };
     let response = global.client()?.purge_account(request, &global.call()).await?;
-    show::changed(global, "purged", response.account, &response.consistency_token)
+    show::print_changed(global, "purged", response.account, &response.consistency_token)
 }

@@ -4,7 +4,7 @@ use holdfast_client::v1;
 use holdfast_formats::json::{kind, kind_name};
 
 /// Parses an identifier such as `email=ada@example.com` or `external:https://id.example=42`.
-pub(crate) fn reference(text: &str) -> Result<v1::IdentifierReference, String> {
+pub(crate) fn parse_reference(text: &str) -> Result<v1::IdentifierReference, String> {
     let wrong = || format!("`{text}` does not have the form KIND=VALUE, such as email=ada@example.com");
     let (kind_text, rest) = text.split_once([':', '=']).ok_or_else(wrong)?;
     let kind = kind(kind_text)?;
@@ -33,7 +33,7 @@ pub(crate) fn reference(text: &str) -> Result<v1::IdentifierReference, String> {
 /// Parses the value of an identifier whose kind is already known. Other options need the form
 /// `email=ada@example.com`, so users may type it here too. The kind is then removed, because it
 /// would become part of the value.
-pub(super) fn value(kind: v1::IdentifierKind, text: &str) -> Result<String, String> {
+pub(super) fn parse_value(kind: v1::IdentifierKind, text: &str) -> Result<String, String> {
     let Some((prefix, rest)) = text.split_once('=') else {
         return Ok(text.to_owned());
     };
@@ -47,9 +47,9 @@ pub(super) fn value(kind: v1::IdentifierKind, text: &str) -> Result<String, Stri
 
 /// Parses the value that replaces an identifier: the value alone, or the whole identifier with the
 /// same kind and issuer.
-pub(super) fn new_value(old: &v1::IdentifierReference, text: &str) -> Result<String, String> {
+pub(super) fn parse_new_value(old: &v1::IdentifierReference, text: &str) -> Result<String, String> {
     if old.kind() != v1::IdentifierKind::External {
-        return value(old.kind(), text);
+        return parse_value(old.kind(), text);
     }
     // A subject may contain any characters, so only the complete prefix is removed.
     let same = text.strip_prefix(&format!("external:{}=", old.issuer));
@@ -59,8 +59,8 @@ pub(super) fn new_value(old: &v1::IdentifierReference, text: &str) -> Result<Str
         .to_owned())
 }
 
-/// The text that [`reference()`] parses as this identifier.
-pub(super) fn text(identifier: &v1::IdentifierReference) -> String {
+/// Formats an identifier in the syntax that [`parse_reference()`] parses.
+pub(super) fn reference_text(identifier: &v1::IdentifierReference) -> String {
     let kind = kind_name(identifier.kind());
     match identifier.issuer.as_str() {
         "" => format!("{kind}={}", identifier.value),
@@ -108,18 +108,18 @@ mod tests {
 
     #[test]
     fn identifiers_have_the_form_kind_and_value() {
-        let email = reference("email=ada@example.com").unwrap();
+        let email = parse_reference("email=ada@example.com").unwrap();
         assert_eq!(
             (email.kind(), email.value.as_str()),
             (v1::IdentifierKind::Email, "ada@example.com")
         );
-        let external = reference("external:https://id.example=a=b").unwrap();
+        let external = parse_reference("external:https://id.example=a=b").unwrap();
         assert_eq!(
             (external.issuer.as_str(), external.value.as_str()),
             ("https://id.example", "a=b")
         );
         for identifier in [email, external] {
-            assert_eq!(reference(&text(&identifier)), Ok(identifier));
+            assert_eq!(parse_reference(&reference_text(&identifier)), Ok(identifier));
         }
         for bad in [
             "email",
@@ -130,7 +130,7 @@ mod tests {
             "external:x",
             "external:x=",
         ] {
-            assert!(reference(bad).is_err(), "{bad}");
+            assert!(parse_reference(bad).is_err(), "{bad}");
         }
     }
 
@@ -155,7 +155,7 @@ mod tests {
             ),
             ("external:https://id.example=1", "uid=2", Some("uid=2")),
         ] {
-            let found = new_value(&reference(old).unwrap(), new).ok();
+            let found = parse_new_value(&parse_reference(old).unwrap(), new).ok();
             assert_eq!(found.as_deref(), expected, "{old} {new}");
         }
     }
@@ -188,7 +188,7 @@ mod tests {
         ] {
             let why = issuer_and_subject(issuer).unwrap_err();
             assert!(why.contains("add the subject"), "{why}");
-            assert_eq!(reference(&format!("external:{issuer}")), Err(why));
+            assert_eq!(parse_reference(&format!("external:{issuer}")), Err(why));
         }
     }
 }

@@ -10,8 +10,8 @@ use holdfast_wire::convert::time;
 use prost_types::Timestamp;
 
 use super::show;
-use crate::commands::reach::BAN;
-use crate::terminal::args::{Change, Global, duration_with_unit, not_empty};
+use crate::commands::reach::BAN_NOTE;
+use crate::terminal::args::{ChangeArgs, Global, duration_with_unit, not_empty};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::Format;
 
@@ -40,7 +40,7 @@ pub(crate) struct Restrict {
     #[arg(long)]
     etag: Option<String>,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 /// Remove a restriction from an account.
@@ -53,11 +53,11 @@ pub(crate) struct Unrestrict {
     #[arg(value_name = "CODE")]
     code: String,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 /// Runs `account restrict`.
-pub(crate) async fn add(restrict: &Restrict, global: &Global) -> Result<(), Failure> {
+pub(crate) async fn add_restriction(restrict: &Restrict, global: &Global) -> Result<(), Failure> {
     let lasts = restrict.lasts.map(|lasts| End::Duration(time::duration(lasts)));
     let request = v1::AddRestrictionRequest {
         name: global.account_name(&restrict.account),
@@ -70,20 +70,20 @@ pub(crate) async fn add(restrict: &Restrict, global: &Global) -> Result<(), Fail
         etag: restrict.etag.clone().unwrap_or_default(),
     };
     let response = global.client()?.add_restriction(request, &global.call()).await?;
-    show::changed(
+    show::print_changed(
         global,
         "restricted",
         response.account,
         &response.consistency_token,
     )?;
     if global.output != Format::Json {
-        note!("{BAN}");
+        note!("{BAN_NOTE}");
     }
     Ok(())
 }
 
 /// Runs `account unrestrict`.
-pub(crate) async fn remove(unrestrict: &Unrestrict, global: &Global) -> Result<(), Failure> {
+pub(crate) async fn remove_restriction(unrestrict: &Unrestrict, global: &Global) -> Result<(), Failure> {
     let request = v1::RemoveRestrictionRequest {
         name: global.account_name(&unrestrict.account),
         code: unrestrict.code.clone(),
@@ -96,5 +96,5 @@ pub(crate) async fn remove(unrestrict: &Unrestrict, global: &Global) -> Result<(
         .client()?
         .remove_restriction(request, &global.call())
         .await?;
-    show::changed(global, "changed", response.account, &response.consistency_token)
+    show::print_changed(global, "changed", response.account, &response.consistency_token)
 }

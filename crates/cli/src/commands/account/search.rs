@@ -6,13 +6,13 @@ use holdfast_client::v1::search_accounts_request::Query;
 use holdfast_formats::json::state;
 use prost_types::Timestamp;
 
-use super::list::{COLUMNS, print_pages};
-use crate::terminal::args::{Freshness, Global, since};
+use super::list::{TABLE_FIELDS, print_pages};
+use crate::terminal::args::{Freshness, Global, parse_time_or_age};
 use crate::terminal::exit::Failure;
 use crate::terminal::fields::Fields;
 
 /// The largest number of accounts per request.
-const PAGE: i32 = 500;
+const PAGE_SIZE_MAX: i32 = 500;
 
 /// Find accounts by a prefix of a name or identifier, by an attribute, a label or a time.
 ///
@@ -31,10 +31,10 @@ pub(crate) struct Search {
     #[arg(long, requires = "text")]
     exact: bool,
     /// Earliest time, such as 2026-01-31T12:00:00Z, or an age, such as 2h.
-    #[arg(long, value_name = "TIME", value_parser = since)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_or_age)]
     since: Option<Timestamp>,
     /// End of the time range, exclusive.
-    #[arg(long, value_name = "TIME", value_parser = since)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_or_age)]
     until: Option<Timestamp>,
     /// Find only accounts in this state (active, suspended, pending-deletion). May be repeated.
     #[arg(long, value_name = "STATE", value_parser = state)]
@@ -65,11 +65,11 @@ impl Search {
 /// Runs the command.
 pub(crate) async fn run(search: &Search, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
-    let read_mask = search.fields.mask_of_table(global, &COLUMNS)?;
+    let read_mask = search.fields.mask_of_table(global, &TABLE_FIELDS)?;
     print_pages(
         global.output,
         search.limit,
-        PAGE,
+        PAGE_SIZE_MAX,
         async |page_size, page_token| {
             let request = v1::SearchAccountsRequest {
                 parent: global.realm_name(),

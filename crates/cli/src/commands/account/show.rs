@@ -9,16 +9,20 @@ use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
 /// Prints the account in a response. The JSON output includes the response's consistency token.
-pub(crate) fn account(global: &Global, account: Option<v1::Account>, token: &[u8]) -> Result<(), Failure> {
+pub(crate) fn print_account(
+    global: &Global,
+    account: Option<v1::Account>,
+    token: &[u8],
+) -> Result<(), Failure> {
     let account = account.ok_or_else(|| Failure::new(Exit::Internal, "the response contains no account"))?;
     let account = AccountJson::from(account);
     let document = json!({ "account": account, "consistency_token": token_text(token) });
-    output::result(global.output, &document, || text(&account))
+    output::result(global.output, &document, || account_text(&account))
 }
 
 /// Prints the account after a change, such as `created`. If that fails, the error says that the
 /// change was made.
-pub(crate) fn changed(
+pub(crate) fn print_changed(
     global: &Global,
     change: &str,
     changed: Option<v1::Account>,
@@ -26,12 +30,12 @@ pub(crate) fn changed(
 ) -> Result<(), Failure> {
     let id = changed.as_ref().map(|account| account.account_id.clone());
     let id = id.unwrap_or_default();
-    account(global, changed, token)
+    print_account(global, changed, token)
         .map_err(|failure| failure.after(format_args!("account {id} was {change}")))
 }
 
 /// Prints the result of a lookup, with the identifier that matched.
-pub(super) fn matched(global: &Global, found: v1::LookupAccountResponse) -> Result<(), Failure> {
+pub(super) fn print_lookup(global: &Global, found: v1::LookupAccountResponse) -> Result<(), Failure> {
     let account = found
         .account
         .ok_or_else(|| Failure::new(Exit::Internal, "the response contains no account"))?;
@@ -44,12 +48,16 @@ pub(super) fn matched(global: &Global, found: v1::LookupAccountResponse) -> Resu
         "consistency_token": token_text(&found.consistency_token),
     });
     output::result(global.output, &document, || {
-        let by = matched.iter().map(identifier).collect();
-        format!("{}\n{}", output::fields(&[("matched", by)]), text(&account))
+        let by = matched.iter().map(identifier_text).collect();
+        format!(
+            "{}\n{}",
+            output::fields(&[("matched", by)]),
+            account_text(&account)
+        )
     })
 }
 
-pub(super) fn text(account: &AccountJson) -> String {
+pub(super) fn account_text(account: &AccountJson) -> String {
     let time = |time: &Option<String>| time.clone().unwrap_or_default();
     output::fields(&[
         ("account_id", account.account_id.clone()),
@@ -58,8 +66,8 @@ pub(super) fn text(account: &AccountJson) -> String {
         ("display_name", account.display_name.clone()),
         ("locale", account.locale.clone()),
         ("time_zone", account.time_zone.clone()),
-        ("identifiers", identifiers(account)),
-        ("attributes", attributes(account)),
+        ("identifiers", identifiers_text(account)),
+        ("attributes", attributes_text(account)),
         (
             "labels",
             account
@@ -74,25 +82,25 @@ pub(super) fn text(account: &AccountJson) -> String {
             account
                 .restrictions
                 .iter()
-                .map(restriction)
+                .map(restriction_text)
                 .collect::<Vec<_>>()
                 .join("\n"),
         ),
-        ("legal holds", legal_holds(account)),
+        ("legal holds", legal_holds_text(account)),
         ("created", time(&account.create_time)),
         ("updated", time(&account.update_time)),
         ("deletion", time(&account.delete_time)),
         ("purge", time(&account.purge_time)),
-        ("merged into", merged_into(account)),
+        ("merged into", survivor_text(account)),
     ])
 }
 
-fn identifiers(account: &AccountJson) -> String {
-    let lines: Vec<String> = account.identifiers.iter().map(identifier).collect();
+fn identifiers_text(account: &AccountJson) -> String {
+    let lines: Vec<String> = account.identifiers.iter().map(identifier_text).collect();
     lines.join("\n")
 }
 
-fn identifier(identifier: &IdentifierJson) -> String {
+fn identifier_text(identifier: &IdentifierJson) -> String {
     let mut line = format!("{} {}", identifier.kind, identifier.value);
     let mut notes = Vec::new();
     if !identifier.issuer.is_empty() {
@@ -118,7 +126,7 @@ fn identifier(identifier: &IdentifierJson) -> String {
     line
 }
 
-fn restriction(restriction: &RestrictionJson) -> String {
+fn restriction_text(restriction: &RestrictionJson) -> String {
     let notes = [
         ("until", restriction.expire_time.as_deref().unwrap_or_default()),
         ("case", restriction.case_reference.as_str()),
@@ -132,7 +140,7 @@ fn restriction(restriction: &RestrictionJson) -> String {
     }
 }
 
-fn legal_holds(account: &AccountJson) -> String {
+fn legal_holds_text(account: &AccountJson) -> String {
     let cases = account
         .legal_holds
         .iter()
@@ -140,7 +148,7 @@ fn legal_holds(account: &AccountJson) -> String {
     cases.collect::<Vec<_>>().join("\n")
 }
 
-fn merged_into(account: &AccountJson) -> String {
+fn survivor_text(account: &AccountJson) -> String {
     let survivor = account_id(&account.merged_into);
     match &account.merge_undo_time {
         Some(time) => format!("{survivor}  (can be undone until {time})"),
@@ -148,7 +156,7 @@ fn merged_into(account: &AccountJson) -> String {
     }
 }
 
-fn attributes(account: &AccountJson) -> String {
+fn attributes_text(account: &AccountJson) -> String {
     let lines = account.attributes.iter().map(|(name, form)| {
         let value = match form {
             AttributeForm::Typed(typed) => typed.value_text(),

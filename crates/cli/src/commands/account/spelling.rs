@@ -9,15 +9,15 @@ use holdfast_types::{IdentifierKind, RealmConfig};
 
 use crate::terminal::args::Global;
 
-/// How long to wait for the realm's rules. After that, [`rules`] returns a guess.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long to wait for the realm's rules. After that, [`fetch_spelling_rules`] returns a guess.
+const REALM_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The realm's rules about spellings. They are read from the admin port, which not every caller can
-/// reach. If that fails, the account's own identifiers show whether case matters in email
-/// addresses: it does if a canonical value has a capital letter.
+/// Reads the realm's rules for normalizing identifiers. They are read from the admin port, which
+/// not every caller can reach. If that fails, the account's own identifiers show whether case
+/// matters in email addresses: it does if a canonical value has a capital letter.
 ///
-/// `seen` has the consistency token of the account, which a node of another cluster refuses.
-pub(super) async fn rules(
+/// `seen` is the consistency token of the account read. A node of another cluster refuses it.
+pub(super) async fn fetch_spelling_rules(
     client: &Client,
     global: &Global,
     known: &[v1::Identifier],
@@ -27,7 +27,9 @@ pub(super) async fn rules(
         name: global.realm_name(),
         consistency: Some(seen),
     };
-    let found = client.get_realm(request, &CallOptions::deadline(PATIENCE)).await;
+    let found = client
+        .get_realm(request, &CallOptions::deadline(REALM_READ_TIMEOUT))
+        .await;
     let has_capital = |known: &v1::Identifier| {
         known.kind() == v1::IdentifierKind::Email && known.canonical_value.contains(char::is_uppercase)
     };
@@ -46,12 +48,12 @@ pub(super) async fn rules(
 
 /// The position of the identifier that `typed` refers to. As on the server, one with exactly this
 /// spelling takes precedence over one that is only equivalent.
-pub(super) fn position<'i>(
+pub(super) fn find_identifier<'i>(
     typed: &v1::IdentifierReference,
     identifiers: impl Iterator<Item = &'i v1::Identifier> + Clone,
     rules: &RealmConfig,
 ) -> Option<usize> {
-    let exact = identifiers.clone().position(|one| is_spelt_like(typed, one));
+    let exact = identifiers.clone().position(|one| has_exact_spelling(typed, one));
     exact.or_else(|| {
         identifiers
             .clone()
@@ -59,8 +61,8 @@ pub(super) fn position<'i>(
     })
 }
 
-/// Whether `typed` is the value or the canonical value of this identifier.
-pub(super) fn is_spelt_like(typed: &v1::IdentifierReference, identifier: &v1::Identifier) -> bool {
+/// Whether `typed` is exactly the value or the canonical value of this identifier.
+pub(super) fn has_exact_spelling(typed: &v1::IdentifierReference, identifier: &v1::Identifier) -> bool {
     (typed.kind, &typed.issuer) == (identifier.kind, &identifier.issuer)
         && [&identifier.value, &identifier.canonical_value].contains(&&typed.value)
 }
@@ -75,8 +77,8 @@ fn is_equivalent(typed: &v1::IdentifierReference, identifier: &v1::Identifier, r
         let canonical = canonicalize(kind, text, &typed.issuer, rules).ok()?;
         Some(canonical.text)
     };
-    // Use the canonical value of a stored identifier, because today's rules may read its value
-    // differently.
+    // Use the stored canonical value, because the realm's current rules may normalize the original
+    // value differently.
     let meant = match identifier.canonical_value.as_str() {
         "" => identifier.value.as_str(),
         canonical => canonical,

@@ -4,7 +4,7 @@ use clap::Args;
 use holdfast_client::v1;
 
 use super::show;
-use crate::terminal::args::{Change, Global, not_empty};
+use crate::terminal::args::{ChangeArgs, Global, not_empty};
 use crate::terminal::exit::Failure;
 
 /// Restore a deleted account that has not been purged yet.
@@ -17,7 +17,7 @@ pub(crate) struct Undelete {
     #[arg(long, value_name = "ETAG", value_parser = not_empty)]
     etag: Option<String>,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 /// Runs the command.
@@ -30,5 +30,5 @@ pub(crate) async fn run(undelete: &Undelete, global: &Global) -> Result<(), Fail
         read_mask: None,
     };
     let response = global.client()?.undelete_account(request, &global.call()).await?;
-    show::changed(global, "restored", response.account, &response.consistency_token)
+    show::print_changed(global, "restored", response.account, &response.consistency_token)
 }

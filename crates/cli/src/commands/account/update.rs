@@ -1,9 +1,9 @@
 //! `holdfast account update`
 //!
 //! The API replaces all restrictions at once. To add or remove a single one, the command reads the
-//! account, and sends the new list with the account's etag. If such a command is repeated, the list
-//! and the etag may differ. The command therefore takes no request ID, but it changes only what is
-//! still missing, so it can always be repeated.
+//! account, and sends the new list with the account's etag. On a retry, the list and the etag may
+//! differ, so such a command takes no request ID. It is idempotent anyway, because it changes only
+//! what is still missing.
 
 use std::collections::BTreeSet;
 
@@ -11,9 +11,9 @@ use clap::Args;
 use holdfast_client::{ClientError, Outcome, v1};
 use holdfast_formats::json::Take;
 
-use super::create::attributes;
+use super::create::parse_attributes;
 use super::show;
-use crate::terminal::args::{Change, Global, entries, not_empty, pair};
+use crate::terminal::args::{ChangeArgs, Global, not_empty, pair, unique_entries};
 use crate::terminal::exit::Failure;
 
 /// Change the fields and attributes of an account.
@@ -61,21 +61,21 @@ pub(crate) struct Update {
     #[arg(long, value_name = "ETAG", value_parser = not_empty)]
     etag: Option<String>,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 impl Update {
     /// Whether single restrictions are added or removed.
-    fn is_one_by_one(&self) -> bool {
+    fn edits_restriction_list(&self) -> bool {
         !self.add_restriction.is_empty() || !self.remove_restriction.is_empty()
     }
 }
 
 /// Runs the command.
 pub(crate) async fn run(update: &Update, global: &Global) -> Result<(), Failure> {
-    let mut request = request(update, global)?;
-    let one_by_one = update.is_one_by_one();
-    if is_empty(&request) && !one_by_one {
+    let mut request = build_request(update, global)?;
+    let one_by_one = update.edits_restriction_list();
+    if changes_nothing(&request) && !one_by_one {
         return Err(Failure::usage(
             "nothing to change; see `holdfast account update --help`",
         ));
@@ -89,19 +89,19 @@ pub(crate) async fn run(update: &Update, global: &Global) -> Result<(), Failure>
         let found = client.get_account(get, &global.call()).await?;
         let account = found.account.unwrap_or_default();
         change_restrictions(update, &account, &mut request);
-        if is_empty(&request) {
-            return show::account(global, Some(account), &found.consistency_token);
+        if changes_nothing(&request) {
+            return show::print_account(global, Some(account), &found.consistency_token);
         }
     }
     match client.update_account(request, &global.call()).await {
-        Ok(response) => show::changed(global, "changed", response.account, &response.consistency_token),
-        Err(error) if one_by_one => Err(repeatable(error, update)),
+        Ok(response) => show::print_changed(global, "changed", response.account, &response.consistency_token),
+        Err(error) if one_by_one => Err(with_retry_hint(error, update)),
         Err(error) => Err(error.into()),
     }
 }
 
 /// Whether the request would change nothing.
-fn is_empty(request: &v1::UpdateAccountRequest) -> bool {
+fn changes_nothing(request: &v1::UpdateAccountRequest) -> bool {
     let has_paths = request
         .update_mask
         .as_ref()
@@ -139,9 +139,9 @@ fn restriction(code: &str) -> v1::Restriction {
     }
 }
 
-/// The failure of a request that adds or removes single restrictions. Such a command can be
-/// repeated.
-fn repeatable(error: ClientError, update: &Update) -> Failure {
+/// Converts the error of a request that adds or removes single restrictions. The command is
+/// idempotent, so the hint suggests a retry if that can help.
+fn with_retry_hint(error: ClientError, update: &Update) -> Failure {
     let has_changed = error.reason == "ETAG_MISMATCH" && update.etag.is_none();
     let helps = has_changed || error.outcome == Outcome::Unknown;
     let failure = Failure::from(error);
@@ -151,7 +151,7 @@ fn repeatable(error: ClientError, update: &Update) -> Failure {
     }
 }
 
-fn request(update: &Update, global: &Global) -> Result<v1::UpdateAccountRequest, Failure> {
+fn build_request(update: &Update, global: &Global) -> Result<v1::UpdateAccountRequest, Failure> {
     let mut paths = Vec::new();
     let mut account = v1::Account {
         name: global.account_name(&update.account),
@@ -169,14 +169,14 @@ fn request(update: &Update, global: &Global) -> Result<v1::UpdateAccountRequest,
     }
     if !update.label.is_empty() || update.clear_labels {
         paths.push("labels".to_owned());
-        account.labels = entries("label", &update.label)?;
+        account.labels = unique_entries("label", &update.label)?;
     }
     if !update.restriction.is_empty() || update.clear_restrictions {
         paths.push("restrictions".to_owned());
         account.restrictions = update.restriction.iter().map(|code| restriction(code)).collect();
     }
     let mut set_attributes = std::collections::BTreeMap::new();
-    for (name, form) in attributes("set", &update.set)? {
+    for (name, form) in parse_attributes("set", &update.set)? {
         let attribute = form
             .into_proto(Take::State)
             .map_err(|why| Failure::usage(format!("attribute {name}: {why}")))?;
@@ -188,9 +188,9 @@ fn request(update: &Update, global: &Global) -> Result<v1::UpdateAccountRequest,
         set_attributes,
         remove_attributes: update.unset.clone(),
         etag: update.etag.clone().unwrap_or_default(),
-        // A command that changes single restrictions is repeated without a request ID. So none is
+        // A command that changes single restrictions is retried without a request ID. So none is
         // generated here, and the message after Ctrl-C names none.
-        request_id: match update.is_one_by_one() {
+        request_id: match update.edits_restriction_list() {
             true => String::new(),
             false => update.change.request_id(),
         },

@@ -1,4 +1,4 @@
-//! An authority that signs certificates.
+//! A certificate authority (CA), which signs certificates.
 
 use std::path::{Path, PathBuf};
 
@@ -8,29 +8,29 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::{date, not_created};
+use super::{creation_error, format_date};
 use crate::terminal::exit::Failure;
 
-/// An authority, read from its files.
-pub(super) struct Authority {
+/// A CA's certificate and private key, read from their files.
+pub(super) struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
-    /// The file with the authority's certificate.
+    /// The path of the CA's certificate.
     path: PathBuf,
-    /// When the authority's certificate expires, in seconds since 1970.
+    /// When the CA's certificate expires, in Unix seconds.
     expires_s: i64,
 }
 
-impl Authority {
-    /// Reads the certificate and the key of an authority.
+impl CertificateAuthority {
+    /// Reads the certificate and the private key of a CA.
     pub(super) fn open(certificate: &Path, key: &Path) -> Result<Self, Failure> {
-        let (pem, key_pem) = (read(certificate)?, read(key)?);
+        let (pem, key_pem) = (read_ca_file(certificate)?, read_ca_file(key)?);
         let (path, key_path) = (certificate.display(), key.display());
         let key = KeyPair::from_pem(&key_pem).map_err(|error| {
             let what = format!("{key_path} holds no usable private key (BEGIN PRIVATE KEY): {error}");
             Failure::usage(what).hint("a key with a passphrase, or of another form, must be converted first")
         })?;
-        // While an authority is being replaced, the file has the certificates of the old and the
-        // new one. Use the one that belongs to the key.
+        // During a CA rotation, the file has the old and the new certificate. Use the one that
+        // matches the key.
         let public = key.subject_public_key_info();
         let own = CertificateDer::pem_slice_iter(pem.as_bytes())
             .filter_map(Result::ok)
@@ -42,14 +42,12 @@ impl Authority {
         let (_, parsed) = X509Certificate::from_der(&own)
             .map_err(|error| Failure::usage(format!("{path} cannot be read: {error}")))?;
         if !parsed.is_ca() {
-            return Err(
-                Failure::usage(format!("{path} is not the certificate of an authority"))
-                    .hint("create an authority with `holdfast cert create-ca`"),
-            );
+            return Err(Failure::usage(format!("{path} is not the certificate of a CA"))
+                .hint("create a CA with `holdfast cert create-ca`"));
         }
         let expires_s = parsed.validity().not_after.timestamp();
-        let issuer = Issuer::from_ca_cert_der(&own, key).map_err(|error| not_created(&error))?;
-        Ok(Authority {
+        let issuer = Issuer::from_ca_cert_der(&own, key).map_err(|error| creation_error(&error))?;
+        Ok(CertificateAuthority {
             issuer,
             path: certificate.to_owned(),
             expires_s,
@@ -59,31 +57,29 @@ impl Authority {
     /// Signs the certificate that `params` describe, for this key.
     ///
     /// # Errors
-    /// If it would be valid for longer than the authority's own certificate.
+    /// If the certificate would expire after the CA's own.
     pub(super) fn sign(&self, params: &CertificateParams, key: &KeyPair) -> Result<Certificate, Failure> {
         if params.not_after.unix_timestamp() > self.expires_s {
             let message = format!(
-                "the certificate would outlive that of its authority, {}, which expires on {}",
+                "the certificate would outlive that of its CA, {}, which expires on {}",
                 self.path.display(),
-                date(self.expires_s)
+                format_date(self.expires_s)
             );
-            let hint = "choose a shorter time with --valid, or replace the authority";
+            let hint = "choose a shorter time with --valid, or replace the CA";
             return Err(Failure::usage(message).hint(hint));
         }
         params
             .signed_by(key, &self.issuer)
-            .map_err(|error| not_created(&error))
+            .map_err(|error| creation_error(&error))
     }
 }
 
-fn read(path: &Path) -> Result<String, Failure> {
+fn read_ca_file(path: &Path) -> Result<String, Failure> {
     text::read(path).map_err(|error| {
         let failure = Failure::from(error);
         if path.exists() {
             return failure;
         }
-        failure.hint(
-            "create an authority with `holdfast cert create-ca`, or name its files with --ca and --ca-key",
-        )
+        failure.hint("create a CA with `holdfast cert create-ca`, or name its files with --ca and --ca-key")
     })
 }

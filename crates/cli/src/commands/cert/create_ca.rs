@@ -7,8 +7,8 @@ use clap::Args;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, KeyUsagePurpose};
 use serde_json::json;
 
-use super::files::Files;
-use super::{describe, expires, not_created, toml, validity};
+use super::files::CertFiles;
+use super::{creation_error, expiry_date, parse_validity, set_common_params, toml_quote};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 
@@ -25,31 +25,31 @@ pub(crate) struct CreateCa {
     #[arg(long, value_name = "TEXT", default_value = "Holdfast CA")]
     name: String,
     /// How long the CA certificate is valid, such as 3650d.
-    #[arg(long, value_name = "TIME", default_value = "3650d", value_parser = validity)]
+    #[arg(long, value_name = "TIME", default_value = "3650d", value_parser = parse_validity)]
     valid: Duration,
 }
 
 /// Runs the command.
 pub(super) fn run(create: &CreateCa, format: Format) -> Result<(), Failure> {
-    let files = Files::new(&create.dir, "ca")?;
+    let files = CertFiles::new(&create.dir, "ca")?;
     let mut params = CertificateParams::default();
-    describe(&mut params, &create.name, create.valid);
-    // The authority can sign certificates of nodes and clients, but not of other authorities.
+    set_common_params(&mut params, &create.name, create.valid);
+    // The CA can sign certificates of nodes and clients, but not intermediate CAs.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let key = KeyPair::generate().map_err(|error| not_created(&error))?;
-    let certificate = params.self_signed(&key).map_err(|error| not_created(&error))?;
+    let key = KeyPair::generate().map_err(|error| creation_error(&error))?;
+    let certificate = params.self_signed(&key).map_err(|error| creation_error(&error))?;
     files.write(&certificate.pem(), &key.serialize_pem())?;
-    let expires = expires(&params);
+    let expires = expiry_date(&params);
     let document = json!({ "ca": files.certificate, "ca_key": files.key, "expire_date": expires });
     output::result(format, &document, || {
         format!(
-            "# The authority is valid until {expires}. Keep {} away from the nodes.\n\
+            "# The CA is valid until {expires}. Keep {} away from the nodes.\n\
              # In the section [tls] of every node:\n\
              ca = {}",
             files.key.display(),
-            toml(&files.certificate)
+            toml_quote(&files.certificate)
         )
     })
-    .map_err(|failure| failure.after("the authority was created"))
+    .map_err(|failure| failure.after("the CA was created"))
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use rcgen::ExtendedKeyUsagePurpose;
 
-use super::{PEER_NAME, Signing, is_dns_name, named, shell};
+use super::{PEER_NAME, SigningArgs, is_dns_name, leaf_params, shell_quote};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 
@@ -14,14 +14,14 @@ use crate::terminal::output::{self, Format};
 pub(crate) struct CreateClient {
     /// Name of the client, such as billing.example.com. The cluster identifies the caller by it, so
     /// it must stay the same when the certificate is renewed.
-    #[arg(value_name = "NAME", value_parser = client_name)]
+    #[arg(value_name = "NAME", value_parser = parse_client_name)]
     name: String,
     #[command(flatten)]
-    signing: Signing,
+    signing: SigningArgs,
 }
 
 /// Parses the name of a client.
-fn client_name(text: &str) -> Result<String, String> {
+fn parse_client_name(text: &str) -> Result<String, String> {
     if text.eq_ignore_ascii_case(PEER_NAME) {
         return Err("only nodes may have this name, because it gives access to the peer port".to_owned());
     }
@@ -33,10 +33,10 @@ fn client_name(text: &str) -> Result<String, String> {
 
 /// Runs the command.
 pub(super) fn run(create: &CreateClient, format: Format) -> Result<(), Failure> {
-    let mut params = named(vec![create.name.clone()], &create.name, create.signing.valid)?;
+    let mut params = leaf_params(vec![create.name.clone()], &create.name, create.signing.valid)?;
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     let issued = create.signing.issue(&params, &create.name)?;
-    output::result(format, &issued.document(), || {
+    output::result(format, &issued.to_json(), || {
         format!(
             "# The certificate is valid until {}. Its serial number is {}.\n\
              export HOLDFAST_TLS_CA={}\n\
@@ -44,9 +44,9 @@ pub(super) fn run(create: &CreateClient, format: Format) -> Result<(), Failure> 
              export HOLDFAST_TLS_KEY={}",
             issued.expires,
             issued.serial,
-            shell(&issued.ca),
-            shell(&issued.files.certificate),
-            shell(&issued.files.key)
+            shell_quote(&issued.ca),
+            shell_quote(&issued.files.certificate),
+            shell_quote(&issued.files.key)
         )
     })
     .map_err(|failure| failure.after("the certificate was created"))

@@ -3,7 +3,7 @@
 use clap::Args;
 use rcgen::ExtendedKeyUsagePurpose;
 
-use super::{PEER_NAME, Signing, host, named, toml};
+use super::{PEER_NAME, SigningArgs, leaf_params, parse_host, toml_quote};
 use crate::terminal::args::not_empty;
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
@@ -15,16 +15,16 @@ use crate::terminal::output::{self, Format};
 #[derive(Debug, Args)]
 pub(crate) struct CreateNode {
     /// Host names and IP addresses at which clients reach the node.
-    #[arg(value_name = "HOST", required = true, value_parser = host)]
+    #[arg(value_name = "HOST", required = true, value_parser = parse_host)]
     hosts: Vec<String>,
     /// The name that all nodes' certificates have (`tls.peer_name`).
-    #[arg(long, value_name = "NAME", default_value = PEER_NAME, value_parser = host)]
+    #[arg(long, value_name = "NAME", default_value = PEER_NAME, value_parser = parse_host)]
     peer_name: String,
     /// Name of the new files, without `.pem` and `.key`. Default: the first host.
     #[arg(long, value_name = "NAME", value_parser = not_empty)]
     file: Option<String>,
     #[command(flatten)]
-    signing: Signing,
+    signing: SigningArgs,
 }
 
 /// Runs the command.
@@ -34,8 +34,8 @@ pub(super) fn run(create: &CreateNode, format: Format) -> Result<(), Failure> {
     if !names.contains(&create.peer_name) {
         names.push(create.peer_name.clone());
     }
-    let mut params = named(names, first, create.signing.valid)?;
-    // Nodes are clients of each other.
+    let mut params = leaf_params(names, first, create.signing.valid)?;
+    // Nodes connect to each other, so they also need client authentication.
     params.extended_key_usages = vec![
         ExtendedKeyUsagePurpose::ServerAuth,
         ExtendedKeyUsagePurpose::ClientAuth,
@@ -43,7 +43,7 @@ pub(super) fn run(create: &CreateNode, format: Format) -> Result<(), Failure> {
     let issued = create
         .signing
         .issue(&params, create.file.as_deref().unwrap_or(first))?;
-    output::result(format, &issued.document(), || {
+    output::result(format, &issued.to_json(), || {
         let peer_name = match create.peer_name.as_str() {
             PEER_NAME => String::new(),
             other => format!("\npeer_name = \"{other}\""),
@@ -57,9 +57,9 @@ pub(super) fn run(create: &CreateNode, format: Format) -> Result<(), Failure> {
              require_client_cert = true",
             issued.expires,
             issued.serial,
-            toml(&issued.files.certificate),
-            toml(&issued.files.key),
-            toml(&issued.ca)
+            toml_quote(&issued.files.certificate),
+            toml_quote(&issued.files.key),
+            toml_quote(&issued.ca)
         )
     })
     .map_err(|failure| failure.after("the certificate was created"))

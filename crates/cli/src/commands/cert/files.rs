@@ -8,25 +8,25 @@ use holdfast_formats::files;
 use crate::terminal::exit::{Exit, Failure};
 
 /// Absolute paths of a certificate and its private key.
-pub(super) struct Files {
+pub(super) struct CertFiles {
     pub(super) certificate: PathBuf,
     pub(super) key: PathBuf,
 }
 
-impl Files {
+impl CertFiles {
     /// `NAME.pem` and `NAME.key` in this directory.
     ///
     /// # Errors
-    /// If one of them exists.
+    /// If either file exists.
     pub(super) fn new(directory: &Path, name: &str) -> Result<Self, Failure> {
-        let directory = absolute(directory)?;
-        let files = Files {
+        let directory = absolute_path(directory)?;
+        let files = CertFiles {
             certificate: directory.join(format!("{name}.pem")),
             key: directory.join(format!("{name}.key")),
         };
         for path in [&files.certificate, &files.key] {
             if path.symlink_metadata().is_ok() {
-                return Err(exists(path));
+                return Err(file_exists_error(path));
             }
         }
         Ok(files)
@@ -37,27 +37,28 @@ impl Files {
         if let Some(directory) = self.key.parent() {
             std::fs::create_dir_all(directory).map_err(|error| Failure::io(directory.display(), &error))?;
         }
-        create(&self.key, key)?;
-        create(&self.certificate, certificate).inspect_err(|_| {
-            // Ignore this error. The one about the certificate is returned.
+        create_file(&self.key, key)?;
+        create_file(&self.certificate, certificate).inspect_err(|_| {
+            // Ignore a failure to remove the key. The error from writing the certificate is
+            // returned.
             let _ = std::fs::remove_file(&self.key);
         })
     }
 }
 
-/// The path from the root, so that it can be copied into a configuration.
-pub(super) fn absolute(path: &Path) -> Result<PathBuf, Failure> {
+/// The absolute path, so that it can be copied into a configuration.
+pub(super) fn absolute_path(path: &Path) -> Result<PathBuf, Failure> {
     std::path::absolute(path).map_err(|error| Failure::io(path.display(), &error))
 }
 
-fn create(path: &Path, text: &str) -> Result<(), Failure> {
+fn create_file(path: &Path, text: &str) -> Result<(), Failure> {
     files::create(path, text.as_bytes()).map_err(|error| match error.kind() {
-        ErrorKind::AlreadyExists => exists(path),
+        ErrorKind::AlreadyExists => file_exists_error(path),
         _ => Failure::io(path.display(), &error),
     })
 }
 
-fn exists(path: &Path) -> Failure {
+fn file_exists_error(path: &Path) -> Failure {
     let message = format!("{} exists and is not overwritten", path.display());
     Failure::new(Exit::Conflict, message)
         .hint("move it away if it is no longer needed, or choose another directory with --dir")
@@ -70,10 +71,10 @@ mod tests {
     #[test]
     fn existing_files_are_kept() {
         let directory = tempfile::tempdir().unwrap();
-        let files = Files::new(directory.path(), "node").unwrap();
+        let files = CertFiles::new(directory.path(), "node").unwrap();
         files.write("certificate", "key").unwrap();
         assert_eq!(std::fs::read_to_string(&files.key).unwrap(), "key");
-        let failure = Files::new(directory.path(), "node").err().unwrap();
+        let failure = CertFiles::new(directory.path(), "node").err().unwrap();
         assert_eq!(failure.exit, Exit::Conflict);
 
         // A certificate that appeared since the check is kept, and no key is left behind.

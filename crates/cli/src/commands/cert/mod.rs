@@ -21,18 +21,18 @@ use rustls::pki_types::DnsName;
 use serde_json::{Value, json};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use self::authority::Authority;
-use self::files::Files;
+use self::authority::CertificateAuthority;
+use self::files::CertFiles;
 use crate::terminal::args;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::Format;
 
-/// The name that gives access to the peer port, unless the nodes are configured with another one.
+/// The default subject name that a certificate needs for the peer port.
 const PEER_NAME: &str = "node.holdfast.internal";
-/// Certificates are valid from this long ago, because clocks differ.
-const CLOCKS_DIFFER: Duration = Duration::from_secs(3_600);
+/// Certificates are backdated by this much, to tolerate clock skew.
+const CLOCK_SKEW_MARGIN: Duration = Duration::from_secs(3_600);
 /// Certificates are valid for at most a hundred years, because dates end with the year 9999.
-const VALID_MAX: Duration = Duration::from_secs(36_500 * 86_400);
+const VALIDITY_MAX: Duration = Duration::from_secs(36_500 * 86_400);
 
 /// Create and revoke certificates of nodes and clients.
 #[derive(Debug, Subcommand)]
@@ -64,7 +64,7 @@ pub(crate) fn create(command: &Create, format: Format) -> Result<(), Failure> {
 
 /// Options of the commands that sign a certificate with a CA.
 #[derive(Debug, Args)]
-struct Signing {
+struct SigningArgs {
     /// Directory for the new files.
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
@@ -75,29 +75,29 @@ struct Signing {
     #[arg(long, value_name = "FILE")]
     ca_key: Option<PathBuf>,
     /// How long the certificate is valid, such as 90d.
-    #[arg(long, value_name = "TIME", default_value = "365d", value_parser = validity)]
+    #[arg(long, value_name = "TIME", default_value = "365d", value_parser = parse_validity)]
     valid: Duration,
 }
 
-/// A new certificate.
-struct Issued {
-    files: Files,
-    /// The certificate of its CA.
+/// A newly issued certificate.
+struct IssuedCert {
+    files: CertFiles,
+    /// The path of the issuing CA's certificate.
     ca: PathBuf,
     expires: String,
     serial: SerialNumber,
 }
 
-impl Signing {
+impl SigningArgs {
     /// Creates the certificate that `params` describe, and writes it to `NAME.pem` and its key to
     /// `NAME.key`.
-    fn issue(&self, params: &CertificateParams, name: &str) -> Result<Issued, Failure> {
-        let files = Files::new(&self.dir, name)?;
+    fn issue(&self, params: &CertificateParams, name: &str) -> Result<IssuedCert, Failure> {
+        let files = CertFiles::new(&self.dir, name)?;
         let beside = |name: &str| self.dir.join(name);
         let ca = self.ca.clone().unwrap_or_else(|| beside("ca.pem"));
         let ca_key = self.ca_key.clone().unwrap_or_else(|| beside("ca.key"));
-        let authority = Authority::open(&ca, &ca_key)?;
-        let key = KeyPair::generate().map_err(|error| not_created(&error))?;
+        let authority = CertificateAuthority::open(&ca, &ca_key)?;
+        let key = KeyPair::generate().map_err(|error| creation_error(&error))?;
         let certificate = authority.sign(params, &key)?;
         let (_, parsed) = X509Certificate::from_der(certificate.der()).map_err(|error| {
             Failure::new(
@@ -107,17 +107,17 @@ impl Signing {
         })?;
         let serial = SerialNumber::from_bytes(parsed.raw_serial());
         files.write(&certificate.pem(), &key.serialize_pem())?;
-        Ok(Issued {
+        Ok(IssuedCert {
             files,
-            ca: files::absolute(&ca)?,
-            expires: expires(params),
+            ca: files::absolute_path(&ca)?,
+            expires: expiry_date(params),
             serial,
         })
     }
 }
 
-impl Issued {
-    fn document(&self) -> Value {
+impl IssuedCert {
+    fn to_json(&self) -> Value {
         json!({
             "cert": self.files.certificate,
             "key": self.files.key,
@@ -128,38 +128,38 @@ impl Issued {
     }
 }
 
-/// A certificate that is no authority, with these host names and IP addresses.
-fn named(names: Vec<String>, common_name: &str, valid: Duration) -> Result<CertificateParams, Failure> {
-    let mut params = CertificateParams::new(names).map_err(|error| not_created(&error))?;
+/// The parameters of a leaf certificate with these host names and IP addresses.
+fn leaf_params(names: Vec<String>, common_name: &str, valid: Duration) -> Result<CertificateParams, Failure> {
+    let mut params = CertificateParams::new(names).map_err(|error| creation_error(&error))?;
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    describe(&mut params, common_name, valid);
+    set_common_params(&mut params, common_name, valid);
     Ok(params)
 }
 
-/// Sets what all certificates have.
-fn describe(params: &mut CertificateParams, common_name: &str, valid: Duration) {
+/// Sets the common name, the authority key identifier and the validity period.
+fn set_common_params(params: &mut CertificateParams, common_name: &str, valid: Duration) {
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);
     params.use_authority_key_identifier_extension = true;
     let epoch = date_time_ymd(1970, 1, 1);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    params.not_before = epoch + now.saturating_sub(CLOCKS_DIFFER);
+    params.not_before = epoch + now.saturating_sub(CLOCK_SKEW_MARGIN);
     params.not_after = epoch + now + valid;
 }
 
 /// The last day on which a certificate is valid.
-fn expires(params: &CertificateParams) -> String {
-    date(params.not_after.unix_timestamp())
+fn expiry_date(params: &CertificateParams) -> String {
+    format_date(params.not_after.unix_timestamp())
 }
 
-/// A day, such as `2027-03-31`.
-fn date(unix_s: i64) -> String {
+/// Formats a Unix time as a date, such as `2027-03-31`.
+fn format_date(unix_s: i64) -> String {
     let time = jiff::Timestamp::from_second(unix_s).unwrap_or(jiff::Timestamp::MAX);
     time.strftime("%Y-%m-%d").to_string()
 }
 
-fn not_created(error: &rcgen::Error) -> Failure {
+fn creation_error(error: &rcgen::Error) -> Failure {
     Failure::new(
         Exit::Internal,
         format!("the certificate cannot be created: {error}"),
@@ -167,16 +167,16 @@ fn not_created(error: &rcgen::Error) -> Failure {
 }
 
 /// Parses how long a certificate is valid.
-fn validity(text: &str) -> Result<Duration, String> {
+fn parse_validity(text: &str) -> Result<Duration, String> {
     let valid = args::duration(text)?;
-    if valid.is_zero() || valid > VALID_MAX {
+    if valid.is_zero() || valid > VALIDITY_MAX {
         return Err(format!("`{text}` must be more than 0 and at most 36500d"));
     }
     Ok(valid)
 }
 
 /// Parses a host name, which may begin with `*.`, or an IP address.
-fn host(text: &str) -> Result<String, String> {
+fn parse_host(text: &str) -> Result<String, String> {
     let is_ip = text.parse::<IpAddr>().is_ok();
     if is_ip || is_dns_name(text.strip_prefix("*.").unwrap_or(text)) {
         return Ok(text.to_owned());
@@ -188,13 +188,13 @@ fn is_dns_name(text: &str) -> bool {
     DnsName::try_from(text).is_ok() && !text.ends_with('.')
 }
 
-/// A path as a string in TOML, which has the same escapes as JSON.
-fn toml(path: &Path) -> String {
+/// Quotes a path as a TOML string, which has the same escapes as JSON.
+fn toml_quote(path: &Path) -> String {
     json!(path.to_string_lossy()).to_string()
 }
 
-/// A path as a word in a shell.
-fn shell(path: &Path) -> String {
+/// Quotes a path for a shell.
+fn shell_quote(path: &Path) -> String {
     format!("'{}'", path.to_string_lossy().replace('\'', r"'\''"))
 }
 
@@ -205,7 +205,7 @@ mod tests {
     #[test]
     fn hosts_are_names_or_addresses_without_ports() {
         for good in ["hf1", "hf1.internal", "*.hf.internal", "10.0.0.11", "fd00::11"] {
-            assert_eq!(host(good).as_deref(), Ok(good));
+            assert_eq!(parse_host(good).as_deref(), Ok(good));
         }
         for bad in [
             "",
@@ -217,23 +217,23 @@ mod tests {
             "hf1.",
             "[::1]",
         ] {
-            assert!(host(bad).is_err(), "{bad}");
+            assert!(parse_host(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
     fn certificates_are_valid_for_a_while() {
-        assert_eq!(validity("90d"), Ok(Duration::from_secs(90 * 86_400)));
+        assert_eq!(parse_validity("90d"), Ok(Duration::from_secs(90 * 86_400)));
         for bad in ["0d", "36501d", "-1d", "soon"] {
-            assert!(validity(bad).is_err(), "{bad}");
+            assert!(parse_validity(bad).is_err(), "{bad}");
         }
-        assert_eq!(date(86_400), "1970-01-02");
+        assert_eq!(format_date(86_400), "1970-01-02");
     }
 
     #[test]
     fn paths_are_quoted() {
         let path = Path::new("/etc/it's \"here\"");
-        assert_eq!(toml(path), r#""/etc/it's \"here\"""#);
-        assert_eq!(shell(path), r#"'/etc/it'\''s "here"'"#);
+        assert_eq!(toml_quote(path), r#""/etc/it's \"here\"""#);
+        assert_eq!(shell_quote(path), r#"'/etc/it'\''s "here"'"#);
     }
 }

@@ -10,7 +10,7 @@ use rustls::pki_types::pem::PemObject;
 use serde_json::json;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::terminal::args::{Global, Why, token_text};
+use crate::terminal::args::{AuditArgs, Global, token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::{output, pem};
 
@@ -31,14 +31,14 @@ pub(crate) struct Revoke {
     #[arg(long)]
     undo: bool,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Runs the command.
 pub(crate) async fn run(revoke: &Revoke, global: &Global) -> Result<(), Failure> {
     let serial = match (&revoke.serial, &revoke.file) {
         (Some(serial), _) => serial.clone(),
-        (None, Some(file)) => serial_number(file)?,
+        (None, Some(file)) => read_serial_number(file)?,
         (None, None) => return Err(Failure::usage("name the certificate's file, or add --serial")),
     };
     let request = v1::RevokeCertificateRequest {
@@ -69,8 +69,8 @@ pub(crate) async fn run(revoke: &Revoke, global: &Global) -> Result<(), Failure>
 }
 
 /// The serial number of the first certificate in a file.
-fn serial_number(file: &Path) -> Result<SerialNumber, Failure> {
-    let text = pem::certificate(file).map_err(|failure| match file.exists() {
+fn read_serial_number(file: &Path) -> Result<SerialNumber, Failure> {
+    let text = pem::read_certificate(file).map_err(|failure| match file.exists() {
         true => failure,
         false => failure.hint("without the file, name the certificate's serial number with --serial"),
     })?;
@@ -80,10 +80,10 @@ fn serial_number(file: &Path) -> Result<SerialNumber, Failure> {
     let (_, certificate) = X509Certificate::from_der(&der).map_err(|error| unreadable(error.to_string()))?;
     if certificate.is_ca() {
         let why = format!(
-            "{} is the certificate of an authority, which cannot be revoked",
+            "{} is the certificate of a CA, which cannot be revoked",
             file.display()
         );
-        return Err(Failure::usage(why).hint("replace the authority, and remove it from tls.ca on all nodes"));
+        return Err(Failure::usage(why).hint("replace the CA, and remove it from tls.ca on all nodes"));
     }
     Ok(SerialNumber::from_bytes(certificate.raw_serial()))
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use holdfast_client::v1;
 
-use super::membership::{self, Addresses, Guarded};
+use super::membership::{self, Addresses, MembershipArgs};
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 
@@ -18,14 +18,14 @@ pub(crate) struct AddLearner {
     #[command(flatten)]
     addresses: Addresses,
     #[command(flatten)]
-    guarded: Guarded,
+    guarded: MembershipArgs,
 }
 
 /// Runs the command.
 pub(super) async fn run(add: &AddLearner, global: &Global) -> Result<(), Failure> {
     let request = v1::AddLearnerRequest {
         node_id: add.node,
-        addresses: add.addresses.message(),
+        addresses: add.addresses.to_proto(),
         expected_membership_id: add.guarded.expected_id(),
         validate_only: add.guarded.validate_only,
         context: add.guarded.why.context(),
@@ -34,5 +34,5 @@ pub(super) async fn run(add: &AddLearner, global: &Global) -> Result<(), Failure
         .client()?
         .add_learner(request, &global.newcomer_call())
         .await?;
-    membership::show(global, response.membership, add.guarded.validate_only)
+    membership::print_membership(global, response.membership, add.guarded.validate_only)
 }

@@ -28,7 +28,7 @@ pub(crate) struct Check {
 
 /// Runs the command.
 pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
-    let found = nodes::all(&global.client()?, global).await?;
+    let found = nodes::query_all(&global.client()?, global).await?;
     let statuses: Vec<_> = found
         .iter()
         .filter_map(|found| found.status.as_ref().ok())
@@ -39,10 +39,11 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
         let why = format!("the running cluster is {}, not {id}", other.cluster_id);
         return Err(Failure::new(Exit::Conflict, why));
     }
-    // This is the chart's only check of a rollback to a revision without a rollout.
-    super::upgrade::next::require_own_level(&found)?;
+    // If Helm rolls back to a revision without a rollout job, only this check protects against an
+    // image that is too old for the data.
+    super::upgrade::next::check_feature_level(&found)?;
     // Without a leader, the nodes that respond may all have missed a new member.
-    if !super::status::led(&found) {
+    if !super::status::has_leader(&found) {
         let why = "the members are not known, because no node that responds has a leader";
         return Err(Failure::new(Exit::Unavailable, why).hint("see `holdfast cluster status`, and try again"));
     }
@@ -55,9 +56,9 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
             !check
                 .hosts
                 .iter()
-                .any(|kept| bare(kept).eq_ignore_ascii_case(host(member)))
+                .any(|kept| strip_brackets(kept).eq_ignore_ascii_case(peer_host(member)))
         })
-        .map(|member| format!("node {} on {}", member.node_id, host(member)))
+        .map(|member| format!("node {} on {}", member.node_id, peer_host(member)))
         .collect();
     if !elsewhere.is_empty() {
         let why = format!(
@@ -73,15 +74,15 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
 }
 
 /// The host of a member's peer address.
-fn host(member: &v1::Member) -> &str {
+fn peer_host(member: &v1::Member) -> &str {
     let peer = member
         .addresses
         .as_ref()
         .map_or("", |addresses| addresses.peer.as_str());
-    bare(peer.rsplit_once(':').map_or(peer, |(host, _)| host))
+    strip_brackets(peer.rsplit_once(':').map_or(peer, |(host, _)| host))
 }
 
 /// A host without the brackets of an IPv6 address.
-fn bare(host: &str) -> &str {
+fn strip_brackets(host: &str) -> &str {
     host.trim_matches(['[', ']'])
 }

@@ -8,7 +8,7 @@ use holdfast_types::{Clock, span_text};
 use holdfast_wire::convert::time::timestamp;
 use serde_json::json;
 
-use crate::terminal::args::{Global, Why};
+use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -20,7 +20,7 @@ use crate::terminal::output;
 #[derive(Debug, Args)]
 pub(crate) struct ConfirmTime {
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Runs the command.

@@ -5,7 +5,7 @@ use holdfast_client::v1;
 use serde_json::json;
 
 use super::nodes;
-use crate::terminal::args::{Global, Why};
+use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -21,13 +21,13 @@ pub(crate) struct Drain {
     #[arg(long)]
     undo: bool,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Runs the command.
 pub(super) async fn run(drain: &Drain, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
-    let address = nodes::address_of(&client, global, &drain.node).await?;
+    let address = nodes::resolve_address(&client, global, &drain.node).await?;
     let node = client.node(&address)?;
     let request = v1::DrainRequest {
         undo: drain.undo,
@@ -36,7 +36,7 @@ pub(super) async fn run(drain: &Drain, global: &Global) -> Result<(), Failure> {
     let status = node
         .drain(request, &global.call())
         .await
-        .map_err(|error| nodes::unanswered(error, &address))?
+        .map_err(|error| nodes::node_call_error(error, &address))?
         .node
         .unwrap_or_default();
     let serving = status

@@ -5,8 +5,8 @@ use holdfast_client::v1;
 use holdfast_formats::json::time_text;
 use serde_json::json;
 
-use super::privacy::{self, Status};
-use crate::terminal::args::{Global, Why};
+use super::privacy::{self, PrivacyStatus};
+use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -21,7 +21,7 @@ pub(crate) struct Forget {
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Runs the command.
@@ -37,7 +37,10 @@ pub(super) async fn run(forget: &Forget, global: &Global) -> Result<(), Failure>
         });
     }
     let hint = "the members go on; run the command again to wait for them, with a longer --timeout";
-    let status = privacy::wait(&client, global, hint, |status| progress(status, number)).await?;
+    let status = privacy::poll_until_done(&client, global, hint, |status| {
+        compaction_progress(status, number)
+    })
+    .await?;
     let erasures = status.erasures.unwrap_or_default();
     let document = json!({
         "number": number,
@@ -68,15 +71,16 @@ pub(super) async fn run(forget: &Forget, global: &Global) -> Result<(), Failure>
     })
 }
 
-/// What the members do. `None`: all are clean up to this number.
-fn progress(status: &Status, number: u64) -> Option<Vec<String>> {
+/// Each member's progress in erasure compaction. `None`: all members have compacted the erasures up
+/// to this ledger number.
+fn compaction_progress(status: &PrivacyStatus, number: u64) -> Option<Vec<String>> {
     if status.erasures.unwrap_or_default().clean_number >= number {
         return None;
     }
     let mut lines = privacy::member_lines(status, |node| {
         match (node.pass_obstacle.as_str(), node.pass_ratio) {
             _ if node.clean_number >= number => "is clean".to_owned(),
-            ("", Some(ratio)) => format!("rewrites its files: {}", privacy::percent(ratio)),
+            ("", Some(ratio)) => format!("rewrites its files: {}", privacy::coarse_percent(ratio)),
             ("", None) => "has not begun".to_owned(),
             (obstacle, _) => format!("waits: {obstacle}"),
         }
@@ -112,7 +116,7 @@ mod tests {
             privacy,
             error: "refused".to_owned(),
         };
-        let mut status = Status {
+        let mut status = PrivacyStatus {
             members: (1..).zip(nodes).map(member).collect(),
             ..Default::default()
         };
@@ -122,8 +126,8 @@ mod tests {
             "node 3 waits: an export",
             "node 4 does not report: refused",
         ];
-        assert_eq!(progress(&status, 7).unwrap(), lines);
+        assert_eq!(compaction_progress(&status, 7).unwrap(), lines);
         status.erasures.get_or_insert_default().clean_number = 7;
-        assert_eq!(progress(&status, 7), None);
+        assert_eq!(compaction_progress(&status, 7), None);
     }
 }

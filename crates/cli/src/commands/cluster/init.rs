@@ -8,14 +8,14 @@ use serde_json::json;
 use tonic::Code;
 
 use super::{nodes, status};
-use crate::terminal::args::{Global, Why, duration};
+use crate::terminal::args::{AuditArgs, Global, duration};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
 /// The pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a new cluster may take to elect its first leader.
-const ELECTION: Duration = Duration::from_secs(30);
+const FIRST_ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Bootstrap a new, empty cluster from the nodes in `cluster.initial_members`.
 ///
@@ -34,7 +34,7 @@ pub(crate) struct Init {
     #[arg(long)]
     without_silent_nodes: bool,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Runs the command.
@@ -45,7 +45,7 @@ pub(super) async fn run(init: &Init, global: &Global) -> Result<(), Failure> {
         without_silent_nodes: init.without_silent_nodes,
         context: init.why.context(),
     };
-    // The deadline would cut a repeated attempt short, and hide the node's reason.
+    // Make one attempt per call. The deadline would cut a retry short, and hide the node's error.
     let options = CallOptions {
         attempts_max: Some(1),
         ..global.call()
@@ -67,16 +67,16 @@ pub(super) async fn run(init: &Init, global: &Global) -> Result<(), Failure> {
                 }
             }
         }
-        let is_worth_waiting = errors.iter().any(may_pass);
-        // A node's own answer says more than a connection that failed.
+        let is_worth_waiting = errors.iter().any(is_transient);
+        // Prefer an error from a node to a connection error, because it is more informative.
         let error = errors
             .into_iter()
-            .min_by_key(|error| (error.reason.is_empty(), !may_pass(error)));
+            .min_by_key(|error| (error.reason.is_empty(), !is_transient(error)));
         let error = error.ok_or_else(|| Failure::usage("--admin-endpoints names no node"))?;
         if !is_worth_waiting || began.elapsed() >= init.wait {
             return Err(error.into());
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     };
     if created {
         wait_for_leader(&client, global).await?;
@@ -88,7 +88,7 @@ pub(super) async fn run(init: &Init, global: &Global) -> Result<(), Failure> {
     })
 }
 
-fn may_pass(error: &ClientError) -> bool {
+fn is_transient(error: &ClientError) -> bool {
     // A handshake that times out, or a connection that breaks, has one of these codes.
     let is_broken = error.reason.is_empty() && matches!(error.code, Code::Unknown | Code::Cancelled);
     matches!(error.code, Code::Unavailable | Code::DeadlineExceeded)
@@ -97,8 +97,8 @@ fn may_pass(error: &ClientError) -> bool {
 
 async fn wait_for_leader(client: &Client, global: &Global) -> Result<(), Failure> {
     let began = Instant::now();
-    while !status::led(&nodes::all(client, global).await?) {
-        if began.elapsed() >= ELECTION {
+    while !status::has_leader(&nodes::query_all(client, global).await?) {
+        if began.elapsed() >= FIRST_ELECTION_TIMEOUT {
             let failure = Failure::new(
                 Exit::Unavailable,
                 "the cluster was created, but has no leader yet",
@@ -107,7 +107,7 @@ async fn wait_for_leader(client: &Client, global: &Global) -> Result<(), Failure
                 failure.hint("check that its nodes reach each other, and run `holdfast cluster status`")
             );
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
     Ok(())
 }

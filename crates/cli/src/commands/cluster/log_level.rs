@@ -5,7 +5,7 @@ use holdfast_client::v1;
 use serde_json::json;
 
 use super::nodes;
-use crate::terminal::args::{Global, Why, not_empty};
+use crate::terminal::args::{AuditArgs, Global, not_empty};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -22,13 +22,13 @@ pub(crate) struct LogLevel {
     #[arg(long)]
     undo: bool,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Runs the command.
 pub(super) async fn run(change: &LogLevel, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
-    let address = nodes::address_of(&client, global, &change.node).await?;
+    let address = nodes::resolve_address(&client, global, &change.node).await?;
     let node = client.node(&address)?;
     let request = v1::SetLogLevelRequest {
         level: change.level.clone().unwrap_or_default(),
@@ -37,7 +37,7 @@ pub(super) async fn run(change: &LogLevel, global: &Global) -> Result<(), Failur
     let level = node
         .set_log_level(request, &global.call())
         .await
-        .map_err(|error| nodes::unanswered(error, &address))?
+        .map_err(|error| nodes::node_call_error(error, &address))?
         .level;
     let document = json!({ "node": address, "level": level });
     output::result(global.output, &document, || format!("{address} logs {level}"))

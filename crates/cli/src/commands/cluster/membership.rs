@@ -6,13 +6,13 @@ use clap::Args;
 use holdfast_client::v1;
 use serde_json::{Value, json};
 
-use crate::terminal::args::{Global, Why, not_empty};
+use crate::terminal::args::{AuditArgs, Global, not_empty};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
 /// Options of a membership change.
 #[derive(Debug, Args)]
-pub(super) struct Guarded {
+pub(super) struct MembershipArgs {
     /// Check the change and show the result, but do not apply it.
     #[arg(long, help_heading = "Change")]
     pub(super) validate_only: bool,
@@ -20,11 +20,11 @@ pub(super) struct Guarded {
     #[arg(long, value_name = "ID", value_parser = not_empty, help_heading = "Change")]
     expected_membership_id: Option<String>,
     #[command(flatten)]
-    pub(super) why: Why,
+    pub(super) why: AuditArgs,
 }
 
-impl Guarded {
-    /// The membership ID for the request. Empty: any.
+impl MembershipArgs {
+    /// The expected membership ID for the request. Empty: any membership is accepted.
     pub(super) fn expected_id(&self) -> String {
         self.expected_membership_id.clone().unwrap_or_default()
     }
@@ -53,8 +53,8 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    /// The API message.
-    pub(super) fn message(&self) -> Option<v1::MemberAddresses> {
+    /// The addresses as a protobuf message.
+    pub(super) fn to_proto(&self) -> Option<v1::MemberAddresses> {
         Some(v1::MemberAddresses {
             peer: self.peer.clone(),
             client: self.client.clone(),
@@ -64,22 +64,23 @@ impl Addresses {
 }
 
 /// Prints the membership after a change.
-pub(super) fn show(
+pub(super) fn print_membership(
     global: &Global,
     membership: Option<v1::Membership>,
     validate_only: bool,
 ) -> Result<(), Failure> {
     let membership =
         membership.ok_or_else(|| Failure::new(Exit::Internal, "the response contains no membership"))?;
-    let warning = warning(&membership);
-    let mut document = document(&membership);
+    let warning = voter_count_warning(&membership);
+    let mut document = membership_json(&membership);
     document["validate_only"] = json!(validate_only);
     if let Some(warning) = &warning {
         document["warning"] = json!(warning);
     }
     output::result(global.output, &document, || {
-        let rows = membership.members.iter().map(row).collect();
-        let table = output::table(&["NODE", "ROLE", "PEER", "CLIENT", "ADMIN"], rows) + &by_zone(&membership);
+        let rows = membership.members.iter().map(member_row).collect();
+        let table =
+            output::table(&["NODE", "ROLE", "PEER", "CLIENT", "ADMIN"], rows) + &members_by_zone(&membership);
         let warning = warning.map_or_else(String::new, |warning| format!("\nwarning: {warning}"));
         if validate_only {
             format!("{table}\nthis would be the result; nothing was changed (--validate-only){warning}")
@@ -94,7 +95,7 @@ pub(super) fn show(
 }
 
 /// A warning about a membership that survives fewer failures than its number of voters suggests.
-fn warning(membership: &v1::Membership) -> Option<String> {
+fn voter_count_warning(membership: &v1::Membership) -> Option<String> {
     let is_voter = |member: &&v1::Member| member.role() == v1::MemberRole::Voter;
     match membership.members.iter().filter(is_voter).count() {
         0 => None,
@@ -116,7 +117,7 @@ fn warning(membership: &v1::Membership) -> Option<String> {
     }
 }
 
-fn row(member: &v1::Member) -> Vec<String> {
+fn member_row(member: &v1::Member) -> Vec<String> {
     let addresses = member.addresses.clone().unwrap_or_default();
     vec![
         member.node_id.to_string(),
@@ -128,7 +129,7 @@ fn row(member: &v1::Member) -> Vec<String> {
 }
 
 /// The members by region and zone, one line for each zone. Empty if no member has a location.
-pub(super) fn by_zone(membership: &v1::Membership) -> String {
+pub(super) fn members_by_zone(membership: &v1::Membership) -> String {
     let mut zones: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for member in &membership.members {
         let location = member.location.clone().unwrap_or_default();
@@ -160,7 +161,7 @@ pub(super) fn by_zone(membership: &v1::Membership) -> String {
 }
 
 /// The membership as JSON.
-pub(super) fn document(membership: &v1::Membership) -> Value {
+pub(super) fn membership_json(membership: &v1::Membership) -> Value {
     let members: Vec<Value> = membership
         .members
         .iter()
@@ -169,7 +170,7 @@ pub(super) fn document(membership: &v1::Membership) -> Value {
             json!({
                 "node_id": member.node_id,
                 "role": role_name(member.role()),
-                "addresses": addresses(member.addresses.as_ref()),
+                "addresses": addresses_json(member.addresses.as_ref()),
                 "zone": location.zone,
                 "region": location.region,
                 "read_replica": location.read_replica,
@@ -180,7 +181,7 @@ pub(super) fn document(membership: &v1::Membership) -> Value {
 }
 
 /// Addresses as JSON.
-pub(super) fn addresses(addresses: Option<&v1::MemberAddresses>) -> Value {
+pub(super) fn addresses_json(addresses: Option<&v1::MemberAddresses>) -> Value {
     match addresses {
         Some(a) => json!({ "peer": a.peer, "client": a.client, "admin": a.admin }),
         None => Value::Null,
@@ -211,12 +212,16 @@ mod tests {
                 .collect(),
             ..Default::default()
         };
-        assert!(warning(&membership(1)).unwrap().contains("one voter"));
-        assert!(warning(&membership(2)).unwrap().contains("two voters"));
-        let four = warning(&membership(4)).unwrap();
+        assert!(voter_count_warning(&membership(1)).unwrap().contains("one voter"));
+        assert!(
+            voter_count_warning(&membership(2))
+                .unwrap()
+                .contains("two voters")
+        );
+        let four = voter_count_warning(&membership(4)).unwrap();
         assert!(four.contains("than with 3;"), "{four}");
         for voters in [0, 3, 5] {
-            assert_eq!(warning(&membership(voters)), None);
+            assert_eq!(voter_count_warning(&membership(voters)), None);
         }
     }
 }

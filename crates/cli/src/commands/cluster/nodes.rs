@@ -9,8 +9,8 @@ use tonic::Code;
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
 
-/// A node and its response, or the error.
-pub(in crate::commands) struct Found {
+/// A node's address and ID, with its status or the error of the status call.
+pub(in crate::commands) struct NodeReport {
     /// The node's admin address.
     pub(in crate::commands) address: String,
     /// The node's ID, as reported by the node or by the membership.
@@ -23,12 +23,15 @@ pub(in crate::commands) struct Found {
 /// them.
 ///
 /// # Errors
-/// If no node has returned its status, and one has refused to: the caller has no role, or this is
-/// another port. It would refuse again, so this must not look like a cluster that is down.
-pub(in crate::commands) async fn all(client: &Client, global: &Global) -> Result<Vec<Found>, Failure> {
-    let mut found = ask(client, global, &global.admin_endpoints).await?;
+/// If no node has returned its status, and one has refused the call: the caller has no role, or
+/// this is not an admin port. A retry would be refused too, so this must not look like an outage.
+pub(in crate::commands) async fn query_all(
+    client: &Client,
+    global: &Global,
+) -> Result<Vec<NodeReport>, Failure> {
+    let mut found = query_statuses(client, global, &global.admin_endpoints).await?;
     if found.iter().all(|found| found.status.is_err())
-        && let Some(at) = found.iter().position(refuses)
+        && let Some(at) = found.iter().position(is_refusal)
         && let Err(refusal) = found.swap_remove(at).status
     {
         return Err(refusal.into());
@@ -59,7 +62,7 @@ pub(in crate::commands) async fn all(client: &Client, global: &Global) -> Result
         .filter(|(node_id, _)| !found.iter().any(|found| found.node_id == Some(**node_id)))
         .map(|(_, address)| address.clone())
         .collect();
-    for mut other in ask(client, global, &others).await? {
+    for mut other in query_statuses(client, global, &others).await? {
         let named = known
             .iter()
             .find(|(_, address)| **address == other.address)
@@ -69,7 +72,7 @@ pub(in crate::commands) async fn all(client: &Client, global: &Global) -> Result
     }
     for (node_id, address) in known {
         if !found.iter().any(|found| found.node_id == Some(node_id)) {
-            found.push(displaced(node_id, address));
+            found.push(displaced_member(node_id, address));
         }
     }
     found.sort_by_key(|found| (found.node_id.is_none(), found.node_id));
@@ -80,31 +83,32 @@ pub(in crate::commands) async fn all(client: &Client, global: &Global) -> Result
     Ok(found)
 }
 
-/// A member whose address another node has, such as one that was rebuilt and will replace it.
-fn displaced(node_id: u64, address: String) -> Found {
+/// The report for a member whose address now belongs to another node, such as its rebuilt
+/// successor.
+fn displaced_member(node_id: u64, address: String) -> NodeReport {
     let why = "another node has its address";
-    Found {
+    NodeReport {
         address,
         node_id: Some(node_id),
         status: Err(ClientError::local(Code::Unavailable, why, Outcome::NotApplied)),
     }
 }
 
-fn refuses(found: &Found) -> bool {
+fn is_refusal(found: &NodeReport) -> bool {
     let refusals = [Code::PermissionDenied, Code::Unauthenticated, Code::Unimplemented];
     matches!(&found.status, Err(error) if refusals.contains(&error.code))
 }
 
 /// The admin address of a node. `node` is its ID or already the address.
-pub(in crate::commands) async fn address_of(
+pub(in crate::commands) async fn resolve_address(
     client: &Client,
     global: &Global,
     node: &str,
 ) -> Result<String, Failure> {
     let Ok(node_id) = node.parse::<u64>() else {
-        return address(node).map(str::to_owned);
+        return validate_address(node).map(str::to_owned);
     };
-    let found = all(client, global).await?;
+    let found = query_all(client, global).await?;
     found
         .iter()
         .find(|found| found.node_id == Some(node_id))
@@ -115,8 +119,8 @@ pub(in crate::commands) async fn address_of(
         })
 }
 
-/// Checks that an argument that is not an ID is an address.
-fn address(node: &str) -> Result<&str, Failure> {
+/// Checks that a node argument that is not an ID has the form `HOST:PORT`.
+fn validate_address(node: &str) -> Result<&str, Failure> {
     let port = node.trim_end_matches('/').rsplit_once(':').map(|(_, port)| port);
     if port.is_some_and(|port| port.parse::<u16>().is_ok()) {
         return Ok(node);
@@ -128,8 +132,9 @@ fn address(node: &str) -> Result<&str, Failure> {
     )
 }
 
-/// The failure of a call to a node that was given on the command line.
-pub(in crate::commands) fn unanswered(error: ClientError, address: &str) -> Failure {
+/// Converts the error of a call to a node that was named on the command line. Adds a hint if the
+/// node is unreachable.
+pub(in crate::commands) fn node_call_error(error: ClientError, address: &str) -> Failure {
     let silent = error.reason.is_empty();
     let mut failure = Failure::from(error);
     if silent && failure.exit == Exit::Unavailable {
@@ -141,7 +146,11 @@ pub(in crate::commands) fn unanswered(error: ClientError, address: &str) -> Fail
     failure
 }
 
-async fn ask(client: &Client, global: &Global, addresses: &[String]) -> Result<Vec<Found>, Failure> {
+async fn query_statuses(
+    client: &Client,
+    global: &Global,
+    addresses: &[String],
+) -> Result<Vec<NodeReport>, Failure> {
     // A dead or frozen node must not delay the output for long.
     let limit = global.timeout.unwrap_or(Duration::from_secs(2));
     let options = CallOptions {
@@ -158,7 +167,7 @@ async fn ask(client: &Client, global: &Global, addresses: &[String]) -> Result<V
                 .ok()
                 .and_then(|status| status.node.as_ref())
                 .map(|node| node.node_id);
-            Ok(Found {
+            Ok(NodeReport {
                 address: address.clone(),
                 node_id,
                 status,

@@ -1,4 +1,4 @@
-//! How far erasures and keys have come, for the commands that show it or wait for it.
+//! Reads and polls the progress of erasure compaction and key rotation.
 
 use std::time::Duration;
 
@@ -10,36 +10,36 @@ use tokio::time::{Instant, sleep};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
 
-/// How often the cluster is asked while a command waits.
-const ASK_AGAIN: Duration = Duration::from_millis(500);
+/// How often the status is polled while a command waits.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a command waits by default.
-const PATIENCE: Duration = Duration::from_secs(600);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
 
-pub(crate) type Status = v1::GetPrivacyStatusResponse;
+pub(crate) type PrivacyStatus = v1::GetPrivacyStatusResponse;
 
-/// Asks one node, which asks the other members.
-pub(crate) async fn status(client: &Client, global: &Global) -> Result<Status, ClientError> {
+/// Gets the privacy status from one node, which collects it from the other members.
+pub(crate) async fn fetch_status(client: &Client, global: &Global) -> Result<PrivacyStatus, ClientError> {
     let request = v1::GetPrivacyStatusRequest {};
     client.get_privacy_status(request, &global.call()).await
 }
 
-/// Waits until `progress` returns `None`, and shows each of its lines when it is new. The cluster
-/// works on if this ends early, and `hint` says how to follow it then.
-pub(crate) async fn wait(
+/// Polls the status until `progress` returns `None`, and prints each new progress line. If the wait
+/// ends early, the cluster continues the work, and `hint` says how to follow it.
+pub(crate) async fn poll_until_done(
     client: &Client,
     global: &Global,
     hint: &str,
-    progress: impl Fn(&Status) -> Option<Vec<String>>,
-) -> Result<Status, Failure> {
-    let give_up = Instant::now() + global.timeout.unwrap_or(PATIENCE);
-    // `--timeout` is for the whole wait. Each call has the usual limit.
+    progress: impl Fn(&PrivacyStatus) -> Option<Vec<String>>,
+) -> Result<PrivacyStatus, Failure> {
+    let give_up = Instant::now() + global.timeout.unwrap_or(DEFAULT_TIMEOUT);
+    // `--timeout` is for the whole wait. Each call has the usual, shorter timeout.
     let asking = Global {
         timeout: global.timeout.min(Some(Duration::from_secs(10))),
         ..global.clone()
     };
     let mut shown = Vec::new();
     loop {
-        let lines = match status(client, &asking).await {
+        let lines = match fetch_status(client, &asking).await {
             Ok(status) => match progress(&status) {
                 Some(lines) => lines,
                 None => return Ok(status),
@@ -55,12 +55,15 @@ pub(crate) async fn wait(
             note!("{line}");
         }
         shown = lines;
-        sleep(ASK_AGAIN).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// A line for each member. `describe` says what follows the member's name if it has reported.
-pub(crate) fn member_lines(status: &Status, describe: impl Fn(&v1::NodePrivacy) -> String) -> Vec<String> {
+pub(crate) fn member_lines(
+    status: &PrivacyStatus,
+    describe: impl Fn(&v1::NodePrivacy) -> String,
+) -> Vec<String> {
     let line = |member: &v1::MemberPrivacy| match &member.privacy {
         Some(privacy) => format!("node {} {}", member.node_id, describe(privacy)),
         None => format!("node {} does not report: {}", member.node_id, member.error),
@@ -69,12 +72,12 @@ pub(crate) fn member_lines(status: &Status, describe: impl Fn(&v1::NodePrivacy) 
 }
 
 /// A ratio in steps of five percent, so that a long wait has few lines.
-pub(crate) fn percent(ratio: f64) -> String {
+pub(crate) fn coarse_percent(ratio: f64) -> String {
     format!("{} %", (ratio * 20.0) as u32 * 5)
 }
 
-/// The reports of all members as JSON.
-pub(crate) fn members_json(status: &Status) -> Value {
+/// The privacy status of all members as JSON.
+pub(crate) fn members_json(status: &PrivacyStatus) -> Value {
     let member = |member: &v1::MemberPrivacy| {
         let mut json = member
             .privacy
@@ -86,7 +89,7 @@ pub(crate) fn members_json(status: &Status) -> Value {
     status.members.iter().map(member).collect()
 }
 
-/// The report of one node as JSON.
+/// The privacy status of one node as JSON.
 pub(super) fn node_json(privacy: &v1::NodePrivacy) -> Value {
     json!({
         "clean_number": privacy.clean_number,

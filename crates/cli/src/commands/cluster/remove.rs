@@ -3,7 +3,7 @@
 use clap::Args;
 use holdfast_client::v1;
 
-use super::membership::{self, Guarded};
+use super::membership::{self, MembershipArgs};
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 
@@ -17,7 +17,7 @@ pub(crate) struct Remove {
     #[arg(value_name = "NODE")]
     node: u64,
     #[command(flatten)]
-    guarded: Guarded,
+    guarded: MembershipArgs,
 }
 
 /// Runs the command.
@@ -32,5 +32,5 @@ pub(super) async fn run(remove: &Remove, global: &Global) -> Result<(), Failure>
         .client()?
         .remove_member(request, &global.long_call())
         .await?;
-    membership::show(global, response.membership, remove.guarded.validate_only)
+    membership::print_membership(global, response.membership, remove.guarded.validate_only)
 }

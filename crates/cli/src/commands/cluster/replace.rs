@@ -3,7 +3,7 @@
 use clap::Args;
 use holdfast_client::v1;
 
-use super::membership::{self, Addresses, Guarded};
+use super::membership::{self, Addresses, MembershipArgs};
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 
@@ -23,7 +23,7 @@ pub(crate) struct Replace {
     #[command(flatten)]
     addresses: Addresses,
     #[command(flatten)]
-    guarded: Guarded,
+    guarded: MembershipArgs,
 }
 
 /// Runs the command.
@@ -31,7 +31,7 @@ pub(super) async fn run(replace: &Replace, global: &Global) -> Result<(), Failur
     let request = v1::ReplaceMemberRequest {
         old_node_id: replace.old,
         new_node_id: replace.new,
-        addresses: replace.addresses.message(),
+        addresses: replace.addresses.to_proto(),
         expected_membership_id: replace.guarded.expected_id(),
         validate_only: replace.guarded.validate_only,
         context: replace.guarded.why.context(),
@@ -40,5 +40,5 @@ pub(super) async fn run(replace: &Replace, global: &Global) -> Result<(), Failur
         .client()?
         .replace_member(request, &global.newcomer_call())
         .await?;
-    membership::show(global, response.membership, replace.guarded.validate_only)
+    membership::print_membership(global, response.membership, replace.guarded.validate_only)
 }

@@ -1,7 +1,7 @@
 //! `holdfast cluster roll-out`
 //!
-//! The command keeps no state. In each round, it looks at the pods (`kubernetes`) and at the nodes,
-//! and takes one step (`plan`). So it can be interrupted anywhere, and repeated.
+//! The command keeps no state. In each round, it reads the state of the pods (`kubernetes`) and of
+//! the nodes, and takes one action (`plan`). So it can be interrupted anywhere, and run again.
 
 mod kubernetes;
 mod plan;
@@ -13,21 +13,22 @@ use holdfast_client::{CallOptions, v1};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use self::kubernetes::{Api, Pod, wait};
-use self::plan::{Action, Layout, View};
+use self::kubernetes::{KubeApi, Pod, retry_later};
+use self::plan::{Action, ClusterView, PodLayout};
 use super::nodes;
 use crate::terminal::args::{Global, duration, not_empty};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
-/// The pause between two rounds.
-const PAUSE: Duration = Duration::from_secs(2);
+/// The interval between two polls of the pods and nodes.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a node may take to report its status.
-const ANSWER: Duration = Duration::from_secs(5);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a drain or a change of the members may take.
-const CHANGE: Duration = Duration::from_secs(60);
-/// For how many rounds a drained node waits for the others. They may have to elect a leader.
-const DRAINED_ROUNDS: usize = 5;
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How many times the plan is checked again after a drain, before the job gives up on the eviction.
+/// The other nodes may have to elect a leader first.
+const DRAINED_POLLS_MAX: usize = 5;
 
 /// Do a rolling update of a Helm release's pods. The chart runs this as a job.
 ///
@@ -43,7 +44,7 @@ pub(crate) struct RollOut {
     #[arg(long, value_name = "UID", value_parser = not_empty)]
     job: String,
     #[command(flatten)]
-    layout: Layout,
+    layout: PodLayout,
     /// Replace no pod. Permanently remove the release's members whose pods are not listed.
     #[arg(long)]
     prepare: bool,
@@ -54,27 +55,27 @@ pub(crate) struct RollOut {
 
 /// Runs the command.
 pub(super) async fn run(command: &RollOut, global: &Global) -> Result<(), Failure> {
-    let mut job = Job {
+    let mut job = RolloutJob {
         command,
-        api: Api::of_this_pod(&command.release, &command.job)?,
+        api: KubeApi::of_this_pod(&command.release, &command.job)?,
         global: Global {
-            timeout: Some(ANSWER),
+            timeout: Some(STATUS_TIMEOUT),
             ..global.clone()
         },
     };
     let (mut since, mut told) = (Instant::now(), String::new());
     loop {
-        match Box::pin(job.round()).await {
+        match Box::pin(job.run_next_action()).await {
             Ok(None) => break,
             Ok(Some(done)) => {
                 note!("{done}");
                 since = Instant::now();
             }
-            Err(failure) if !may_pass(&failure) => return Err(failure),
+            Err(failure) if !is_transient(&failure) => return Err(failure),
             Err(failure) if since.elapsed() >= command.wait => {
                 let why = format!("the rollout has stopped: {}", failure.message);
                 return Err(Failure::new(Exit::Unavailable, why).hint(
-                    "remove the cause and repeat the command, or roll back to the last revision that worked",
+                    "fix the cause and run the command again, or roll back to the last revision that worked",
                 ));
             }
             Err(failure) if failure.message != told => {
@@ -83,7 +84,7 @@ pub(super) async fn run(command: &RollOut, global: &Global) -> Result<(), Failur
             }
             Err(_) => {}
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
     output::result(global.output, &json!({ "done": true }), || {
         match command.prepare {
@@ -93,53 +94,55 @@ pub(super) async fn run(command: &RollOut, global: &Global) -> Result<(), Failur
     })
 }
 
-/// The cluster refuses a step if it has changed since the last look. The next round plans anew.
-fn may_pass(failure: &Failure) -> bool {
+/// Whether the next round may succeed. For example, the cluster refuses an action if its membership
+/// has changed since the last poll, and the next round makes a new plan.
+fn is_transient(failure: &Failure) -> bool {
     match failure.cause {
         Some(_) => !matches!(failure.exit, Exit::Denied | Exit::Usage),
         None => failure.exit == Exit::Unavailable,
     }
 }
 
-struct Job<'c> {
+struct RolloutJob<'c> {
     command: &'c RollOut,
-    api: Api,
+    api: KubeApi,
     global: Global,
 }
 
-impl Job<'_> {
-    async fn next(&mut self) -> Result<Action, Failure> {
+impl RolloutJob<'_> {
+    async fn plan_action(&mut self) -> Result<Action, Failure> {
         // A new client each time, because a replaced pod has another IP address.
-        let found = nodes::all(&self.global.client()?, &self.global).await?;
-        let view = View {
+        let found = nodes::query_all(&self.global.client()?, &self.global).await?;
+        let view = ClusterView {
             found,
             pods: self.api.pods().await?,
         };
         match self.command.prepare {
-            true => view.prepare(&self.command.layout, &self.api.pods_with_claims().await?),
-            false => view.update(&self.command.layout),
+            true => view.plan_removals(&self.command.layout, &self.api.pods_with_claims().await?),
+            false => view.plan_update(&self.command.layout),
         }
     }
 
-    /// Takes one step, and says which. `None`: no step is left.
-    async fn round(&mut self) -> Result<Option<String>, Failure> {
-        let (client, options) = (self.global.client()?, CallOptions::deadline(CHANGE));
+    /// Runs the next action, and returns its description. `None`: the rollout is complete.
+    async fn run_next_action(&mut self) -> Result<Option<String>, Failure> {
+        let (client, options) = (self.global.client()?, CallOptions::deadline(CHANGE_TIMEOUT));
         let context = self.context();
-        Ok(Some(match self.next().await? {
+        Ok(Some(match self.plan_action().await? {
             Action::Done => return Ok(None),
             Action::ReplaceBroken(pod) => {
                 self.api.delete(&pod).await?;
                 format!("replacing pod {}, which does not work", pod.name)
             }
             Action::Restart { pod, admin, drained } => {
-                Box::pin(self.restart(&pod, &admin, drained)).await?;
+                Box::pin(self.restart_pod(&pod, &admin, drained)).await?;
                 format!("replacing pod {}", pod.name)
             }
             Action::HandOver(node_id) => {
                 let request = v1::TransferLeadershipRequest { node_id, context };
                 client.transfer_leadership(request, &options).await?;
-                // This is no progress yet, because the leadership may move back.
-                return Err(wait("the leader must hand over before it is removed"));
+                // A leadership transfer does not count as progress, because the leadership may move
+                // back.
+                return Err(retry_later("the leader must hand over before it is removed"));
             }
             Action::Remove(request) => {
                 let done = format!("removed node {}", request.node_id);
@@ -159,7 +162,7 @@ impl Job<'_> {
         }))
     }
 
-    async fn restart(&mut self, pod: &Pod, admin: &str, drained: bool) -> Result<(), Failure> {
+    async fn restart_pod(&mut self, pod: &Pod, admin: &str, drained: bool) -> Result<(), Failure> {
         if pod.is_ready {
             self.api.check_eviction(pod).await?;
         }
@@ -173,26 +176,30 @@ impl Job<'_> {
         ended
     }
 
-    /// The drain also acts as a lock. If the jobs of two regions each drain a node and then look
-    /// again, at least one of them sees the other's node, and waits.
+    /// The drain also acts as a lock. If the jobs of two regions each drain a node and then poll
+    /// again, at least one of them sees the other's drained node, and waits.
     async fn drain_and_evict(&mut self, chosen: &Pod, admin: &str) -> Result<(), Failure> {
         self.drain(admin, false).await?;
-        for _ in 0..DRAINED_ROUNDS {
-            match self.next().await {
+        for _ in 0..DRAINED_POLLS_MAX {
+            match self.plan_action().await {
                 Ok(Action::Restart {
                     pod, drained: true, ..
                 }) if pod.uid == chosen.uid => {
-                    // A disruption budget counts a pod that is not ready as gone already.
+                    // A PodDisruptionBudget already counts an unready pod as unavailable, so delete
+                    // it directly.
                     return match pod.is_ready {
                         true => self.api.evict(&pod).await,
                         false => self.api.delete(&pod).await,
                     };
                 }
-                Err(failure) if !may_pass(&failure) => return Err(failure),
-                _ => sleep(PAUSE).await,
+                Err(failure) if !is_transient(&failure) => return Err(failure),
+                _ => sleep(POLL_INTERVAL).await,
             }
         }
-        Err(wait(format!("the cluster cannot spare pod {}", chosen.name)))
+        Err(retry_later(format!(
+            "the cluster cannot lose pod {}",
+            chosen.name
+        )))
     }
 
     async fn drain(&self, admin: &str, undo: bool) -> Result<(), Failure> {
@@ -203,7 +210,7 @@ impl Job<'_> {
         let client = self.global.client()?;
         client
             .node(admin)?
-            .drain(request, &CallOptions::deadline(CHANGE))
+            .drain(request, &CallOptions::deadline(CHANGE_TIMEOUT))
             .await?;
         Ok(())
     }

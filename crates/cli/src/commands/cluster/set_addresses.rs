@@ -3,7 +3,7 @@
 use clap::Args;
 use holdfast_client::v1;
 
-use super::membership::{self, Addresses, Guarded};
+use super::membership::{self, Addresses, MembershipArgs};
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 
@@ -19,14 +19,14 @@ pub(crate) struct SetAddresses {
     #[command(flatten)]
     addresses: Addresses,
     #[command(flatten)]
-    guarded: Guarded,
+    guarded: MembershipArgs,
 }
 
 /// Runs the command.
 pub(super) async fn run(set: &SetAddresses, global: &Global) -> Result<(), Failure> {
     let request = v1::SetMemberAddressesRequest {
         node_id: set.node,
-        addresses: set.addresses.message(),
+        addresses: set.addresses.to_proto(),
         expected_membership_id: set.guarded.expected_id(),
         validate_only: set.guarded.validate_only,
         context: set.guarded.why.context(),
@@ -35,5 +35,5 @@ pub(super) async fn run(set: &SetAddresses, global: &Global) -> Result<(), Failu
         .client()?
         .set_member_addresses(request, &global.newcomer_call())
         .await?;
-    membership::show(global, response.membership, set.guarded.validate_only)
+    membership::print_membership(global, response.membership, set.guarded.validate_only)
 }

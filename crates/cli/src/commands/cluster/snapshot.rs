@@ -5,7 +5,7 @@ use holdfast_client::v1;
 use serde_json::json;
 
 use super::nodes;
-use crate::terminal::args::{Global, Why};
+use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
@@ -19,7 +19,7 @@ pub(crate) struct Snapshot {
     #[arg(value_name = "NODE")]
     node: Option<String>,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Runs the command.
@@ -28,9 +28,9 @@ pub(super) async fn run(snapshot: &Snapshot, global: &Global) -> Result<(), Fail
     let mut failed = None;
     let mut addresses = Vec::new();
     if let Some(node) = &snapshot.node {
-        addresses.push(nodes::address_of(&client, global, node).await?);
+        addresses.push(nodes::resolve_address(&client, global, node).await?);
     } else {
-        for found in nodes::all(&client, global).await? {
+        for found in nodes::query_all(&client, global).await? {
             match found.status {
                 Ok(_) => addresses.push(found.address),
                 Err(error) => note!("{} does not respond and is skipped: {error}", found.address),
@@ -59,7 +59,7 @@ pub(super) async fn run(snapshot: &Snapshot, global: &Global) -> Result<(), Fail
             }
             Err(error) => {
                 note!("{address}: {error}");
-                failed = Some(nodes::unanswered(error, &address));
+                failed = Some(nodes::node_call_error(error, &address));
             }
         }
     }

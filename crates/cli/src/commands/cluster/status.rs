@@ -8,10 +8,10 @@ use clap::Args;
 use holdfast_client::v1;
 use serde_json::{Value, json};
 
-use self::document::document;
-use self::table::text;
+use self::document::node_json;
+use self::table::status_text;
 use super::membership;
-use super::nodes::{self, Found};
+use super::nodes::{self, NodeReport};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
@@ -25,28 +25,28 @@ pub(crate) struct Status {}
 /// Runs the command.
 pub(super) async fn run(_: &Status, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
-    let found = nodes::all(&client, global).await?;
+    let found = nodes::query_all(&client, global).await?;
     if let Some(why) = found
         .iter()
         .all(|found| found.status.is_err())
-        .then(|| reasons(&found))
+        .then(|| join_errors(&found))
     {
         return Err(
             Failure::new(Exit::Unavailable, format!("no node responds: {why}"))
                 .hint("check that the cluster is running and that --admin-endpoints is correct"),
         );
     }
-    let nodes: Vec<Value> = found.iter().map(document).collect();
-    output::result(global.output, &json!({ "nodes": nodes }), || text(&found))?;
+    let nodes: Vec<Value> = found.iter().map(node_json).collect();
+    output::result(global.output, &json!({ "nodes": nodes }), || status_text(&found))?;
     let answered = found
         .iter()
         .filter_map(|found| found.status.as_ref().ok()?.node.as_ref());
     let mut alarms = answered.flat_map(|node| &node.alarms);
     if alarms.any(|alarm| alarm.kind() == v1::AlarmKind::TwoClusters) {
         return Err(Failure::new(Exit::Conflict, "two clusters have the same id")
-            .hint("delete nothing; the alarm TWO_CLUSTERS says when each was founded"));
+            .hint("delete nothing; the alarm TWO_CLUSTERS says when each was bootstrapped"));
     }
-    if !led(&found) {
+    if !has_leader(&found) {
         return Err(
             Failure::new(Exit::Unavailable, "the cluster has no known leader").hint(
                 "an election takes a second or two; if this persists, too few voters are running and \
@@ -57,7 +57,7 @@ pub(super) async fn run(_: &Status, global: &Global) -> Result<(), Failure> {
     Ok(())
 }
 
-fn reasons(found: &[Found]) -> String {
+fn join_errors(found: &[NodeReport]) -> String {
     let mut reasons: Vec<String> = found
         .iter()
         .filter_map(|found| {
@@ -75,21 +75,21 @@ fn reasons(found: &[Found]) -> String {
 /// Whether there is a leader with a quorum. A leader that has lost its quorum may still report
 /// itself as leader for a while. So a leader counts only if a majority of the voters responded to
 /// it recently. A leader that a follower names counts only if the follower's data is fresh.
-pub(super) fn led(found: &[Found]) -> bool {
+pub(super) fn has_leader(found: &[NodeReport]) -> bool {
     found
         .iter()
         .filter_map(|found| found.status.as_ref().ok())
         .filter_map(|status| status.shards.first())
         .any(|shard| {
             if shard.role() == v1::ReplicaRole::Leader {
-                return hears_quorum(shard);
+                return has_quorum_contact(shard);
             }
             shard.leader_node_id != 0 && shard.staleness.is_some_and(is_recent)
         })
 }
 
 /// Whether a majority of the voters has responded to the leader recently.
-pub(super) fn hears_quorum(leader: &v1::ShardStatus) -> bool {
+pub(super) fn has_quorum_contact(leader: &v1::ShardStatus) -> bool {
     let members = membership::members(leader);
     let voters: Vec<u64> = members
         .iter()
@@ -142,7 +142,7 @@ mod tests {
             progress: vec![heard(2, ages[0]), heard(3, ages[1])],
             ..Default::default()
         };
-        assert!(hears_quorum(&leader([0, 60])));
-        assert!(!hears_quorum(&leader([60, 60])));
+        assert!(has_quorum_contact(&leader([0, 60])));
+        assert!(!has_quorum_contact(&leader([60, 60])));
     }
 }

@@ -4,7 +4,7 @@ use clap::Args;
 use holdfast_client::v1;
 use serde_json::json;
 
-use crate::terminal::args::{Global, Why};
+use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -15,7 +15,7 @@ pub(crate) struct Transfer {
     #[arg(value_name = "NODE")]
     node: Option<u64>,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Runs the command.

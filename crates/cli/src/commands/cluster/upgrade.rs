@@ -7,24 +7,25 @@ use std::time::Duration;
 use clap::Args;
 use holdfast_client::v1;
 use holdfast_formats::json::{time, time_text};
-use next::{Due, Release, Step};
+use next::{NextRestart, Release, RestartFilter};
 use prost_types::Timestamp;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::nodes;
-use crate::terminal::args::{Global, Why};
+use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
-/// How often the nodes are asked while the command waits.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
-/// How long a node may take to answer.
-const ANSWER: Duration = Duration::from_secs(2);
+/// How often the nodes' status is polled while the command waits.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The timeout of one status call.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the command waits by default.
-const PATIENCE: Duration = Duration::from_secs(600);
-/// How far `--started-before` may be ahead, because it may come from the clock of another machine.
-const AHEAD_S_MAX: i64 = 10;
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
+/// How far `--started-before` may be in the future, in seconds, because it may come from another
+/// machine's clock.
+const CLOCK_SKEW_S_MAX: i64 = 10;
 
 /// Guide a rolling upgrade or a rolling restart of the nodes.
 ///
@@ -44,7 +45,7 @@ pub(crate) struct Upgrade {
     #[arg(long, conflicts_with = "started_before")]
     finalize: bool,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Runs the command.
@@ -55,58 +56,58 @@ pub(super) async fn run(upgrade: &Upgrade, global: &Global) -> Result<(), Failur
     let now = jiff::Timestamp::now();
     if upgrade
         .started_before
-        .is_some_and(|time| time.seconds > now.as_second() + AHEAD_S_MAX)
+        .is_some_and(|time| time.seconds > now.as_second() + CLOCK_SKEW_S_MAX)
     {
         let why = "--started-before is in the future, so nodes would be restarted again and again";
         return Err(Failure::usage(why).hint(format!("give the time at which you began; it is now {now:.0}")));
     }
     let client = global.client()?;
-    // `--timeout` is for the whole command. Each call to a node has a shorter limit.
+    // `--timeout` is for the whole command. Each call to a node has a shorter timeout.
     let asking = Global {
-        timeout: Some(ANSWER),
+        timeout: Some(STATUS_TIMEOUT),
         ..global.clone()
     };
-    let give_up = Instant::now() + global.timeout.unwrap_or(PATIENCE);
+    let give_up = Instant::now() + global.timeout.unwrap_or(DEFAULT_TIMEOUT);
     let mut told = String::new();
     loop {
-        let found = nodes::all(&client, &asking).await?;
+        let found = nodes::query_all(&client, &asking).await?;
         let due = match upgrade.started_before {
-            Some(time) => Due::StartedBefore(time),
-            None => Due::OlderThan(next::newest(&found).max(Release::own())),
+            Some(time) => RestartFilter::StartedBefore(time),
+            None => RestartFilter::OlderThan(next::newest_release(&found).max(Release::of_this_binary())),
         };
-        match next::step(&found, &due) {
-            Step::Restart { node_id, admin } => return restart(global, node_id, &admin, &due),
-            Step::Done => return done(global, next::leader(&found)),
-            Step::Wait(why) if Instant::now() >= give_up => {
+        match next::plan_restart(&found, &due) {
+            NextRestart::Restart { node_id, admin } => return print_next_node(global, node_id, &admin, &due),
+            NextRestart::Done => return print_completion(global, next::leader_shard(&found)),
+            NextRestart::Wait(why) if Instant::now() >= give_up => {
                 return Err(
                     Failure::new(Exit::Unavailable, format!("no node can be restarted now: {why}"))
                         .hint("see `holdfast cluster status`, and run the command again"),
                 );
             }
-            Step::Wait(why) if why != told => {
+            NextRestart::Wait(why) if why != told => {
                 note!("waiting: {why}");
                 told = why;
             }
-            Step::Wait(_) => {}
+            NextRestart::Wait(_) => {}
         }
-        sleep(ASK_AGAIN).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Prints the node to restart next.
-fn restart(global: &Global, node_id: u64, admin: &str, due: &Due) -> Result<(), Failure> {
+fn print_next_node(global: &Global, node_id: u64, admin: &str, due: &RestartFilter) -> Result<(), Failure> {
     let document = json!({ "node_id": node_id, "admin": admin, "done": false });
     output::result(global.output, &document, || {
         let what = match due {
-            Due::OlderThan(_) => "install the new release there and restart it",
-            Due::StartedBefore(_) | Due::Nodes(_) => "restart it",
+            RestartFilter::OlderThan(_) => "install the new release there and restart it",
+            RestartFilter::StartedBefore(_) | RestartFilter::Nodes(_) => "restart it",
         };
         format!("node {node_id} ({admin}) is next: {what}, then run this command again")
     })
 }
 
-/// Reports that no node is left, and whether the upgrade can still be undone.
-fn done(global: &Global, leader: Option<&v1::ShardStatus>) -> Result<(), Failure> {
+/// Reports that no node needs a restart, and whether the upgrade can still be rolled back.
+fn print_completion(global: &Global, leader: Option<&v1::ShardStatus>) -> Result<(), Failure> {
     let shard = leader.cloned().unwrap_or_default();
     let finalize_time = shard.finalize_time.map(time_text);
     let document = json!({
@@ -132,9 +133,10 @@ fn done(global: &Global, leader: Option<&v1::ShardStatus>) -> Result<(), Failure
 /// Makes the upgrade final.
 async fn finalize(upgrade: &Upgrade, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
-    let found = nodes::all(&client, global).await?;
-    // A leader of the earlier release would not know that there is a newer one.
-    if let Some(node_id) = next::older_than(&found, &next::newest(&found)) {
+    let found = nodes::query_all(&client, global).await?;
+    // Check the releases here, because a leader with the old release would not know that there is a
+    // newer one.
+    if let Some(node_id) = next::find_outdated_node(&found, &next::newest_release(&found)) {
         return Err(
             Failure::new(Exit::Conflict, format!("node {node_id} runs an older release"))
                 .hint("upgrade it first; `holdfast cluster upgrade` says when it can be restarted"),

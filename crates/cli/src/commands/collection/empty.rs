@@ -7,14 +7,14 @@ use holdfast_types::counted;
 use holdfast_wire::convert::items::account_of;
 use serde_json::json;
 
-use crate::terminal::args::{Global, Why};
+use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
-/// The most items of a page.
-const PAGE_ITEMS: i32 = 1_000;
-/// The most deletions in flight.
-const IN_FLIGHT: usize = 64;
+/// Maximum number of items in one page of the scan.
+const PAGE_ITEMS_MAX: i32 = 1_000;
+/// Maximum number of concurrent delete requests.
+const DELETES_IN_FLIGHT_MAX: usize = 64;
 
 /// Delete the items of all accounts in a collection, or those of the realm.
 ///
@@ -28,7 +28,7 @@ pub(crate) struct Empty {
     #[arg(long, value_name = "NAME")]
     confirm: String,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 impl Empty {
@@ -41,15 +41,18 @@ impl Empty {
             return Err(Failure::usage("--confirm: must be the name of the collection"));
         }
         let (client, mut emptied) = (global.client()?, 0);
-        self.walk(&client, global, &mut emptied).await.map_err(|error| {
-            let mut failure = Failure::from(error);
-            // The usual hint names a request ID, and each account has its own.
-            if emptied > 0 || failure.exit == Exit::UnknownOutcome {
-                failure.message += "; some items may be deleted already";
-                failure = failure.hint("run the same command again");
-            }
-            failure
-        })?;
+        self.scan_and_delete(&client, global, &mut emptied)
+            .await
+            .map_err(|error| {
+                let mut failure = Failure::from(error);
+                // Replace the default hint. It names one request ID, but each account's deletion has
+                // its own.
+                if emptied > 0 || failure.exit == Exit::UnknownOutcome {
+                    failure.message += "; some items may be deleted already";
+                    failure = failure.hint("run the same command again");
+                }
+                failure
+            })?;
         let document = json!({ "collection": self.name, "owners": emptied });
         output::result(global.output, &document, || {
             format!(
@@ -60,18 +63,23 @@ impl Empty {
         })
     }
 
-    async fn walk(&self, client: &Client, global: &Global, emptied: &mut u64) -> Result<(), ClientError> {
+    async fn scan_and_delete(
+        &self,
+        client: &Client,
+        global: &Global,
+        emptied: &mut u64,
+    ) -> Result<(), ClientError> {
         let mut request = v1::ListItemsRequest {
             parent: format!("{}/collections/{}", global.account_name("-"), self.name),
-            page_size: PAGE_ITEMS,
+            page_size: PAGE_ITEMS_MAX,
             ..Default::default()
         };
         loop {
             let page = client.list_items(request.clone(), &global.call()).await?;
             let mut owners: Vec<_> = page.items.iter().map(|item| account_of(&item.name)).collect();
             owners.dedup();
-            let deletions = stream::iter(owners).map(|owner| self.delete(client, global, owner));
-            let mut deletions = deletions.buffer_unordered(IN_FLIGHT);
+            let deletions = stream::iter(owners).map(|owner| self.delete_owner_items(client, global, owner));
+            let mut deletions = deletions.buffer_unordered(DELETES_IN_FLIGHT_MAX);
             while deletions.try_next().await?.is_some() {
                 *emptied += 1;
             }
@@ -82,7 +90,12 @@ impl Empty {
         }
     }
 
-    async fn delete(&self, client: &Client, global: &Global, owner: &str) -> Result<(), ClientError> {
+    async fn delete_owner_items(
+        &self,
+        client: &Client,
+        global: &Global,
+        owner: &str,
+    ) -> Result<(), ClientError> {
         let request = v1::DeleteCollectionRequest {
             name: format!("{owner}/collections/{}", self.name),
             context: self.why.context(),

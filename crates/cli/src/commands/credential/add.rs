@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::secret::{self, Kind};
 use super::show;
-use crate::terminal::args::{Change, Global, NoSecret, token_text};
+use crate::terminal::args::{ChangeArgs, Global, SecretArgGuard, token_text};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
@@ -25,7 +25,7 @@ pub(crate) struct Add {
     #[arg(value_name = "ACCOUNT")]
     account: String,
     #[command(flatten)]
-    secret: NoSecret,
+    secret: SecretArgGuard,
     /// Kind of credential.
     #[arg(long, value_name = "KIND", value_enum)]
     kind: Kind,
@@ -36,17 +36,17 @@ pub(crate) struct Add {
     #[arg(long, value_name = "NAME", default_value = "")]
     display_name: String,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 /// Runs the command.
 pub(crate) async fn run(add: &Add, global: &Global) -> Result<(), Failure> {
     add.secret.check()?;
     if is_stdin(&add.from) && std::io::stdin().is_terminal() {
-        note!("reading {} from standard input", add.kind.what());
+        note!("reading {} from standard input", add.kind.input_description());
     }
     let text = text::read(&add.from)?;
-    let value = secret::read(add.kind, &text).map_err(Failure::usage)?;
+    let value = secret::parse_secret(add.kind, &text).map_err(Failure::usage)?;
     let request = v1::AddCredentialRequest {
         name: global.account_name(&add.account),
         credential: Some(v1::Credential {
@@ -66,10 +66,10 @@ pub(crate) async fn run(add: &Add, global: &Global) -> Result<(), Failure> {
         Failure::new(Exit::NotFound, why)
     })?;
     let document = json!({
-        "credential": show::json(&credential),
+        "credential": show::credential_json(&credential),
         "revision": response.revision,
         "consistency_token": token_text(&response.consistency_token),
     });
-    output::result(global.output, &document, || show::text(&credential))
+    output::result(global.output, &document, || show::credential_text(&credential))
         .map_err(|failure| failure.after(format_args!("credential {} was added", credential.credential_id)))
 }

@@ -27,7 +27,7 @@ pub(crate) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
     };
     let found = global.client()?.list_credentials(request, &global.call()).await?;
     let activity = found.activity.clone().unwrap_or_default();
-    let credentials: Vec<Value> = found.credentials.iter().map(show::json).collect();
+    let credentials: Vec<Value> = found.credentials.iter().map(show::credential_json).collect();
     let document = json!({
         "credentials": credentials,
         "activity": show::activity_json(&activity),
@@ -36,7 +36,10 @@ pub(crate) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
     output::result(global.output, &document, || {
         let table = match found.credentials.is_empty() {
             true => "no credentials".to_owned(),
-            false => output::table(&show::HEAD, found.credentials.iter().map(show::row).collect()),
+            false => output::table(
+                &show::TABLE_HEADER,
+                found.credentials.iter().map(show::table_row).collect(),
+            ),
         };
         format!("{table}\n\n{}", show::activity_text(&activity))
     })

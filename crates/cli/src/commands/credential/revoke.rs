@@ -4,7 +4,7 @@ use clap::Args;
 use holdfast_client::v1;
 use serde_json::json;
 
-use crate::terminal::args::{Change, Global, token_text};
+use crate::terminal::args::{ChangeArgs, Global, token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -18,7 +18,7 @@ pub(crate) struct Revoke {
     #[arg(value_name = "CREDENTIAL")]
     credential: String,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 /// Runs the command.

@@ -1,4 +1,4 @@
-//! Reads the secrets that `holdfast credential add` is given. Error messages never repeat them.
+//! Parses the secrets for `holdfast credential add`. Error messages never include them.
 
 use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
@@ -19,8 +19,8 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// What the command reads.
-    pub(super) fn what(self) -> &'static str {
+    /// A description of the input for this kind, for prompts and errors.
+    pub(super) fn input_description(self) -> &'static str {
         match self {
             Kind::PasswordHash => "the hash of a password",
             Kind::Passkey => "a passkey as JSON",
@@ -61,16 +61,16 @@ struct PasskeyJson {
 }
 
 /// Reads a secret of this kind.
-pub(super) fn read(kind: Kind, text: &str) -> Result<Value, String> {
+pub(super) fn parse_secret(kind: Kind, text: &str) -> Result<Value, String> {
     let text = text.trim();
     if text.is_empty() {
-        return Err(format!("there is no text; expected {}", kind.what()));
+        return Err(format!("there is no text; expected {}", kind.input_description()));
     }
     Ok(match kind {
         Kind::PasswordHash => Value::PasswordHash(v1::PasswordHash {
             hash: text.to_owned(),
         }),
-        Kind::Passkey => Value::Passkey(passkey(text)?),
+        Kind::Passkey => Value::Passkey(parse_passkey(text)?),
         Kind::Totp if text.contains("://") => Value::Totp(otpauth::read(text)?),
         Kind::Totp => Value::Totp(v1::Totp {
             secret: binary::base32(text).ok_or("the secret is not Base32")?.into(),
@@ -89,7 +89,7 @@ pub(super) fn read(kind: Kind, text: &str) -> Result<Value, String> {
     })
 }
 
-fn passkey(text: &str) -> Result<v1::Passkey, String> {
+fn parse_passkey(text: &str) -> Result<v1::Passkey, String> {
     // serde_json's own message may contain a part of the secret, so it is not shown.
     let json: PasskeyJson = serde_json::from_str(text).map_err(|error| {
         format!(
@@ -111,7 +111,7 @@ fn passkey(text: &str) -> Result<v1::Passkey, String> {
         backup_eligible: json.backup_eligible,
         backup_state: json.backup_state,
         user_verified: json.user_verified,
-        // Libraries write it as a UUID.
+        // WebAuthn libraries write the AAGUID as a UUID.
         aaguid: match uuid::Uuid::try_parse(&json.aaguid) {
             Ok(aaguid) => aaguid.as_bytes().to_vec().into(),
             Err(_) => bytes("aaguid", &json.aaguid)?.into(),
@@ -137,7 +137,7 @@ mod tests {
             r#"{"raw_id":"_-8","public_key":"oQ"}"#,
             r#"{"raw_id":"/+8=","public_key":"oQ=="}"#,
         ] {
-            let Ok(Value::Passkey(passkey)) = read(Kind::Passkey, text) else {
+            let Ok(Value::Passkey(passkey)) = parse_secret(Kind::Passkey, text) else {
                 panic!("{text}")
             };
             assert_eq!(
@@ -155,14 +155,14 @@ mod tests {
             r#"{"raw_id":["hunter2"]}"#,
             r#"{"hunter2":1}"#,
         ] {
-            let why = read(Kind::Passkey, text).unwrap_err();
+            let why = parse_secret(Kind::Passkey, text).unwrap_err();
             assert!(why.contains("raw_id") && !why.contains("hunter2"), "{why}");
         }
     }
 
     #[test]
     fn recovery_codes_are_lines() {
-        let Ok(Value::RecoveryCodes(codes)) = read(Kind::RecoveryCodes, "$a$1\r\n\n$a$2\n") else {
+        let Ok(Value::RecoveryCodes(codes)) = parse_secret(Kind::RecoveryCodes, "$a$1\r\n\n$a$2\n") else {
             panic!("no codes")
         };
         let hashes: Vec<String> = codes.codes.into_iter().map(|code| code.hash).collect();

@@ -8,42 +8,42 @@ use serde_json::{Value, json};
 
 use crate::terminal::output;
 
-/// The columns of a [`row`].
-pub(super) const HEAD: [&str; 6] = ["CREDENTIAL", "KIND", "NAME", "ADDED", "DETAILS", "LAST USED"];
+/// The column titles for [`table_row`].
+pub(super) const TABLE_HEADER: [&str; 6] = ["CREDENTIAL", "KIND", "NAME", "ADDED", "DETAILS", "LAST USED"];
 
 /// A credential as a row of a table.
-pub(super) fn row(credential: &v1::Credential) -> Vec<String> {
+pub(super) fn table_row(credential: &v1::Credential) -> Vec<String> {
     vec![
         credential.credential_id.clone(),
-        kind(credential).to_owned(),
+        kind_name(credential).to_owned(),
         credential.display_name.clone(),
-        time(credential.create_time),
-        details(credential),
-        time(credential.last_use_time),
+        optional_time_text(credential.create_time),
+        details_text(credential),
+        optional_time_text(credential.last_use_time),
     ]
 }
 
 /// A credential as lines of text.
-pub(super) fn text(credential: &v1::Credential) -> String {
+pub(super) fn credential_text(credential: &v1::Credential) -> String {
     output::fields(&[
         ("credential_id", credential.credential_id.clone()),
-        ("kind", kind(credential).to_owned()),
+        ("kind", kind_name(credential).to_owned()),
         ("display_name", credential.display_name.clone()),
         ("etag", credential.etag.clone()),
-        ("details", details(credential)),
-        ("created", time(credential.create_time)),
-        ("updated", time(credential.update_time)),
+        ("details", details_text(credential)),
+        ("created", optional_time_text(credential.create_time)),
+        ("updated", optional_time_text(credential.update_time)),
     ])
 }
 
 /// A credential as JSON.
-pub(crate) fn json(credential: &v1::Credential) -> Value {
+pub(crate) fn credential_json(credential: &v1::Credential) -> Value {
     json!({
         "credential_id": credential.credential_id,
-        "kind": kind(credential),
+        "kind": kind_name(credential),
         "display_name": credential.display_name,
         "etag": credential.etag,
-        "details": details(credential),
+        "details": details_text(credential),
         "create_time": credential.create_time.map(time_text),
         "update_time": credential.update_time.map(time_text),
         "last_use_time": credential.last_use_time.map(time_text),
@@ -53,7 +53,7 @@ pub(crate) fn json(credential: &v1::Credential) -> Value {
 /// The last logins as lines of text.
 pub(super) fn activity_text(activity: &v1::LoginActivity) -> String {
     let last = |attempt: &Option<v1::LoginAttempt>| match attempt {
-        Some(attempt) => format!("{} ({})", time(attempt.time), attempt.method),
+        Some(attempt) => format!("{} ({})", optional_time_text(attempt.time), attempt.method),
         None => "never".to_owned(),
     };
     output::fields(&[
@@ -76,12 +76,12 @@ pub(crate) fn activity_json(activity: &v1::LoginActivity) -> Value {
     })
 }
 
-fn time(time: Option<Timestamp>) -> String {
+fn optional_time_text(time: Option<Timestamp>) -> String {
     time.map(time_text).unwrap_or_default()
 }
 
-/// The kind, as the option `--kind` has it.
-fn kind(credential: &v1::Credential) -> &'static str {
+/// The credential's kind, spelled as in the option `--kind`.
+fn kind_name(credential: &v1::Credential) -> &'static str {
     match &credential.value {
         Some(Kind::PasswordHash(_)) => "password-hash",
         Some(Kind::Passkey(_)) => "passkey",
@@ -92,7 +92,7 @@ fn kind(credential: &v1::Credential) -> &'static str {
 }
 
 /// The details that distinguish a credential from others of the same kind.
-fn details(credential: &v1::Credential) -> String {
+fn details_text(credential: &v1::Credential) -> String {
     match &credential.value {
         Some(Kind::Passkey(passkey)) => passkey.transports.join(" "),
         Some(Kind::RecoveryCodes(codes)) => {

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use holdfast_local::{FIRST_ACCOUNT, LocalCluster};
 use serde_json::json;
 
-use super::failure;
 use super::supervisor::RESTART_DELAY_S;
+use super::to_failure;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::{self, Format};
 
@@ -19,20 +19,21 @@ pub(super) fn print(
     format: Format,
 ) -> Result<(), Failure> {
     let text = match format {
-        Format::Human => text(cluster, program, keeps_data)?,
-        Format::Json => document(cluster)?,
+        Format::Human => introduction_text(cluster, program, keeps_data)?,
+        Format::Json => addresses_json(cluster)?,
     };
     match output::write_line(&text) {
-        // The reader has seen enough, as in `holdfast demo | head`.
+        // The reader has closed the pipe, as in `holdfast demo
+        // head`.
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
         written => written.map_err(|error| Failure::io("standard output", &error)),
     }
 }
 
-fn document(cluster: &LocalCluster) -> Result<String, Failure> {
-    let endpoints = cluster.endpoints().map_err(failure)?;
-    let admin = cluster.admin_endpoints().map_err(failure)?;
-    let metrics = cluster.metrics_endpoints().map_err(failure)?;
+fn addresses_json(cluster: &LocalCluster) -> Result<String, Failure> {
+    let endpoints = cluster.endpoints().map_err(to_failure)?;
+    let admin = cluster.admin_endpoints().map_err(to_failure)?;
+    let metrics = cluster.metrics_endpoints().map_err(to_failure)?;
     let nodes: Vec<_> = cluster
         .nodes()
         .iter()
@@ -44,7 +45,7 @@ fn document(cluster: &LocalCluster) -> Result<String, Failure> {
                 "client": client,
                 "admin": admin,
                 "metrics": metrics,
-                "console": console(metrics),
+                "console": console_url(metrics),
             })
         })
         .collect();
@@ -57,10 +58,10 @@ fn document(cluster: &LocalCluster) -> Result<String, Failure> {
     Ok(document.to_string())
 }
 
-fn text(cluster: &LocalCluster, program: &Path, keeps_data: bool) -> Result<String, Failure> {
-    let endpoints = cluster.endpoints().map_err(failure)?;
-    let admin = cluster.admin_endpoints().map_err(failure)?;
-    let metrics = cluster.metrics_endpoints().map_err(failure)?;
+fn introduction_text(cluster: &LocalCluster, program: &Path, keeps_data: bool) -> Result<String, Failure> {
+    let endpoints = cluster.endpoints().map_err(to_failure)?;
+    let admin = cluster.admin_endpoints().map_err(to_failure)?;
+    let metrics = cluster.metrics_endpoints().map_err(to_failure)?;
     let rows = cluster
         .nodes()
         .iter()
@@ -70,7 +71,7 @@ fn text(cluster: &LocalCluster, program: &Path, keeps_data: bool) -> Result<Stri
                 node.id.to_string(),
                 client.clone(),
                 admin.clone(),
-                console(&metrics),
+                console_url(&metrics),
             ]
         })
         .collect();
@@ -83,10 +84,10 @@ fn text(cluster: &LocalCluster, program: &Path, keeps_data: bool) -> Result<Stri
         .map_err(|why| Failure::new(Exit::Internal, why))?;
 
     let mut commands = Vec::new();
-    if let Some(directory) = missing_in_path(program) {
+    if let Some(directory) = dir_to_add_to_path(program) {
         commands.push(format!("export PATH=\"{}:$PATH\"", directory.display()));
     }
-    commands.extend(settings_of_other_clusters().map(|name| format!("unset {name}")));
+    commands.extend(conflicting_env_vars().map(|name| format!("unset {name}")));
     commands.push(format!("export HOLDFAST_ENDPOINTS={}", endpoints.join(",")));
     commands.push(format!("export HOLDFAST_ADMIN_ENDPOINTS={}", admin.join(",")));
     commands.push("holdfast account create --id grace --email Grace@Example.com".to_owned());
@@ -107,13 +108,13 @@ fn text(cluster: &LocalCluster, program: &Path, keeps_data: bool) -> Result<Stri
     ))
 }
 
-/// The web page beside a node's metrics.
-fn console(metrics: &str) -> String {
+/// The URL of the web console, which a node serves on its metrics port.
+fn console_url(metrics: &str) -> String {
     format!("http://{metrics}/")
 }
 
 /// The directory to add to `PATH`, unless `holdfast` already runs this program.
-fn missing_in_path(program: &Path) -> Option<PathBuf> {
+fn dir_to_add_to_path(program: &Path) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path)
         .map(|directory| directory.join("holdfast"))
@@ -127,7 +128,7 @@ fn missing_in_path(program: &Path) -> Option<PathBuf> {
 
 /// Environment variables that would lead commands to another cluster or realm. The user is told to
 /// unset them, because the other terminal probably has them too.
-fn settings_of_other_clusters() -> impl Iterator<Item = String> {
+fn conflicting_env_vars() -> impl Iterator<Item = String> {
     std::env::vars_os()
         .filter_map(|(name, _)| name.into_string().ok())
         .filter(|name| {

@@ -8,20 +8,20 @@ use crate::terminal::exit::Failure;
 use crate::terminal::signals::{Signals, hangup};
 
 /// Number of signals received.
-static RECEIVED: AtomicUsize = AtomicUsize::new(0);
+static SIGNAL_COUNT: AtomicUsize = AtomicUsize::new(0);
 
-/// Whether the demo should end.
-pub(super) fn is_told_to_stop() -> bool {
-    RECEIVED.load(Ordering::Relaxed) > 0
+/// Whether a signal has asked the demo to stop.
+pub(super) fn stop_requested() -> bool {
+    SIGNAL_COUNT.load(Ordering::Relaxed) > 0
 }
 
-/// Whether the nodes should end without completing their work.
-pub(super) fn is_in_a_hurry() -> bool {
-    RECEIVED.load(Ordering::Relaxed) > 1
+/// Whether a second signal has arrived, so that the nodes are killed without a clean shutdown.
+pub(super) fn kill_requested() -> bool {
+    SIGNAL_COUNT.load(Ordering::Relaxed) > 1
 }
 
-/// From now on, signals are counted and do not end the process.
-pub(super) fn listen() -> Result<(), Failure> {
+/// Installs the signal handlers. From now on, signals are counted and do not end the process.
+pub(super) fn install_handlers() -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -30,17 +30,18 @@ pub(super) fn listen() -> Result<(), Failure> {
         let _inside = runtime.enter();
         (Signals::install()?, hangup()?)
     };
-    std::thread::spawn(move || runtime.block_on(count(signals, hangup)));
+    std::thread::spawn(move || runtime.block_on(count_signals(signals, hangup)));
     Ok(())
 }
 
-async fn count(mut signals: Signals, mut hangup: Option<Signal>) {
-    // The first signal asks for a stop and the second for a quick one. Further ones change nothing.
+async fn count_signals(mut signals: Signals, mut hangup: Option<Signal>) {
+    // The first signal requests a clean shutdown and the second a kill. Further ones change
+    // nothing.
     for _ in 0..2 {
         tokio::select! {
             _ = signals.next() => {}
             Some(()) = async { hangup.as_mut()?.recv().await } => {}
         }
-        RECEIVED.fetch_add(1, Ordering::Relaxed);
+        SIGNAL_COUNT.fetch_add(1, Ordering::Relaxed);
     }
 }

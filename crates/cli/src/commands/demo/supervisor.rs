@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use holdfast_local::{LocalCluster, LocalNode};
 
-use super::{failure, signals};
+use super::{signals, to_failure};
 use crate::terminal::exit::{Exit, Failure};
 
-/// Time between the end of a node and its next start, seconds. It is long enough to see that the
-/// cluster works without the node.
+/// The delay before a node that has exited is restarted, in seconds. It is long enough to see that
+/// the cluster works without the node.
 pub(super) const RESTART_DELAY_S: u64 = 10;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -19,40 +19,44 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The nodes, and the program that they run.
 pub(super) struct Supervisor<'a> {
     program: &'a Path,
-    nodes: Vec<Supervised>,
+    nodes: Vec<SupervisedNode>,
 }
 
-struct Supervised {
+struct SupervisedNode {
     node: LocalNode,
-    state: State,
+    state: ProcessState,
 }
 
-enum State {
+enum ProcessState {
     Running(Child),
-    /// The node has ended, and starts again at this time.
+    /// The node has exited, and is restarted at this time.
     Waiting(Instant),
-    /// The node has ended, and a new start would not help.
+    /// The node has exited, and a restart would not help.
     Ended,
 }
 
 impl<'a> Supervisor<'a> {
     /// Starts all nodes.
-    pub(super) fn start(cluster: &LocalCluster, program: &'a Path) -> Result<Self, Failure> {
+    pub(super) fn start_node(cluster: &LocalCluster, program: &'a Path) -> Result<Self, Failure> {
         let mut nodes = Vec::new();
         for node in cluster.nodes() {
-            let state = State::Running(start(&node, program)?);
-            nodes.push(Supervised { node, state });
+            let state = ProcessState::Running(start_node(&node, program)?);
+            nodes.push(SupervisedNode { node, state });
         }
         Ok(Supervisor { program, nodes })
     }
 
     /// Watches the nodes until a signal arrives. Fails if no node is left.
     pub(super) fn watch(&mut self) -> Result<(), Failure> {
-        while !signals::is_told_to_stop() {
+        while !signals::stop_requested() {
             for supervised in &mut self.nodes {
-                supervised.check(self.program)?;
+                supervised.poll_process(self.program)?;
             }
-            if self.nodes.iter().all(|one| matches!(one.state, State::Ended)) {
+            if self
+                .nodes
+                .iter()
+                .all(|one| matches!(one.state, ProcessState::Ended))
+            {
                 return Err(Failure::new(Exit::Internal, "all nodes have stopped"));
             }
             std::thread::sleep(CHECK_INTERVAL);
@@ -61,54 +65,54 @@ impl<'a> Supervisor<'a> {
     }
 }
 
-impl Supervised {
-    fn check(&mut self, program: &Path) -> Result<(), Failure> {
+impl SupervisedNode {
+    fn poll_process(&mut self, program: &Path) -> Result<(), Failure> {
         let id = self.node.id;
         match &mut self.state {
-            State::Running(process) => {
+            ProcessState::Running(process) => {
                 let status = process
                     .try_wait()
                     .map_err(|error| Failure::io(format!("cannot watch node {id}"), &error))?;
                 if let Some(status) = status {
-                    self.state = self.after(status);
+                    self.state = self.handle_exit(status);
                 }
             }
-            State::Waiting(until) if Instant::now() >= *until => {
-                self.state = State::Running(start(&self.node, program)?);
+            ProcessState::Waiting(until) if Instant::now() >= *until => {
+                self.state = ProcessState::Running(start_node(&self.node, program)?);
                 note!("Node {id} has been started again.");
             }
-            State::Waiting(_) | State::Ended => {}
+            ProcessState::Waiting(_) | ProcessState::Ended => {}
         }
         Ok(())
     }
 
-    /// Reports the end of the node, and decides whether it starts again.
-    fn after(&self, status: ExitStatus) -> State {
+    /// Reports the node's exit, and decides whether it is restarted.
+    fn handle_exit(&self, status: ExitStatus) -> ProcessState {
         let id = self.node.id;
-        if is_final(status) {
+        if is_permanent_failure(status) {
             note!(
                 "Node {id} has stopped ({status}) and stays down. The end of its log:\n\n{}\n",
                 self.node.last_lines()
             );
-            return State::Ended;
+            return ProcessState::Ended;
         }
         note!(
             "Node {id} has ended ({status}). It starts again in {RESTART_DELAY_S} s. Two of three nodes are enough to go on."
         );
-        State::Waiting(Instant::now() + Duration::from_secs(RESTART_DELAY_S))
+        ProcessState::Waiting(Instant::now() + Duration::from_secs(RESTART_DELAY_S))
     }
 }
 
-/// Whether a node that ended like this would fail again. The unit for systemd has the same rule.
-fn is_final(status: ExitStatus) -> bool {
+/// Whether a node with this exit status would fail again. The systemd unit has the same rule.
+fn is_permanent_failure(status: ExitStatus) -> bool {
     [Exit::Usage, Exit::Fatal]
         .into_iter()
         .any(|exit| status.code() == Some(exit as i32))
 }
 
-fn start(node: &LocalNode, program: &Path) -> Result<Child, Failure> {
+fn start_node(node: &LocalNode, program: &Path) -> Result<Child, Failure> {
     let parent = std::process::id().to_string();
-    node.start(program, &["--end-with", &parent]).map_err(failure)
+    node.start(program, &["--end-with", &parent]).map_err(to_failure)
 }
 
 #[cfg(test)]
@@ -121,7 +125,11 @@ mod tests {
     fn a_node_that_would_fail_again_stays_down() {
         let exited = |code: i32| ExitStatus::from_raw(code << 8);
         let killed = ExitStatus::from_raw(9);
-        assert!(is_final(exited(2)) && is_final(exited(9)));
-        assert!(!is_final(exited(1)) && !is_final(exited(5)) && !is_final(killed));
+        assert!(is_permanent_failure(exited(2)) && is_permanent_failure(exited(9)));
+        assert!(
+            !is_permanent_failure(exited(1))
+                && !is_permanent_failure(exited(5))
+                && !is_permanent_failure(killed)
+        );
     }
 }

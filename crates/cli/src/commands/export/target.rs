@@ -23,8 +23,8 @@ pub(crate) enum Target {
 }
 
 impl Target {
-    /// Finds out what the path refers to.
-    pub(crate) fn of(path: &Path) -> Result<Self, Failure> {
+    /// Determines whether the path is standard output, a special file or a regular file.
+    pub(crate) fn resolve(path: &Path) -> Result<Self, Failure> {
         if path.as_os_str() == "-" {
             return Ok(Target::Stdout);
         }
@@ -32,7 +32,7 @@ impl Target {
         let metadata = match std::fs::metadata(path) {
             Ok(metadata) => metadata,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                return link_end(path).map(Target::File).map_err(failed);
+                return resolve_dangling_link(path).map(Target::File).map_err(failed);
             }
             Err(error) => return Err(failed(error)),
         };
@@ -54,39 +54,40 @@ impl Target {
 }
 
 /// Resolves a chain of links whose target does not exist.
-fn link_end(path: &Path) -> std::io::Result<PathBuf> {
+fn resolve_dangling_link(path: &Path) -> std::io::Result<PathBuf> {
     let mut path = path.to_owned();
     // Linux follows at most 40 links.
     for _ in 0..40 {
         match std::fs::read_link(&path) {
-            Ok(target) => path = directory(&path).join(target),
+            Ok(target) => path = parent_dir(&path).join(target),
             Err(_) => return Ok(path),
         }
     }
     Err(std::io::Error::other("too many links"))
 }
 
-fn directory(path: &Path) -> &Path {
+fn parent_dir(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if parent != Path::new("") => parent,
         _ => Path::new("."),
     }
 }
 
-/// A file without a name, so that nothing remains if the process is killed. If the file system does
-/// not support that, the file is `FILE.partial`, and is removed unless it is published.
-pub(crate) struct Draft {
+/// An unnamed temporary file (`O_TMPFILE`), so that nothing remains if the process is killed. If
+/// the file system does not support that, the file is `FILE.partial`, and is removed unless it is
+/// published.
+pub(crate) struct StagedFile {
     pub(crate) file: File,
     target: PathBuf,
     partial: PathBuf,
     has_name: bool,
 }
 
-impl Draft {
+impl StagedFile {
     pub(crate) fn new(target: &Path) -> std::io::Result<Self> {
         let partial = beside(target, ".partial");
         let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
-        let nameless = rustix::fs::open(directory(target), flags, Mode::RUSR | Mode::WUSR);
+        let nameless = rustix::fs::open(parent_dir(target), flags, Mode::RUSR | Mode::WUSR);
         let (file, has_name) = match nameless {
             Ok(file) if Path::new("/proc/self/fd").exists() => (File::from(file), false),
             _ => {
@@ -95,7 +96,7 @@ impl Draft {
                 (file, true)
             }
         };
-        Ok(Draft {
+        Ok(StagedFile {
             file,
             target: target.to_owned(),
             partial,
@@ -103,7 +104,7 @@ impl Draft {
         })
     }
 
-    /// Syncs the file, then gives it its name. This replaces a previous file.
+    /// Syncs the file, then renames it to the target, replacing any previous file.
     pub(crate) fn publish(mut self) -> std::io::Result<()> {
         self.file.sync_all()?;
         if !self.has_name {
@@ -115,11 +116,11 @@ impl Draft {
         }
         std::fs::rename(&self.partial, &self.target)?;
         self.has_name = false;
-        File::open(directory(&self.target))?.sync_all()
+        File::open(parent_dir(&self.target))?.sync_all()
     }
 }
 
-impl Drop for Draft {
+impl Drop for StagedFile {
     fn drop(&mut self) {
         if self.has_name {
             let _ = std::fs::remove_file(&self.partial);
@@ -134,11 +135,11 @@ mod tests {
 
     use super::*;
 
-    fn write(path: &Path, text: &str) {
-        let Target::File(target) = Target::of(path).unwrap() else {
+    fn write_export(path: &Path, text: &str) {
+        let Target::File(target) = Target::resolve(path).unwrap() else {
             panic!("{} is a file", path.display());
         };
-        let mut draft = Draft::new(&target).unwrap();
+        let mut draft = StagedFile::new(&target).unwrap();
         draft.file.write_all(text.as_bytes()).unwrap();
         draft.publish().unwrap();
     }
@@ -151,7 +152,7 @@ mod tests {
         symlink("sub/accounts.jsonl", path("latest")).unwrap();
         symlink("latest", path("link")).unwrap();
         for text in ["first", "second"] {
-            write(&path("link"), text);
+            write_export(&path("link"), text);
             assert!(std::fs::symlink_metadata(path("link")).unwrap().is_symlink());
             assert_eq!(std::fs::read_to_string(path("sub/accounts.jsonl")).unwrap(), text);
         }
@@ -162,8 +163,8 @@ mod tests {
 
     #[test]
     fn a_hyphen_means_standard_output() {
-        assert_eq!(Target::of(Path::new("-")).unwrap(), Target::Stdout);
-        let file = Target::of(Path::new("./-")).unwrap();
+        assert_eq!(Target::resolve(Path::new("-")).unwrap(), Target::Stdout);
+        let file = Target::resolve(Path::new("./-")).unwrap();
         assert_eq!(file, Target::File("./-".into()));
     }
 
@@ -172,7 +173,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let target = directory.path().join("accounts.jsonl");
         std::fs::write(&target, "old").unwrap();
-        let mut draft = Draft::new(&target).unwrap();
+        let mut draft = StagedFile::new(&target).unwrap();
         draft.file.write_all(b"half").unwrap();
         drop(draft);
         assert_eq!(std::fs::read_to_string(&target).unwrap(), "old");

@@ -5,24 +5,24 @@ use std::io::Write;
 
 use tokio::sync::{mpsc, oneshot};
 
-/// Maximum number of pieces in the queue.
-const WAITING_MAX: usize = 16;
+/// Maximum number of chunks in the queue.
+const QUEUED_CHUNKS_MAX: usize = 16;
 
-/// Maximum size of a piece, in bytes.
-const PIECE_BYTES_MAX: usize = 1024 * 1024;
+/// Maximum size of a chunk, in bytes.
+const CHUNK_BYTES_MAX: usize = 1024 * 1024;
 
-/// Writes the pieces of an export in order.
-pub(super) struct Writer {
+/// Writes the chunks of an export in order, on its own thread.
+pub(super) struct ThreadedWriter {
     pieces: mpsc::Sender<Vec<u8>>,
     end: oneshot::Receiver<std::io::Result<()>>,
 }
 
-impl Writer {
+impl ThreadedWriter {
     /// Writes to the output that `open` returns. Opening a pipe blocks until it has a reader.
     pub(super) fn new<W: Write>(open: impl FnOnce() -> std::io::Result<W> + Send + 'static) -> Self {
-        let (pieces, mut waiting) = mpsc::channel::<Vec<u8>>(WAITING_MAX);
+        let (pieces, mut waiting) = mpsc::channel::<Vec<u8>>(QUEUED_CHUNKS_MAX);
         let (ended, end) = oneshot::channel();
-        // Not a thread of the runtime, because the runtime waits for those at shutdown.
+        // Do not use `spawn_blocking`, because the runtime waits for those threads at shutdown.
         std::thread::spawn(move || {
             let result = open().and_then(|mut out| {
                 while let Some(piece) = waiting.blocking_recv() {
@@ -32,13 +32,13 @@ impl Writer {
             });
             let _ = ended.send(result);
         });
-        Writer { pieces, end }
+        ThreadedWriter { pieces, end }
     }
 
-    /// Queues the next part of the export, piece by piece, as soon as there is space. Returns false
+    /// Queues the next part of the export in chunks, waiting for space in the queue. Returns false
     /// if writing has failed; [`finish`](Self::finish) then returns the error.
     pub(super) async fn write(&self, part: &[u8]) -> bool {
-        for piece in part.chunks(PIECE_BYTES_MAX) {
+        for piece in part.chunks(CHUNK_BYTES_MAX) {
             if self.pieces.send(piece.to_vec()).await.is_err() {
                 return false;
             }

@@ -5,7 +5,7 @@ use holdfast_client::v1;
 use holdfast_formats::json::time_text;
 use serde_json::json;
 
-use crate::commands::account::reference::reference;
+use crate::commands::account::reference::parse_reference;
 use crate::terminal::args::{Freshness, Global, token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
@@ -16,7 +16,7 @@ use crate::terminal::output;
 #[derive(Debug, Args)]
 pub(crate) struct Check {
     /// The identifier, such as email=ada@example.com.
-    #[arg(value_name = "KIND=VALUE", value_parser = reference)]
+    #[arg(value_name = "KIND=VALUE", value_parser = parse_reference)]
     identifier: v1::IdentifierReference,
     #[command(flatten)]
     freshness: Freshness,

@@ -9,8 +9,8 @@ use holdfast_wire::convert::time;
 use serde_json::json;
 
 use super::Purpose;
-use crate::commands::account::reference::reference;
-use crate::terminal::args::{Change, Global, duration_with_unit, token_text};
+use crate::commands::account::reference::parse_reference;
+use crate::terminal::args::{ChangeArgs, Global, duration_with_unit, token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -23,7 +23,7 @@ pub(crate) struct CreateCode {
     #[arg(value_name = "ACCOUNT")]
     account: String,
     /// The identifier, such as email=ada@example.com.
-    #[arg(value_name = "KIND=VALUE", value_parser = reference)]
+    #[arg(value_name = "KIND=VALUE", value_parser = parse_reference)]
     identifier: v1::IdentifierReference,
     /// Verification method to record when the code is redeemed, such as email_link.
     #[arg(long, value_name = "METHOD")]
@@ -35,10 +35,10 @@ pub(crate) struct CreateCode {
     #[arg(long, value_enum, default_value_t)]
     purpose: Purpose,
     /// With `--purpose new-identifier`: the identifier that the new one replaces.
-    #[arg(long, value_name = "KIND=VALUE", value_parser = reference)]
+    #[arg(long, value_name = "KIND=VALUE", value_parser = parse_reference)]
     replaces: Option<v1::IdentifierReference>,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 /// Runs the command.
@@ -48,7 +48,7 @@ pub(super) async fn run(create: &CreateCode, global: &Global) -> Result<(), Fail
         identifier: Some(create.identifier.clone()),
         method: create.method.clone(),
         ttl: create.ttl.map(time::duration),
-        purpose: create.purpose.number(),
+        purpose: create.purpose.to_proto(),
         replaced_identifier: create.replaces.clone(),
         request_id: create.change.request_id(),
         context: create.change.why.context(),

@@ -48,8 +48,8 @@ enum Purpose {
 }
 
 impl Purpose {
-    /// The value of the field `purpose`.
-    fn number(self) -> i32 {
+    /// The protobuf enum value for the request field `purpose`.
+    fn to_proto(self) -> i32 {
         i32::from(match self {
             Purpose::Verify => v1::CodePurpose::Verify,
             Purpose::LogIn => v1::CodePurpose::LogIn,

@@ -10,7 +10,7 @@ use holdfast_formats::text;
 
 use super::Purpose;
 use crate::commands::account::show;
-use crate::terminal::args::{Change, Global, NoSecret};
+use crate::terminal::args::{ChangeArgs, Global, SecretArgGuard};
 use crate::terminal::exit::Failure;
 
 /// Redeem a verification code: verify its identifier, and perform its purpose.
@@ -23,7 +23,7 @@ pub(crate) struct RedeemCode {
     #[arg(value_name = "ACCOUNT")]
     account: String,
     #[command(flatten)]
-    code: NoSecret,
+    code: SecretArgGuard,
     /// File with the code (`-`: standard input).
     #[arg(long, value_name = "FILE", default_value = "-")]
     from: PathBuf,
@@ -34,7 +34,7 @@ pub(crate) struct RedeemCode {
     #[arg(long, value_name = "FILE")]
     password_hash_from: Option<PathBuf>,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 /// Runs the command.
@@ -48,7 +48,7 @@ pub(super) async fn run(redeem: &RedeemCode, global: &Global) -> Result<(), Fail
     let request = v1::RedeemVerificationCodeRequest {
         name: global.account_name(&redeem.account),
         code: code.trim().to_owned(),
-        purpose: redeem.purpose.number(),
+        purpose: redeem.purpose.to_proto(),
         password_hash: hash.map(|hash| v1::PasswordHash {
             hash: hash.trim().to_owned(),
         }),
@@ -60,5 +60,5 @@ pub(super) async fn run(redeem: &RedeemCode, global: &Global) -> Result<(), Fail
         .client()?
         .redeem_verification_code(request, &global.call())
         .await?;
-    show::changed(global, "changed", done.account, &done.consistency_token)
+    show::print_changed(global, "changed", done.account, &done.consistency_token)
 }

@@ -4,8 +4,8 @@ use clap::Args;
 use holdfast_client::v1;
 use serde_json::json;
 
-use crate::commands::account::reference::reference;
-use crate::terminal::args::{Change, Global, token_text};
+use crate::commands::account::reference::parse_reference;
+use crate::terminal::args::{ChangeArgs, Global, token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -18,10 +18,10 @@ pub(crate) struct Release {
     #[arg(value_name = "ACCOUNT")]
     account: String,
     /// The identifier, such as email=ada@example.com.
-    #[arg(value_name = "KIND=VALUE", value_parser = reference)]
+    #[arg(value_name = "KIND=VALUE", value_parser = parse_reference)]
     identifier: v1::IdentifierReference,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 /// Runs the command.

@@ -1,5 +1,5 @@
-//! Bars the account of a line that a mirror rejects. The line may have a ban or a new password, so
-//! the account must not stay as it is.
+//! Restricts the account of a line that a mirror import rejects. The line may contain a ban
+//! or a new password, so the account must not keep its old access.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::terminal::exit::Failure;
 
-pub(super) struct Barring {
+pub(super) struct AccountBlocker {
     client: Client,
     options: ImportOptions,
     generation: u64,
@@ -19,9 +19,9 @@ pub(super) struct Barring {
     sent: Arc<Mutex<VecDeque<(u64, String)>>>,
 }
 
-impl Barring {
+impl AccountBlocker {
     pub(super) fn new(client: Client, options: ImportOptions, generation: u64) -> Self {
-        Barring {
+        AccountBlocker {
             client,
             options,
             generation,
@@ -29,8 +29,8 @@ impl Barring {
         }
     }
 
-    /// A function that must see each item before it is sent.
-    pub(super) fn observer(&self) -> impl Fn(&v1::ImportItem) + use<> {
+    /// A callback that records each item as pending. Call it before the item is sent.
+    pub(super) fn item_tracker(&self) -> impl Fn(&v1::ImportItem) + use<> {
         let (sent, mirrors) = (self.sent.clone(), self.options.mode == v1::ImportMode::Mirror);
         move |item| {
             if mirrors && AccountId::new(item.account_id.as_str()).is_ok() {
@@ -39,8 +39,9 @@ impl Barring {
         }
     }
 
-    /// The account that this result leaves with its old rights. A later line decides for itself.
-    fn stale(&self, result: &v1::ImportItemResult) -> Option<String> {
+    /// The account that keeps outdated access because its line was rejected. `None` if a later line
+    /// for that account is pending.
+    fn account_to_block(&self, result: &v1::ImportItemResult) -> Option<String> {
         let mut sent = self.sent.lock();
         sent.front().filter(|(index, _)| *index == result.index)?;
         let (_, id) = sent.pop_front()?;
@@ -52,9 +53,9 @@ impl Barring {
         (!is_settled && sent.iter().all(|(_, later)| *later != id)).then_some(id)
     }
 
-    /// Bars the account if the result calls for that, and says so in its message.
-    pub(super) async fn follow(&self, result: &mut v1::ImportItemResult) -> Result<(), Failure> {
-        let Some(account_id) = self.stale(result) else {
+    /// Blocks the account if its line was rejected, and adds that to the result's message.
+    pub(super) async fn block_if_rejected(&self, result: &mut v1::ImportItemResult) -> Result<(), Failure> {
+        let Some(account_id) = self.account_to_block(result) else {
             return Ok(());
         };
         let item = v1::ImportItem {

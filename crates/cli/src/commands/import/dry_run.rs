@@ -1,4 +1,5 @@
-//! `--dry-run`: gives the checks of [`holdfast_import::dry_run`] the cluster's accounts.
+//! `--dry-run`: runs the checks of [`holdfast_import::dry_run`] against the cluster's existing
+//! accounts.
 
 mod existing;
 
@@ -6,9 +7,9 @@ use holdfast_client::{CallOptions, new_request_id, v1};
 use holdfast_import::dry_run::check_all;
 use holdfast_import::{Input, Report, SavedProgress};
 
-use self::existing::Existing;
-use super::realm::PATIENCE;
-use super::{Import, finish};
+use self::existing::AccountReader;
+use super::realm::REALM_READ_TIMEOUT;
+use super::{Import, print_summary};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
 
@@ -16,23 +17,25 @@ use crate::terminal::exit::{Exit, Failure};
 pub(super) async fn run(import: &Import, global: &Global, mut input: Input) -> Result<u64, Failure> {
     let rules = import.rules(&input, global)?;
     let import_id = new_request_id();
-    let existing = Existing {
+    let existing = AccountReader {
         client: global.client()?,
         parent: global.realm_name(),
-        // A cluster that has not told its rules is probably not there.
+        // If the realm could not be read, the cluster is probably unreachable, so use a short
+        // timeout.
         call: if input.realm.is_some() {
             global.call()
         } else {
-            CallOptions::deadline(PATIENCE)
+            CallOptions::deadline(REALM_READ_TIMEOUT)
         },
     };
-    // A mirror also replaces secrets. `--mode compare` looks at those.
+    // A mirror import also replaces secrets, which a dry run cannot compare. `--mode compare` does
+    // that.
     let existing = Some(existing).filter(|_| !import.mode.mirrors());
     let progress = import.progress(&input, global);
     let saved = SavedProgress::open(import_id, &[]);
     let report = Report::new(import_id, input.unit(), import.rejects.clone(), saved, progress);
     let mut report = report.of_dry_run();
-    let wanted = import.wanted(&mut input, global)?;
+    let wanted = import.wanted_fields(&mut input, global)?;
     let checking = tokio::task::spawn_blocking(move || {
         report.begin(0)?;
         let records = input.records(|meanings| report.columns(meanings, true))?;
@@ -43,5 +46,5 @@ pub(super) async fn run(import: &Import, global: &Global, mut input: Input) -> R
     });
     let checked = checking.await;
     let mut report = checked.map_err(|error| Failure::new(Exit::Internal, error.to_string()))??;
-    finish(&mut report, global.output, false)
+    print_summary(&mut report, global.output, false)
 }

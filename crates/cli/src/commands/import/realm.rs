@@ -1,4 +1,4 @@
-//! What an import needs to know of its realm.
+//! Reads the rules and the mirror generation of the import's realm.
 
 use std::time::Duration;
 
@@ -8,27 +8,31 @@ use holdfast_import::Mode;
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
 
-/// How long an import waits for the realm's rules if it can do without them.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+/// The timeout for reading the realm's rules, if the import can proceed without them.
+pub(super) const REALM_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether the cluster says that the realm does not exist.
-pub(super) fn lacks_realm(error: &ClientError) -> bool {
+pub(super) fn is_realm_missing(error: &ClientError) -> bool {
     matches!(error.reason.as_str(), "REALM_NOT_FOUND" | "REALM_DELETED")
 }
 
-/// Reads the realm. `None` if the cluster does not tell, and this mode can do without it.
-pub(super) async fn read(mode: Mode, client: &Client, global: &Global) -> Result<Option<v1::Realm>, Failure> {
+/// Reads the realm. `None` if the read fails and this import mode does not need the realm.
+pub(super) async fn fetch_realm(
+    mode: Mode,
+    client: &Client,
+    global: &Global,
+) -> Result<Option<v1::Realm>, Failure> {
     let request = v1::GetRealmRequest {
         name: global.realm_name(),
         consistency: None,
     };
     let options = match mode.mirrors() {
         true => global.call(),
-        false => CallOptions::deadline(PATIENCE),
+        false => CallOptions::deadline(REALM_READ_TIMEOUT),
     };
     match client.get_realm(request, &options).await {
         Ok(answer) => Ok(answer.realm),
-        Err(error) if mode.mirrors() || lacks_realm(&error) => Err(error.into()),
+        Err(error) if mode.mirrors() || is_realm_missing(&error) => Err(error.into()),
         Err(_) => {
             note!(
                 "the cluster does not answer on its admin port, so the lines are read with the usual rules of a realm"
@@ -39,7 +43,7 @@ pub(super) async fn read(mode: Mode, client: &Client, global: &Global) -> Result
 }
 
 /// The generation of the realm's mirror, or 0 if this mode needs none.
-pub(super) fn generation(mode: Mode, realm: Option<&v1::Realm>) -> Result<u64, Failure> {
+pub(super) fn mirror_generation(mode: Mode, realm: Option<&v1::Realm>) -> Result<u64, Failure> {
     match realm.and_then(|realm| realm.mirror.as_ref()) {
         _ if mode != Mode::Mirror => Ok(0),
         Some(mirror) if !mirror.switched => Ok(mirror.generation),

@@ -7,12 +7,12 @@ use holdfast_import::Report;
 use parking_lot::Mutex;
 use tonic::Code;
 
-use super::barring::Barring;
+use super::barring::AccountBlocker;
 use crate::terminal::exit::{Exit, Failure};
 
 /// Waits for the first event, which says where the import continues. The report must know it before
 /// the first record is read. Returns the index of the last record that is skipped.
-pub(super) async fn begin(
+pub(super) async fn await_resume_index(
     events: &mut Import,
     report: &Mutex<Report>,
     resume_after: &AtomicU64,
@@ -28,20 +28,20 @@ pub(super) async fn begin(
             Failure::new(Exit::Internal, "the import did not say where it continues")
         }
     };
-    Err(stopped(report, failure))
+    Err(resumable_failure(report, failure))
 }
 
 /// Adds each result to the report, until the import ends.
-pub(super) async fn receive(
+pub(super) async fn collect_results(
     events: &mut Import,
     report: &Mutex<Report>,
-    barring: &Barring,
+    barring: &AccountBlocker,
 ) -> Result<(), Failure> {
     let lock = || report.lock();
     let failed = loop {
         match events.next().await {
             Some(Ok(ImportEvent::Result(mut result))) => {
-                if let Err(failure) = barring.follow(&mut result).await {
+                if let Err(failure) = barring.block_if_rejected(&mut result).await {
                     break Some(failure);
                 }
                 let settled = lock().settled(result);
@@ -50,19 +50,19 @@ pub(super) async fn receive(
                 }
             }
             Some(Ok(ImportEvent::Resumed { .. })) => {}
-            Some(Err(error)) => break Some(failure_of(error)),
+            Some(Err(error)) => break Some(to_failure(error)),
             None => {
                 let failure = lock().take_failure();
                 break failure.or_else(|| lock().check_end().err()).map(Failure::from);
             }
         }
     };
-    failed.map_or(Ok(()), |failure| Err(stopped(report, failure)))
+    failed.map_or(Ok(()), |failure| Err(resumable_failure(report, failure)))
 }
 
 /// A role may be missing only for some items, such as those with credentials. The items before them
 /// may have been imported, but a retry does not help until the caller has the role.
-fn failure_of(error: ClientError) -> Failure {
+fn to_failure(error: ClientError) -> Failure {
     let is_denied = error.code == Code::PermissionDenied;
     let mut failure = Failure::from(error);
     if is_denied {
@@ -71,8 +71,8 @@ fn failure_of(error: ClientError) -> Failure {
     failure
 }
 
-/// The failure of an import that can be resumed.
-fn stopped(report: &Mutex<Report>, mut failure: Failure) -> Failure {
+/// Stops the report, and adds a hint that the import can be resumed.
+fn resumable_failure(report: &Mutex<Report>, mut failure: Failure) -> Failure {
     report.lock().stop();
     failure.hint.get_or_insert_with(|| {
         "results so far are kept; run the same command again to resume the import".to_owned()
@@ -80,9 +80,9 @@ fn stopped(report: &Mutex<Report>, mut failure: Failure) -> Failure {
     failure
 }
 
-/// Says what to do if the import has ended because the cluster does not store credentials, or
-/// not those of this caller.
-pub(super) fn explain(failure: Failure, has_credentials: bool) -> Failure {
+/// Adds a hint if the import failed because the cluster cannot store credentials yet, or the caller
+/// lacks the role for them.
+pub(super) fn add_credentials_hint(failure: Failure, has_credentials: bool) -> Failure {
     let error = failure.cause.as_ref().filter(|_| has_credentials);
     let first = match error {
         Some(error) if error.reason == "ROLE_MISSING" => {
@@ -109,7 +109,9 @@ mod tests {
         let hint = |has_credentials, code, reason: &str| {
             let mut error = ClientError::local(code, "scripted", Outcome::Unknown);
             error.reason = reason.to_owned();
-            explain(error.into(), has_credentials).hint.unwrap_or_default()
+            add_credentials_hint(error.into(), has_credentials)
+                .hint
+                .unwrap_or_default()
         };
         for (code, reason) in [
             (Code::Unimplemented, ""),
@@ -131,7 +133,7 @@ mod tests {
             (Code::Unavailable, Exit::UnknownOutcome),
         ] {
             let error = ClientError::local(code, "scripted", Outcome::Unknown);
-            assert_eq!(failure_of(error).exit, exit);
+            assert_eq!(to_failure(error).exit, exit);
         }
     }
 }

@@ -11,27 +11,27 @@ use std::time::Duration;
 
 use holdfast_client::{CallOptions, Client, v1};
 use holdfast_wire::convert::reads::AT_LEAST_FIELD;
-use holdfast_wire::convert::realms::insist_on_new_rules;
+use holdfast_wire::convert::realms::add_new_rule_paths;
 use serde_json::Value;
 
 use crate::commands::export::position_file;
-use crate::commands::realm::rules::{Difference, are_of_release_0_1, change, differences};
+use crate::commands::realm::rules::{RuleDifference, are_of_release_0_1, build_update, diff_rules};
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 
 /// How long an ordinary import waits for the realm's rules, which it needs only for a warning.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REALM_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Compares the rules stored beside `file` with those of the realm. Applies them if this is a
 /// restore into an empty realm.
-pub(super) async fn compare(
+pub(super) async fn reconcile_rules(
     client: &Client,
     global: &Global,
     file: &Path,
     restore: bool,
 ) -> Result<(), Failure> {
     let beside = position_file(file);
-    let Some(exported) = rules_in(&beside) else {
+    let Some(exported) = read_exported_rules(&beside) else {
         if restore {
             note!(
                 "{} contains no realm rules; the rules of {} are not changed",
@@ -44,7 +44,7 @@ pub(super) async fn compare(
     let options = if restore {
         global.call()
     } else {
-        CallOptions::deadline(PATIENCE)
+        CallOptions::deadline(REALM_READ_TIMEOUT)
     };
     let request = v1::GetRealmRequest {
         name: global.realm_name(),
@@ -66,26 +66,27 @@ pub(super) async fn compare(
         mode: None,
         at_least_token: found.consistency_token,
     };
-    // Check this even if no rule differs, because the rules may come from another cluster.
+    // Run this check even if no rule differs, because it also detects rules that were read from
+    // another cluster.
     let is_empty = match is_empty(client, global, seen, &options).await {
         Ok(is_empty) => is_empty,
         Err(_) if !restore => return Ok(()),
         Err(failure) => return Err(failure),
     };
     let rules = realm.config.unwrap_or_default();
-    let differences = differences(&exported, &rules);
+    let differences = diff_rules(&exported, &rules);
     // Nodes of 0.1.0 refuse a restore. Do not change the rules for a restore that will fail.
     if differences.is_empty() || restore && are_of_release_0_1(&rules) {
         return Ok(());
     }
     if restore && is_empty {
-        let (config, paths) =
-            change(&differences).map_err(|why| Failure::usage(format!("{}: {why}", beside.display())))?;
-        apply(client, global, config, paths, realm.etag).await?;
+        let (config, paths) = build_update(&differences)
+            .map_err(|why| Failure::usage(format!("{}: {why}", beside.display())))?;
+        update_realm_rules(client, global, config, paths, realm.etag).await?;
         note!(
             "{} now has the rules of the export: {}",
             global.realm_name(),
-            listed(&differences, |one| &one.there)
+            differences_text(&differences, |one| &one.there)
         );
         return Ok(());
     }
@@ -93,14 +94,14 @@ pub(super) async fn compare(
         "warning: the rules of {} differ from those of the exported realm: {} (exported: {}). Identifiers \
          may be interpreted differently",
         global.realm_name(),
-        listed(&differences, |one| &one.here),
-        listed(&differences, |one| &one.there),
+        differences_text(&differences, |one| &one.here),
+        differences_text(&differences, |one| &one.there),
     );
     Ok(())
 }
 
 /// Changes the rules of the realm if they still have this etag.
-async fn apply(
+async fn update_realm_rules(
     client: &Client,
     global: &Global,
     config: v1::RealmConfig,
@@ -117,7 +118,7 @@ async fn apply(
         etag,
         ..v1::UpdateRealmRequest::default()
     };
-    insist_on_new_rules(request.realm.as_ref(), request.update_mask.as_mut());
+    add_new_rule_paths(request.realm.as_ref(), request.update_mask.as_mut());
     client.update_realm(request, &global.call()).await?;
     Ok(())
 }
@@ -133,7 +134,7 @@ pub(super) fn warn_of_stream(global: &Global) {
 }
 
 /// The rules in an export's position file, if there are any.
-fn rules_in(path: &Path) -> Option<Value> {
+fn read_exported_rules(path: &Path) -> Option<Value> {
     let position: Value = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
     position["realm"].get("config").cloned()
 }
@@ -175,7 +176,7 @@ async fn is_empty(
     Ok(page.accounts.is_empty() && page.next_page_token.is_empty())
 }
 
-fn listed(differences: &[Difference], value: impl Fn(&Difference) -> &Value) -> String {
+fn differences_text(differences: &[RuleDifference], value: impl Fn(&RuleDifference) -> &Value) -> String {
     let rules: Vec<String> = differences
         .iter()
         .map(|one| format!("{} = {}", one.rule, value(one)))

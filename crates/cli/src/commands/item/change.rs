@@ -13,8 +13,8 @@ use holdfast_wire::convert::time;
 use prost_types::Timestamp;
 use serde_json::json;
 
-use super::{Named, collection_name, open, show};
-use crate::terminal::args::{Change, Global, duration_with_unit, not_empty, token_text};
+use super::{ItemRef, collection_name, open_input, print_item};
+use crate::terminal::args::{ChangeArgs, Global, duration_with_unit, not_empty, token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -31,7 +31,7 @@ struct Expiry {
 
 /// Where the value of an item comes from.
 #[derive(Debug, Args)]
-struct Source {
+struct ValueSource {
     /// The value, as JSON.
     #[arg(long, value_name = "TEXT", group = "value", allow_hyphen_values = true)]
     json: Option<String>,
@@ -43,11 +43,11 @@ struct Source {
     data_from: Option<PathBuf>,
 }
 
-impl Source {
+impl ValueSource {
     fn read(&self) -> Result<Option<Value>, Failure> {
         Ok(match (&self.json_from, &self.data_from) {
-            (Some(path), _) => Some(Value::Json(json_text(path)?)),
-            (_, Some(path)) => Some(Value::Data(bytes_of(path)?.into())),
+            (Some(path), _) => Some(Value::Json(read_json_file(path)?)),
+            (_, Some(path)) => Some(Value::Data(read_value_file(path)?.into())),
             _ => self.json.clone().map(Value::Json),
         })
     }
@@ -58,9 +58,9 @@ impl Source {
 #[command(group(ArgGroup::new("value").required(true)))]
 pub(crate) struct Put {
     #[command(flatten)]
-    item: Named,
+    item: ItemRef,
     #[command(flatten)]
-    source: Source,
+    source: ValueSource,
     #[command(flatten)]
     expiry: Expiry,
     /// Store only if the item has this etag.
@@ -73,7 +73,7 @@ pub(crate) struct Put {
     #[arg(long, value_name = "STAMP", value_parser = not_empty)]
     session_stamp: Option<String>,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 impl Put {
@@ -103,12 +103,12 @@ impl Put {
 /// Change the value or the expiry of an existing item.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("value")))]
-#[command(group(ArgGroup::new("new").required(true).multiple(true).args(NEW)))]
+#[command(group(ArgGroup::new("new").required(true).multiple(true).args(UPDATE_OPTIONS)))]
 pub(crate) struct Update {
     #[command(flatten)]
-    item: Named,
+    item: ItemRef,
     #[command(flatten)]
-    source: Source,
+    source: ValueSource,
     #[command(flatten)]
     expiry: Expiry,
     /// The item no longer expires.
@@ -118,11 +118,11 @@ pub(crate) struct Update {
     #[arg(long, value_name = "ETAG", value_parser = not_empty)]
     etag: Option<String>,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
-/// An update needs one of these options.
-const NEW: [&str; 6] = [
+/// The options of `item update`, of which at least one is required.
+const UPDATE_OPTIONS: [&str; 6] = [
     "remove_expiry",
     "json",
     "json_from",
@@ -171,10 +171,10 @@ fn show_stored(
     shown.map_err(|failure| failure.after("the item was stored"))
 }
 
-/// Reads a value. A file that is too large is not read to its end.
-fn bytes_of(path: &Path) -> Result<Vec<u8>, Failure> {
+/// Reads an item value from a file. Reading stops as soon as the size limit is exceeded.
+fn read_value_file(path: &Path) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
-    let read = open(path).and_then(|file| {
+    let read = open_input(path).and_then(|file| {
         file.take(u64::from(ITEM_VALUE_BYTES_MAX) + 1)
             .read_to_end(&mut bytes)
     });
@@ -187,8 +187,8 @@ fn bytes_of(path: &Path) -> Result<Vec<u8>, Failure> {
     Ok(bytes)
 }
 
-fn json_text(path: &Path) -> Result<String, Failure> {
-    let text = String::from_utf8(bytes_of(path)?);
+fn read_json_file(path: &Path) -> Result<String, Failure> {
+    let text = String::from_utf8(read_value_file(path)?);
     let text = text.map_err(|_| {
         Failure::usage(format!(
             "{}: is not UTF-8; save it in that encoding",
@@ -216,7 +216,7 @@ pub(crate) struct Delete {
     #[arg(long, value_name = "ETAG", value_parser = not_empty)]
     etag: Option<String>,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 impl Delete {
@@ -257,9 +257,9 @@ impl Delete {
 #[derive(Debug, Args)]
 pub(crate) struct Take {
     #[command(flatten)]
-    item: Named,
+    item: ItemRef,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 impl Take {
@@ -275,7 +275,7 @@ impl Take {
         );
         let response = global.client()?.take_item(request, &global.call()).await?;
         let state = (self.item.account == "-").then(|| response.account_state());
-        show(global, response.item, state, &response.consistency_token)
+        print_item(global, response.item, state, &response.consistency_token)
             .map_err(|failure| failure.after(again))
     }
 }
@@ -286,7 +286,7 @@ impl Take {
 #[derive(Debug, Args)]
 pub(crate) struct Add {
     #[command(flatten)]
-    item: Named,
+    item: ItemRef,
     /// What to add. May be negative.
     #[arg(default_value_t = 1, allow_negative_numbers = true)]
     delta: i64,
@@ -299,7 +299,7 @@ pub(crate) struct Add {
     #[command(flatten)]
     expiry: Expiry,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 impl Add {

@@ -1,6 +1,6 @@
-//! Remembers which lines of items have reached a realm.
+//! The journal of `item import`, which records the lines that have been imported into a realm.
 //!
-//! The cluster keeps nothing of an item that was taken or deleted, so a repeated import would bring
+//! The cluster keeps no trace of an item that was taken or deleted, so a second import would bring
 //! a used token back. The journal has a digest of each completed line. It stays valid if other
 //! lines are corrected or removed, and does not apply to another realm or cluster.
 
@@ -15,8 +15,8 @@ use holdfast_types::ConsistencyToken;
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
 
-/// The first entry. It keeps a mistyped `--journal` from damaging another file.
-const MARK: Digest = *b"holdfast items 1";
+/// The first bytes of a journal. They keep a mistyped `--journal` from damaging another file.
+const FILE_MAGIC: Digest = *b"holdfast items 1";
 
 type Digest = [u8; 16];
 
@@ -28,9 +28,10 @@ pub(super) struct Journal {
     earlier: Vec<u8>,
 }
 
-/// What tells the realm apart from those with its name in other clusters, or at other times.
+/// The cluster ID and the realm's number. They distinguish the realm from others with the same
+/// name, in other clusters or created later.
 pub(super) async fn realm_identity(client: &Client, global: &Global) -> Result<Vec<u8>, Failure> {
-    // Any read has a token, and every role may make this one.
+    // Both are in the consistency token of any read, and every role may make this read.
     let request = v1::BatchGetAccountsRequest {
         parent: global.realm_name(),
         names: vec![format!("{}/accounts/item-import", global.realm_name())],
@@ -50,10 +51,10 @@ impl Journal {
     /// Opens or creates the journal for the realm with this identity.
     pub(super) fn open(path: &Path, identity: &[u8]) -> io::Result<Self> {
         let (mut file, mut earlier) = (files::open(path)?, Vec::new());
-        (&file).take(MARK.len() as u64).read_to_end(&mut earlier)?;
+        (&file).take(FILE_MAGIC.len() as u64).read_to_end(&mut earlier)?;
         if earlier.is_empty() {
-            file.write_all(&MARK)?;
-        } else if earlier != MARK {
+            file.write_all(&FILE_MAGIC)?;
+        } else if earlier != FILE_MAGIC {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 "this is not the journal of an import",
@@ -79,7 +80,7 @@ impl Journal {
     }
 
     /// Whether an earlier run has completed this line.
-    pub(super) fn has(&self, line: &str) -> bool {
+    pub(super) fn contains_line(&self, line: &str) -> bool {
         self.earlier
             .as_chunks()
             .0
@@ -87,7 +88,7 @@ impl Journal {
             .is_ok()
     }
 
-    /// Records a line at once, because the command may be killed.
+    /// Records a completed line without buffering, because the command may be killed.
     pub(super) fn add(&self, line: &str) -> io::Result<()> {
         (&self.file).write_all(&self.digest(line))
     }
@@ -110,7 +111,7 @@ mod tests {
         open().unwrap().file.write_all(b"torn").unwrap();
         open().unwrap().add("b").unwrap();
         assert_eq!(
-            ["a\r\n", "b", "c"].map(|line| open().unwrap().has(line)),
+            ["a\r\n", "b", "c"].map(|line| open().unwrap().contains_line(line)),
             [true, true, false]
         );
         std::fs::write(&path, "{}").unwrap();

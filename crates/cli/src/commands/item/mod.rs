@@ -54,7 +54,7 @@ pub(crate) async fn run(command: &Item, global: &Global) -> Result<(), Failure> 
 
 /// The arguments that name an item.
 #[derive(Debug, Args)]
-struct Named {
+struct ItemRef {
     /// ID of the account. Use `-` for a realm-owned collection, or to find the account by a unique
     /// key.
     account: String,
@@ -64,7 +64,7 @@ struct Named {
     key: String,
 }
 
-impl Named {
+impl ItemRef {
     fn name(&self, global: &Global) -> String {
         format!(
             "{}/items/{}",
@@ -79,7 +79,7 @@ fn collection_name(global: &Global, account: &str, collection: &str) -> String {
 }
 
 /// Opens a file, or standard input.
-fn open(path: &Path) -> std::io::Result<Box<dyn Read>> {
+fn open_input(path: &Path) -> std::io::Result<Box<dyn Read>> {
     Ok(if files::is_stdin(path) {
         Box::new(std::io::stdin())
     } else {
@@ -87,8 +87,9 @@ fn open(path: &Path) -> std::io::Result<Box<dyn Read>> {
     })
 }
 
-/// A key or a value for a terminal. Services write them, so control characters are escaped.
-fn printable(text: &str) -> String {
+/// Escapes the control characters in a key or value, which applications control, for display in a
+/// terminal.
+fn escape_controls(text: &str) -> String {
     let escaped = |c: char| {
         if c.is_control() {
             c.escape_default().to_string()
@@ -101,11 +102,16 @@ fn printable(text: &str) -> String {
 
 pub(super) fn value_text(item: &ItemJson) -> String {
     let data = item.data.as_ref().map(|data| format!("base64:{data}"));
-    item.json.as_deref().map(printable).or(data).unwrap_or_default()
+    item.json
+        .as_deref()
+        .map(escape_controls)
+        .or(data)
+        .unwrap_or_default()
 }
 
-/// Prints the item of a response. `state` is that of its account, if the key has led to it.
-fn show(
+/// Prints the item of a response. `state` is the state of its account, if the item was found by its
+/// key alone.
+fn print_item(
     global: &Global,
     item: Option<v1::Item>,
     state: Option<v1::AccountState>,
@@ -121,7 +127,7 @@ fn show(
         fields = vec![("account", item.account_id.clone()), ("state", state.to_owned())];
     }
     fields.extend([
-        ("key", printable(&item.key)),
+        ("key", escape_controls(&item.key)),
         ("value", value_text(&item)),
         ("etag", item.etag.clone()),
         ("updated", item.update_time.clone().unwrap_or_default()),

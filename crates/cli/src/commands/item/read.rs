@@ -7,19 +7,19 @@ use holdfast_client::{Client, v1};
 use holdfast_formats::json::ItemJson;
 use serde_json::json;
 
-use super::{Named, collection_name, printable, show, value_text};
+use super::{ItemRef, collection_name, escape_controls, print_item, value_text};
 use crate::terminal::args::{Freshness, Global};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 
-/// Characters of a value in a table.
+/// Maximum number of characters of a value that the table shows.
 const VALUE_WIDTH: usize = 60;
 
 /// Show an item.
 #[derive(Debug, Args)]
 pub(crate) struct Get {
     #[command(flatten)]
-    item: Named,
+    item: ItemRef,
     /// Write only the value, exactly as it is stored.
     #[arg(long)]
     raw: bool,
@@ -35,7 +35,7 @@ impl Get {
         };
         let response = global.client()?.get_item(request, &global.call()).await?;
         if !self.raw {
-            return show(global, response.item, None, &response.consistency_token);
+            return print_item(global, response.item, None, &response.consistency_token);
         }
         let bytes = match response.item.and_then(|item| item.value) {
             Some(v1::item::Value::Json(text)) => text.into(),
@@ -70,7 +70,7 @@ impl Lookup {
         };
         let response = global.client()?.lookup_item(request, &global.call()).await?;
         let state = Some(response.account_state());
-        show(global, response.item, state, &response.consistency_token)
+        print_item(global, response.item, state, &response.consistency_token)
     }
 }
 
@@ -117,17 +117,17 @@ impl List {
             ..v1::ListItemsRequest::default()
         };
         let limit = Some(self.limit).filter(|limit| *limit > 0).unwrap_or(usize::MAX);
-        // The first column is needed only for the items of all accounts.
+        // The ACCOUNT column is shown only when listing the items of all accounts.
         let first_column = usize::from(self.account != "-");
         let mut rows = Vec::new();
         let show = |item: ItemJson| match global.output {
             Format::Json => output::line(&json!(item).to_string()),
             Format::Human => {
-                rows.push(row(item).split_off(first_column));
+                rows.push(item_row(item).split_off(first_column));
                 Ok(())
             }
         };
-        let has_more = each_item(&global.client()?, global, request, limit, show).await?;
+        let has_more = for_each_item(&global.client()?, global, request, limit, show).await?;
         if !rows.is_empty() {
             output::line(&output::table(
                 &["ACCOUNT", "COLLECTION", "KEY", "ETAG", "EXPIRES", "VALUE"][first_column..],
@@ -141,7 +141,7 @@ impl List {
     }
 }
 
-fn row(item: ItemJson) -> Vec<String> {
+fn item_row(item: ItemJson) -> Vec<String> {
     let mut value = value_text(&item);
     if let Some((at, _)) = value.char_indices().nth(VALUE_WIDTH) {
         value.replace_range(at.., "…");
@@ -149,7 +149,7 @@ fn row(item: ItemJson) -> Vec<String> {
     vec![
         item.account_id,
         item.collection,
-        printable(&item.key),
+        escape_controls(&item.key),
         item.etag,
         item.expire_time.unwrap_or_default(),
         value,
@@ -157,7 +157,7 @@ fn row(item: ItemJson) -> Vec<String> {
 }
 
 /// Visits the first `limit` items of a list. Returns whether there may be more.
-pub(super) async fn each_item(
+pub(super) async fn for_each_item(
     client: &Client,
     global: &Global,
     mut request: v1::ListItemsRequest,

@@ -9,13 +9,13 @@ use holdfast_wire::json::Method;
 use prost::Message;
 use serde_json::json;
 
-use super::{open, printable, value_text};
-use crate::terminal::args::{Change, Global, token_text};
+use super::{escape_controls, open_input, value_text};
+use crate::terminal::args::{ChangeArgs, Global, token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
-/// The longest request: all its values, with every byte escaped.
-const BYTES_MAX: u64 = 8 * 1024 * 1024;
+/// Maximum size of a request in JSON. It allows the largest values with every byte escaped.
+const REQUEST_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 /// Run a transaction: check conditions, then change items and fields of up to 25 accounts
 /// atomically.
@@ -32,12 +32,12 @@ pub(crate) struct Transact {
     #[arg(long, value_name = "FILE", group = "transaction")]
     json_from: Option<std::path::PathBuf>,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 impl Transact {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
-        let mut request = self.read()?;
+        let mut request = self.read_request()?;
         if !request.request_id.is_empty() || request.context.is_some() {
             let why = "the transaction cannot have `requestId` or `context`; use --request-id, --actor and --reason";
             return Err(Failure::usage(why));
@@ -79,7 +79,7 @@ impl Transact {
             lines.extend(
                 taken
                     .iter()
-                    .map(|item| format!("took {}: {}", printable(&item.key), value_text(item))),
+                    .map(|item| format!("took {}: {}", escape_controls(&item.key), value_text(item))),
             );
             document["taken"] = json!(taken);
         }
@@ -87,11 +87,12 @@ impl Transact {
         shown.map_err(|failure| failure.after("the transaction took effect"))
     }
 
-    fn read(&self) -> Result<v1::TransactRequest, Failure> {
+    fn read_request(&self) -> Result<v1::TransactRequest, Failure> {
         let mut text = self.json.clone().unwrap_or_default().into_bytes();
         if let Some(path) = &self.json_from {
-            let read = open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut text));
-            if read.map_err(|error| Failure::io(path.display(), &error))? as u64 > BYTES_MAX {
+            let read =
+                open_input(path).and_then(|file| file.take(REQUEST_BYTES_MAX + 1).read_to_end(&mut text));
+            if read.map_err(|error| Failure::io(path.display(), &error))? as u64 > REQUEST_BYTES_MAX {
                 return Err(Failure::usage(format!("{}: has more than 8 MiB", path.display())));
             }
         }

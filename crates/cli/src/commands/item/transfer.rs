@@ -16,16 +16,16 @@ use serde_json::json;
 use tonic::Code;
 
 use super::journal::{Journal, realm_identity};
-use super::read::each_item;
-use super::{collection_name, open};
-use crate::commands::export::target::{Draft, Target};
-use crate::terminal::args::{Global, Why};
+use super::read::for_each_item;
+use super::{collection_name, open_input};
+use crate::commands::export::target::{StagedFile, Target};
+use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
-/// Items that an import has in flight.
-const IN_FLIGHT: usize = 64;
-/// The longest line: the largest value, with every byte escaped.
+/// Maximum number of concurrent puts of an import.
+const PUTS_IN_FLIGHT_MAX: usize = 64;
+/// Maximum size of a line. It allows the largest value with every byte escaped.
 const LINE_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
 /// Export the items of all accounts and of the realm as JSON Lines.
@@ -46,15 +46,15 @@ pub(crate) struct Export {
 impl Export {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
         let failed = |error: std::io::Error| Failure::io(self.file.display(), &error);
-        let count = match Target::of(&self.file)? {
-            Target::Stdout => self.write(global, std::io::stdout()).await?,
+        let count = match Target::resolve(&self.file)? {
+            Target::Stdout => self.write_items(global, std::io::stdout()).await?,
             Target::Stream => {
                 let stream = File::options().write(true).open(&self.file).map_err(failed)?;
-                self.write(global, stream).await?
+                self.write_items(global, stream).await?
             }
             Target::File(path) => {
-                let draft = Draft::new(&path).map_err(failed)?;
-                let count = self.write(global, &draft.file).await?;
+                let draft = StagedFile::new(&path).map_err(failed)?;
+                let count = self.write_items(global, &draft.file).await?;
                 draft.publish().map_err(failed)?;
                 count
             }
@@ -63,7 +63,7 @@ impl Export {
         Ok(())
     }
 
-    async fn write(&self, global: &Global, out: impl Write) -> Result<u64, Failure> {
+    async fn write_items(&self, global: &Global, out: impl Write) -> Result<u64, Failure> {
         let failed = |error: std::io::Error| Failure::io(self.file.display(), &error);
         let request = v1::ListItemsRequest {
             parent: collection_name(global, "-", &self.collection),
@@ -75,7 +75,7 @@ impl Export {
             count += 1;
             writeln!(out, "{}", json!(item)).map_err(failed)
         };
-        each_item(&global.client()?, global, request, usize::MAX, write).await?;
+        for_each_item(&global.client()?, global, request, usize::MAX, write).await?;
         out.flush().map_err(failed)?;
         Ok(count)
     }
@@ -99,27 +99,27 @@ pub(crate) struct Import {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
-/// What has become of a line.
-enum Fate {
+/// The result of importing one line.
+enum LineOutcome {
     Imported,
     Existing,
-    /// An earlier run has completed it.
+    /// An earlier run has already imported the line.
     Skipped,
     Expired,
-    /// With its code, its reason and a message.
+    /// The line was rejected, with a gRPC code, a reason and a message.
     Rejected(Code, String, String),
 }
 
 impl Import {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
         let client = &global.client()?;
-        let file = open(&self.file).map_err(|error| Failure::io(self.file.display(), &error))?;
+        let file = open_input(&self.file).map_err(|error| Failure::io(self.file.display(), &error))?;
         let mut file = BufReader::new(file);
-        let mut rejects = self.rejects()?;
-        let journal = self.journal(client, global).await?;
+        let mut rejects = self.open_rejects()?;
+        let journal = self.open_journal(client, global).await?;
         let unnoted = |error| Failure::io("the journal", &error);
         let lines = (1_u64..).map_while(|number| Some((number, self.next_line(&mut file).transpose()?)));
         let lines = lines.filter(|(_, line)| !line.as_ref().is_ok_and(|line| line.trim().is_empty()));
@@ -127,26 +127,26 @@ impl Import {
             let fate = async {
                 let line = line?;
                 let fate = match &journal {
-                    Some(journal) if journal.has(&line) => Fate::Skipped,
-                    _ => self.store(client, global, &line).await?,
+                    Some(journal) if journal.contains_line(&line) => LineOutcome::Skipped,
+                    _ => self.import_line(client, global, &line).await?,
                 };
-                if let (Some(journal), Fate::Imported | Fate::Existing) = (&journal, &fate) {
+                if let (Some(journal), LineOutcome::Imported | LineOutcome::Existing) = (&journal, &fate) {
                     journal.add(&line).map_err(unnoted)?;
                 }
                 Ok((fate, line))
             };
             (number, fate.await)
         });
-        let mut stored = std::pin::pin!(stored.buffered(IN_FLIGHT));
+        let mut stored = std::pin::pin!(stored.buffered(PUTS_IN_FLIGHT_MAX));
         let [mut imported, mut existing, mut expired, mut rejected, mut skipped] = [0_u64; 5];
         while let Some((number, fate)) = stored.next().await {
             let stopped = |mut failure: Failure| {
                 failure.message = format!(
-                    "the import stopped at line {number}, and can be repeated: {}",
+                    "the import stopped at line {number}, and can be run again: {}",
                     failure.message
                 );
                 if failure.exit == Exit::UnknownOutcome {
-                    // The usual hint names a request ID, and each line has its own.
+                    // Replace the default hint. It names one request ID, but each line has its own.
                     failure.hint =
                         Some("import the same file again; existing items stay as they are".to_owned());
                 }
@@ -154,11 +154,11 @@ impl Import {
             };
             let (fate, line) = fate.map_err(stopped)?;
             match fate {
-                Fate::Skipped => (existing, skipped) = (existing + 1, skipped + 1),
-                Fate::Imported => imported += 1,
-                Fate::Existing => existing += 1,
-                Fate::Expired => expired += 1,
-                Fate::Rejected(code, reason, why) => {
+                LineOutcome::Skipped => (existing, skipped) = (existing + 1, skipped + 1),
+                LineOutcome::Imported => imported += 1,
+                LineOutcome::Existing => existing += 1,
+                LineOutcome::Expired => expired += 1,
+                LineOutcome::Rejected(code, reason, why) => {
                     let entry =
                         json!({ "line": number, "code": code_name(code), "reason": reason, "message": why });
                     match &mut rejects {
@@ -172,11 +172,11 @@ impl Import {
             }
         }
         journal.iter().try_for_each(Journal::sync).map_err(unnoted)?;
-        self.report(global, [imported, existing, expired, rejected, skipped])
+        self.print_counts(global, [imported, existing, expired, rejected, skipped])
     }
 
     /// Prints the counts, and fails if lines were rejected.
-    fn report(
+    fn print_counts(
         &self,
         global: &Global,
         [imported, existing, expired, rejected, skipped]: [u64; 5],
@@ -207,7 +207,7 @@ impl Import {
         }
     }
 
-    fn rejects(&self) -> Result<Option<Rejects>, Failure> {
+    fn open_rejects(&self) -> Result<Option<Rejects>, Failure> {
         let Some(path) = &self.rejects else {
             return Ok(None);
         };
@@ -217,17 +217,17 @@ impl Import {
         Ok(Some(rejects))
     }
 
-    async fn journal(&self, client: &Client, global: &Global) -> Result<Option<Journal>, Failure> {
+    async fn open_journal(&self, client: &Client, global: &Global) -> Result<Option<Journal>, Failure> {
         let usual = (!is_special(&self.file)).then(|| beside(&self.file, ".imported"));
         let Some(path) = self.journal.clone().or(usual).filter(|_| !self.dry_run) else {
             return Ok(None);
         };
         match Journal::open(&path, &realm_identity(client, global).await?) {
             Ok(journal) => Ok(Some(journal)),
-            // The input may be in a folder that can only be read.
+            // The input file may be in a read-only directory.
             Err(error) if self.journal.is_none() && !path.exists() => {
                 note!(
-                    "warning: {}: {error}; without --journal, a repeat brings taken items back",
+                    "warning: {}: {error}; without --journal, a second run brings taken items back",
                     path.display()
                 );
                 Ok(None)
@@ -252,9 +252,15 @@ impl Import {
         }
     }
 
-    /// Fails if the cluster does not take items now, whatever their lines say.
-    async fn store(&self, client: &Client, global: &Global, line: &str) -> Result<Fate, Failure> {
-        // serde's own message may repeat a value.
+    /// Imports one line. Fails only for errors that do not depend on the line, such as an
+    /// unavailable cluster.
+    async fn import_line(
+        &self,
+        client: &Client,
+        global: &Global,
+        line: &str,
+    ) -> Result<LineOutcome, Failure> {
+        // serde's own message may include a value, so it is not shown.
         let item = serde_json::from_str::<ItemJson>(line).map_err(|error| {
             let fields =
                 "account_id, collection, key, json or data, and perhaps etag, update_time and expire_time";
@@ -264,10 +270,10 @@ impl Import {
             )
         });
         let mut request = match item.and_then(|item| item.into_put(&global.realm_name())) {
-            Ok(_) if self.dry_run => return Ok(Fate::Imported),
+            Ok(_) if self.dry_run => return Ok(LineOutcome::Imported),
             Ok(request) => request,
             Err(why) => {
-                return Ok(Fate::Rejected(
+                return Ok(LineOutcome::Rejected(
                     Code::InvalidArgument,
                     "MALFORMED_LINE".to_owned(),
                     why,
@@ -275,16 +281,17 @@ impl Import {
             }
         };
         request.context = self.why.context();
-        // The cluster's clock decides. It has no other reason to refuse a time that is so near.
+        // The cluster's clock decides whether an item has expired. It refuses an expiry time this
+        // close to now only if that time has passed.
         let is_near =
             (request.expire_time).is_some_and(|end| end.seconds < jiff::Timestamp::now().as_second() + 3_600);
         let Err(error) = client.put_item(request, &global.call()).await else {
-            return Ok(Fate::Imported);
+            return Ok(LineOutcome::Imported);
         };
         let is_past = |wrong: &holdfast_types::FieldViolation| is_near && wrong.field == "expire_time";
         Ok(match error.code {
-            Code::AlreadyExists if error.reason == "ITEM_EXISTS" => Fate::Existing,
-            Code::InvalidArgument if error.violations.iter().any(is_past) => Fate::Expired,
+            Code::AlreadyExists if error.reason == "ITEM_EXISTS" => LineOutcome::Existing,
+            Code::InvalidArgument if error.violations.iter().any(is_past) => LineOutcome::Expired,
             _ if error.reason.starts_with("REALM_")
                 || error.reason.starts_with("REQUEST_ID_")
                 || error.reason == "UPGRADE_UNFINISHED" =>
@@ -292,7 +299,7 @@ impl Import {
                 return Err(error.into());
             }
             Code::InvalidArgument | Code::NotFound | Code::FailedPrecondition | Code::AlreadyExists => {
-                Fate::Rejected(error.code, error.reason.clone(), error.to_string())
+                LineOutcome::Rejected(error.code, error.reason.clone(), error.to_string())
             }
             _ => return Err(error.into()),
         })

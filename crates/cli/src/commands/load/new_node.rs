@@ -1,4 +1,4 @@
-//! What `load` and `move load` share: the node that they make.
+//! The first node of a new cluster, which both `load` and `move load` create.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,16 +11,17 @@ use holdfast_storage::engine::says_disk_full;
 use holdfast_types::Realm;
 use serde_json::json;
 
-use super::progress::Stages;
+use super::progress::StageProgress;
 use super::rules;
 use crate::commands::backup::{check_id_is_new, failed, new_cluster, open_engine_with, with_advice};
 use crate::serve::{data_dir, settings};
-use crate::terminal::args::{Global, Why};
+use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
-/// The store only links tables and takes the deferred lines, whatever memory the node will have.
-const ENGINE_BYTES: u64 = 256 << 20;
+/// The storage engine's memory budget during a load. It only ingests tables and writes the deferred
+/// lines, so the node's own budget does not matter.
+const ENGINE_MEMORY_BYTES: u64 = 256 << 20;
 
 /// The first node of a new cluster.
 #[derive(Debug, Args)]
@@ -36,7 +37,7 @@ pub(crate) struct NewNode {
     #[arg(long)]
     no_progress: bool,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 impl NewNode {
@@ -49,7 +50,7 @@ impl NewNode {
     }
 
     /// Runs a load, and prints its summary. Returns the number of rejected lines.
-    pub(crate) async fn fill(
+    pub(crate) async fn run_load(
         &self,
         global: &Global,
         realm: Realm,
@@ -65,9 +66,9 @@ impl NewNode {
         check_id_is_new(&config).await?;
         data_dir::keep_new_files_private();
         data_dir::create(directory)?;
-        let stages = Arc::new(Stages::new(global.output, self.no_progress));
+        let stages = Arc::new(StageProgress::new(global.output, self.no_progress));
         let order = Order {
-            engine: open_engine_with(directory, ENGINE_BYTES).await?,
+            engine: open_engine_with(directory, ENGINE_MEMORY_BYTES).await?,
             folder: directory.join("load"),
             cluster,
             root: config.root_keys(),
@@ -79,14 +80,15 @@ impl NewNode {
         };
         let loaded = tokio::task::spawn_blocking(move || load(order)).await;
         let times = stages.finish();
-        // Opening a node's directory has written to it, even if the load was refused.
+        // Fix the file owner even if the load was refused, because opening the data directory has
+        // written to it.
         let given = data_dir::give_to_owner(directory);
         let loaded = loaded.map_err(|error| Failure::new(Exit::Internal, error.to_string()))?;
         let Summary {
             mut document,
             text,
             rejected,
-        } = loaded.map_err(|error| failure(error, directory))?;
+        } = loaded.map_err(|error| to_failure(error, directory))?;
         given?;
         document["cluster_id"] = json!(config.cluster_id().to_string());
         document["data_dir"] = json!(directory);
@@ -104,7 +106,7 @@ impl NewNode {
     }
 }
 
-fn failure(error: Error, directory: &Path) -> Failure {
+fn to_failure(error: Error, directory: &Path) -> Failure {
     let (why, anew) = (
         error.to_string(),
         format!("empty {} to begin anew", directory.display()),

@@ -13,23 +13,23 @@ use serde_json::{Value, json};
 use crate::terminal::output::{self, Format};
 use crate::terminal::progress::{bar, is_visible};
 
-const LINE_EVERY: Duration = Duration::from_secs(60);
+const PRINT_INTERVAL: Duration = Duration::from_secs(60);
 
-pub(super) struct Stages {
+pub(super) struct StageProgress {
     has_bar: bool,
     has_lines: bool,
-    shown: Mutex<Shown>,
+    shown: Mutex<DisplayState>,
 }
 
-struct Shown {
+struct DisplayState {
     bar: ProgressBar,
     stage: Option<String>,
     last_line: Instant,
-    /// The stages that have ended, with their times.
+    /// The name and the duration of each completed stage.
     ended: Vec<Value>,
 }
 
-impl Shown {
+impl DisplayState {
     fn end_stage(&mut self) {
         let elapsed_ms = self.bar.elapsed().as_millis() as u64;
         self.ended.extend(
@@ -41,13 +41,13 @@ impl Shown {
     }
 }
 
-impl Stages {
+impl StageProgress {
     pub(super) fn new(format: Format, no_progress: bool) -> Self {
         let has_bar = is_visible(format, no_progress);
-        Stages {
+        StageProgress {
             has_bar,
             has_lines: !has_bar && !no_progress && format == Format::Human,
-            shown: Mutex::new(Shown {
+            shown: Mutex::new(DisplayState {
                 bar: ProgressBar::hidden(),
                 stage: None,
                 last_line: Instant::now(),
@@ -64,7 +64,7 @@ impl Stages {
     }
 }
 
-impl Observer for Stages {
+impl Observer for StageProgress {
     fn begin(&self, stage: Stage, done: u64, total: Option<u64>) {
         let (mut shown, name) = (self.shown.lock(), format!("{stage:?}").to_lowercase());
         shown.end_stage();
@@ -83,9 +83,9 @@ impl Observer for Stages {
     }
 
     fn advance(&self, units: u64) {
-        let Shown { bar, last_line, .. } = &mut *self.shown.lock();
+        let DisplayState { bar, last_line, .. } = &mut *self.shown.lock();
         bar.inc(units);
-        if self.has_lines && last_line.elapsed() >= LINE_EVERY {
+        if self.has_lines && last_line.elapsed() >= PRINT_INTERVAL {
             *last_line = Instant::now();
             let (done, left) = (bar.position(), span_text(bar.eta().as_millis() as u64));
             match bar.length() {
@@ -107,10 +107,10 @@ impl Observer for Stages {
     }
 }
 
-/// Prints the messages of the report above the bar.
-pub(super) struct Messages(pub(super) Arc<dyn Observer>);
+/// Prints the import report's messages above the progress bar.
+pub(super) struct MessagePrinter(pub(super) Arc<dyn Observer>);
 
-impl Screen for Messages {
+impl Screen for MessagePrinter {
     fn say(&self, text: &str) {
         self.0.say(text);
     }

@@ -1,17 +1,17 @@
-//! The realm that a load creates. Its rules get the checks of CreateRealm.
+//! Builds the realm that a load creates. Its rules are validated as in CreateRealm.
 
 use std::path::Path;
 
 use holdfast_accounts::check_config;
 use holdfast_client::v1;
 use holdfast_formats::text;
-use holdfast_storage::schema::founding::fresh_realm;
+use holdfast_storage::schema::bootstrap::fresh_realm;
 use holdfast_types::{Realm, RealmId, Rejection};
 use holdfast_wire::convert::{realm_life, realms};
 use holdfast_wire::status::Problem;
 use serde_json::{Map, Value};
 
-use crate::commands::realm::rules::{change, differences, to_json};
+use crate::commands::realm::rules::{build_update, diff_rules, to_json};
 use crate::terminal::exit::{Exit, Failure};
 
 /// A realm with the rules in these files, of which later ones win. `name` is `realms/{realm}`.
@@ -21,10 +21,10 @@ pub(super) fn new_realm<'p>(name: String, files: impl Iterator<Item = &'p Path>)
     let defaults = realms::to_message(&realm).config.unwrap_or_default();
     let mut rules = Map::new();
     for file in files {
-        let read = rules_in(&text::read(file)?, &to_json(&defaults));
+        let read = parse_rules(&text::read(file)?, &to_json(&defaults));
         rules.extend(read.map_err(|why| Failure::usage(format!("{}: {why}", file.display())))?);
     }
-    let (config, paths) = change(&differences(&rules.into(), &defaults))
+    let (config, paths) = build_update(&diff_rules(&rules.into(), &defaults))
         .map_err(|why| Failure::usage(why).hint("write it as `holdfast realm get --output json` does"))?;
     let request = realm_life::create_realm(v1::CreateRealmRequest {
         realm: Some(v1::Realm {
@@ -44,8 +44,8 @@ pub(super) fn new_realm<'p>(name: String, files: impl Iterator<Item = &'p Path>)
     }
 }
 
-/// The rules in a text. `known` has their defaults.
-fn rules_in(text: &str, known: &Value) -> Result<Map<String, Value>, String> {
+/// Parses a realm's rules from JSON. `known` has all valid rules with their defaults.
+fn parse_rules(text: &str, known: &Value) -> Result<Map<String, Value>, String> {
     let document: Value = serde_json::from_str(text).map_err(|why| format!("not valid JSON: {why}"))?;
     let rules = ["/realm/config", "/config", ""]
         .iter()

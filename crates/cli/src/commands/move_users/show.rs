@@ -10,21 +10,21 @@ use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 use crate::terminal::progress::thousands;
 
-/// An ID in the source can be any text, and must not control the terminal.
-pub(super) fn printable(text: &str) -> String {
+/// Replaces control characters, because an ID in the source database can be any text.
+pub(super) fn replace_controls(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }
 
-fn lines(all: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    let all = all.into_iter().map(|line| printable(line.as_ref()));
+fn join_lines(all: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let all = all.into_iter().map(|line| replace_controls(line.as_ref()));
     all.collect::<Vec<_>>().join("\n")
 }
 
-fn about(seconds: u64) -> String {
+fn estimate_text(seconds: u64) -> String {
     format!("about {}", HumanDuration(Duration::from_secs(seconds)))
 }
 
-pub(super) fn checked(checked: &Checked) -> String {
+pub(super) fn check_report(checked: &Checked) -> String {
     let written = checked.new_mapping.iter();
     let written = written.map(|path| format!("wrote {}; check its guesses", path.display()));
     let forms = checked
@@ -39,21 +39,21 @@ pub(super) fn checked(checked: &Checked) -> String {
         )
     });
     output::fields(&[
-        ("mapping", lines(written)),
+        ("mapping", join_lines(written)),
         ("users", thousands(checked.users)),
-        ("passwords", lines(forms)),
-        ("time of the copy", about(checked.copy_seconds)),
+        ("passwords", join_lines(forms)),
+        ("time of the copy", estimate_text(checked.copy_seconds)),
         (
             "space on each node",
             format!("about {}", output::bytes(checked.bytes_per_node)),
         ),
-        ("warnings", lines(&checked.warnings)),
-        ("obstacles", lines(&checked.obstacles)),
-        ("problems", lines(findings)),
+        ("warnings", join_lines(&checked.warnings)),
+        ("obstacles", join_lines(&checked.obstacles)),
+        ("problems", join_lines(findings)),
     ])
 }
 
-pub(super) fn status(status: &Status) -> String {
+pub(super) fn status_report(status: &Status) -> String {
     let writer = match status.phase {
         _ if status.awaits_run => "the source refuses writes",
         Phase::Mirroring | Phase::Forced if status.has_wrong_fence => "neither side takes writes",
@@ -77,7 +77,7 @@ pub(super) fn status(status: &Status) -> String {
             if status.running { "running" } else { "not running" }.to_owned(),
         ),
         ("copy", copy),
-        ("time left", lines(status.seconds_left.map(about))),
+        ("time left", join_lines(status.seconds_left.map(estimate_text))),
         (
             "queue",
             format!(
@@ -86,24 +86,24 @@ pub(super) fn status(status: &Status) -> String {
                 status.lag_seconds
             ),
         ),
-        ("put back until", lines(&status.complete_time)),
-        ("last verification", lines(&status.verify_time)),
-        ("last error", lines(&status.last_trouble)),
-        ("obstacles", lines(&status.obstacles)),
+        ("put back until", join_lines(&status.complete_time)),
+        ("last verification", join_lines(&status.verify_time)),
+        ("last error", join_lines(&status.last_trouble)),
+        ("obstacles", join_lines(&status.obstacles)),
         ("accepted problems", thousands(status.accepted_problems)),
         ("open problems", thousands(status.open_problems)),
-    ]) + &problems(&status.problems, status.open_problems)
+    ]) + &problems_table(&status.problems, status.open_problems)
 }
 
-pub(super) fn verified(verified: &Verified) -> String {
+pub(super) fn verify_report(verified: &Verified) -> String {
     output::fields(&[
         ("users compared", thousands(verified.users)),
         ("read again", thousands(verified.doubted)),
         ("open problems", thousands(verified.open_problems)),
-    ]) + &problems(&verified.problems, verified.open_problems)
+    ]) + &problems_table(&verified.problems, verified.open_problems)
 }
 
-fn problems(first: &[Problem], count: u64) -> String {
+fn problems_table(first: &[Problem], count: u64) -> String {
     if first.is_empty() {
         return String::new();
     }
@@ -114,7 +114,7 @@ fn problems(first: &[Problem], count: u64) -> String {
             Err(_) => format!("{:?}", one.user_id),
         };
         [&id, &one.kind, &one.detail, &one.advice]
-            .map(|text| printable(text))
+            .map(|text| replace_controls(text))
             .into()
     });
     let table = output::table(&["USER", "PROBLEM", "DETAIL", "WHAT TO DO"], rows.collect());
@@ -124,7 +124,7 @@ fn problems(first: &[Problem], count: u64) -> String {
     }
 }
 
-pub(super) fn metrics(status: &Status) -> String {
+pub(super) fn prometheus_metrics(status: &Status) -> String {
     let seconds = |time: &Option<String>| {
         let time = time
             .as_ref()
@@ -147,7 +147,7 @@ pub(super) fn metrics(status: &Status) -> String {
     gauges.map(gauge).join("\n")
 }
 
-pub(super) fn step(format: Format, writer: &str, pause: Option<Duration>) -> Result<(), Failure> {
+pub(super) fn print_cutover(format: Format, writer: &str, pause: Option<Duration>) -> Result<(), Failure> {
     let seconds = pause.unwrap_or_default().as_secs_f64();
     output::result(format, &json!({ "pause_seconds": seconds }), || match pause {
         Some(_) => format!("{writer} takes the writes, after a pause of {seconds:.1} s"),
@@ -155,17 +155,17 @@ pub(super) fn step(format: Format, writer: &str, pause: Option<Duration>) -> Res
     })
 }
 
-/// Fails if the user still has a problem.
-pub(super) fn settled(format: Format, problem: Option<Problem>) -> Result<(), Failure> {
+/// Prints the result of `move settle`. Fails if the row and its account still differ.
+pub(super) fn print_settlement(format: Format, problem: Option<Problem>) -> Result<(), Failure> {
     let left = Vec::from_iter(problem);
     output::result(format, &json!({ "problems": left }), || match left.is_empty() {
         true => "the row follows its account".to_owned(),
-        false => format!("the row and its account still differ{}", problems(&left, 1)),
+        false => format!("the row and its account still differ{}", problems_table(&left, 1)),
     })?;
-    super::clean(left.is_empty())
+    super::require_no_problems(left.is_empty())
 }
 
-pub(super) fn forced(forced: &Forced) -> String {
+pub(super) fn forced_back_report(forced: &Forced) -> String {
     output::fields(&[
         ("writes", "the source takes them".to_owned()),
         (
@@ -180,7 +180,7 @@ pub(super) fn forced(forced: &Forced) -> String {
     ])
 }
 
-pub(super) fn finished(is_abandoned: bool) -> &'static str {
+pub(super) fn finish_message(is_abandoned: bool) -> &'static str {
     match is_abandoned {
         true => "the move is abandoned; the realm still has its copy of the accounts, until you delete it",
         false => {

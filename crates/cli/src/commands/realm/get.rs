@@ -21,5 +21,5 @@ pub(super) async fn run(get: &Get, global: &Global) -> Result<(), Failure> {
         consistency: get.freshness.consistency()?,
     };
     let response = global.client()?.get_realm(request, &global.call()).await?;
-    show::realm(global, response.realm, &response.consistency_token, false)
+    show::print_realm(global, response.realm, &response.consistency_token, false)
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use holdfast_client::v1;
 
-use crate::terminal::args::{Global, Why, not_empty};
+use crate::terminal::args::{AuditArgs, Global, not_empty};
 use crate::terminal::exit::Failure;
 
 /// Set whether the realm accepts writes, or mirrors another database during a migration.
@@ -29,7 +29,7 @@ pub(crate) struct Mirror {
     #[arg(long, conflicts_with_all = ["source", "importer", "switched"])]
     end: bool,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 impl Mirror {
@@ -43,12 +43,12 @@ impl Mirror {
         let request = v1::SetMirrorRequest {
             name: global.realm_name(),
             mirror,
-            etag: super::current(global).await?.etag,
+            etag: super::fetch_realm(global).await?.etag,
             confirm: self.confirm.clone().unwrap_or_default(),
             context: self.why.context(),
             validate_only: false,
         };
         let response = global.client()?.set_mirror(request, &global.call()).await?;
-        super::show::realm(global, response.realm, &response.consistency_token, false)
+        super::show::print_realm(global, response.realm, &response.consistency_token, false)
     }
 }

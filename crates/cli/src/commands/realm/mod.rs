@@ -1,7 +1,7 @@
 //! `holdfast realm …`
 
 mod get;
-mod life;
+mod lifecycle;
 mod mirror;
 pub(crate) mod rules;
 mod share;
@@ -10,9 +10,9 @@ mod update;
 
 use clap::Subcommand;
 use holdfast_client::v1;
-use holdfast_wire::convert::realms::insist_on_new_rules;
+use holdfast_wire::convert::realms::add_new_rule_paths;
 
-use crate::terminal::args::{Global, Why};
+use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::Failure;
 
 /// Create and delete realms, and show and change their rules.
@@ -24,10 +24,10 @@ pub(crate) enum Realm {
     Mirror(mirror::Mirror),
     /// List all realms, with their storage usage.
     List,
-    Create(life::Create),
-    Delete(life::Delete),
-    Undelete(life::Undelete),
-    EndSessions(life::EndSessions),
+    Create(lifecycle::Create),
+    Delete(lifecycle::Delete),
+    Undelete(lifecycle::Undelete),
+    EndSessions(lifecycle::EndSessions),
 }
 
 /// Runs the command.
@@ -37,7 +37,7 @@ pub(crate) async fn run(command: &Realm, global: &Global) -> Result<(), Failure>
         Realm::Update(update) => update::run(update, global).await,
         Realm::Share(share) => share.run(global).await,
         Realm::Mirror(mirror) => mirror.run(global).await,
-        Realm::List => life::list(global).await,
+        Realm::List => lifecycle::list(global).await,
         Realm::Create(create) => create.run(global).await,
         Realm::Delete(delete) => delete.run(global).await,
         Realm::Undelete(undelete) => undelete.run(global).await,
@@ -45,8 +45,8 @@ pub(crate) async fn run(command: &Realm, global: &Global) -> Result<(), Failure>
     }
 }
 
-/// The realm as it is now.
-pub(crate) async fn current(global: &Global) -> Result<v1::Realm, Failure> {
+/// Reads the realm with its current rules.
+pub(crate) async fn fetch_realm(global: &Global) -> Result<v1::Realm, Failure> {
     let request = v1::GetRealmRequest {
         name: global.realm_name(),
         consistency: None,
@@ -55,18 +55,18 @@ pub(crate) async fn current(global: &Global) -> Result<v1::Realm, Failure> {
     Ok(found.realm.unwrap_or_default())
 }
 
-/// Reads the realm, changes one of its rules, and returns the result. It begins again if another
-/// change comes in between, so that services can declare their collections at the same time.
+/// Reads the realm, changes one of its rules, and returns the result. It retries after a concurrent
+/// change, so that services can declare their collections at the same time.
 pub(crate) async fn change_rules(
     global: &Global,
     rule: &str,
-    why: &Why,
+    why: &AuditArgs,
     change: impl Fn(&mut v1::RealmConfig) -> Result<(), Failure>,
 ) -> Result<v1::Realm, Failure> {
-    const ATTEMPTS: u32 = 10;
+    const UPDATE_ATTEMPTS_MAX: u32 = 10;
     let mut attempt = 1;
     loop {
-        let mut realm = current(global).await?;
+        let mut realm = fetch_realm(global).await?;
         change(realm.config.get_or_insert_default())?;
         let mut request = v1::UpdateRealmRequest {
             etag: realm.etag.clone(),
@@ -77,9 +77,9 @@ pub(crate) async fn change_rules(
             context: why.context(),
             validate_only: false,
         };
-        insist_on_new_rules(request.realm.as_ref(), request.update_mask.as_mut());
+        add_new_rule_paths(request.realm.as_ref(), request.update_mask.as_mut());
         match global.client()?.update_realm(request, &global.call()).await {
-            Err(error) if error.reason == "ETAG_MISMATCH" && attempt < ATTEMPTS => attempt += 1,
+            Err(error) if error.reason == "ETAG_MISMATCH" && attempt < UPDATE_ATTEMPTS_MAX => attempt += 1,
             response => return Ok(response?.realm.unwrap_or_default()),
         }
     }

@@ -14,7 +14,7 @@ pub(crate) fn are_of_release_0_1(config: &v1::RealmConfig) -> bool {
     config.change_retention.is_none()
 }
 
-/// The rules that the cluster has, with their field names in the API.
+/// The rules that the cluster's release supports, as JSON with the API's field names.
 pub(crate) fn to_json(config: &v1::RealmConfig) -> Value {
     let mut rules = json!({
         "quarantine": seconds_text(config.quarantine),
@@ -59,7 +59,7 @@ pub(crate) fn to_json(config: &v1::RealmConfig) -> Value {
     rules
 }
 
-/// In the JSON form of protobuf, so that [`message`] can read it.
+/// A collection's rules in the JSON form of protobuf, so that [`config_with_rule`] can parse them.
 fn collection_to_json(collection: &v1::Collection) -> Value {
     let names =
         |roles: &mut dyn Iterator<Item = v1::Role>| roles.map(|role| role.as_str_name()).collect::<Vec<_>>();
@@ -109,8 +109,8 @@ fn share_to_json(share: v1::Share) -> Value {
     json!({ "requests_per_second_max": share.requests_per_second_max, "stored_bytes_max": share.stored_bytes_max })
 }
 
-/// The rules that have only this one, which is in the JSON form of protobuf.
-fn message(rule: &str, value: &Value) -> Option<v1::RealmConfig> {
+/// A realm configuration with only this rule set. `value` is in the JSON form of protobuf.
+fn config_with_rule(rule: &str, value: &Value) -> Option<v1::RealmConfig> {
     holdfast_wire::json::to_message(&json!({ rule: value }))
 }
 
@@ -133,7 +133,7 @@ pub(super) fn seconds_text(duration: Option<prost_types::Duration>) -> String {
 
 /// A rule that differs between two realms.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Difference {
+pub(crate) struct RuleDifference {
     /// Name of the rule.
     pub(crate) rule: String,
     /// The rule's value in the exported rules.
@@ -142,12 +142,12 @@ pub(crate) struct Difference {
     pub(crate) here: Value,
 }
 
-/// The rules that differ between `there`, in JSON, and `here`. Rules that this release or the
-/// cluster does not know are ignored.
+/// The rules that differ between the exported rules (`there`, as JSON) and this realm's (`here`).
+/// Rules that this release or the cluster does not know are ignored.
 ///
-/// So are retention rules. An export has no logins, so after a restore they would take people who
-/// log in every day for inactive.
-pub(crate) fn differences(there: &Value, here: &v1::RealmConfig) -> Vec<Difference> {
+/// Retention rules are ignored too. An export has no login times, so after a restore they would
+/// treat active users as inactive.
+pub(crate) fn diff_rules(there: &Value, here: &v1::RealmConfig) -> Vec<RuleDifference> {
     let Value::Object(mut here) = to_json(here) else {
         return Vec::new();
     };
@@ -156,17 +156,17 @@ pub(crate) fn differences(there: &Value, here: &v1::RealmConfig) -> Vec<Differen
         .filter(|(rule, _)| rule != "retention")
         .filter_map(|(rule, here)| {
             let there = there.get(&rule)?.clone();
-            (there != here).then_some(Difference { rule, there, here })
+            (there != here).then_some(RuleDifference { rule, there, here })
         })
         .collect()
 }
 
-/// The change that gives a realm the values in `there`: a configuration and the paths of its update
+/// The update that gives a realm the exported values: a configuration and the paths of its update
 /// mask.
-pub(crate) fn change(differences: &[Difference]) -> Result<(v1::RealmConfig, Vec<String>), String> {
+pub(crate) fn build_update(differences: &[RuleDifference]) -> Result<(v1::RealmConfig, Vec<String>), String> {
     let mut config = v1::RealmConfig::default();
     let mut paths = Vec::new();
-    for Difference { rule, there, .. } in differences {
+    for RuleDifference { rule, there, .. } in differences {
         let wrong = || format!("{rule}: {there} is not a valid value for this rule");
         let text = || there.as_str().ok_or_else(wrong);
         let time = || duration(text()?).map(|time| Some(time::duration(time)));
@@ -215,7 +215,7 @@ pub(crate) fn change(differences: &[Difference]) -> Result<(v1::RealmConfig, Vec
                 config.passkey_counter_may_reset = there.as_bool().ok_or_else(wrong)?
             }
             "collections" | "share" | "caller_shares" | "purposes" => {
-                let encoded = message(rule, there).ok_or_else(wrong)?.encode_to_vec();
+                let encoded = config_with_rule(rule, there).ok_or_else(wrong)?.encode_to_vec();
                 config.merge(&encoded[..]).map_err(|_| wrong())?;
             }
             _ => continue,
@@ -269,8 +269,8 @@ mod tests {
             change_retention: time(604_800),
             ..v1::RealmConfig::default()
         };
-        let differences = differences(&to_json(&there), &here);
-        let (config, paths) = change(&differences).unwrap();
+        let differences = diff_rules(&to_json(&there), &here);
+        let (config, paths) = build_update(&differences).unwrap();
         assert_eq!(paths.len(), 15, "all but the request window: {paths:?}");
         assert_eq!(
             v1::RealmConfig {
@@ -279,11 +279,11 @@ mod tests {
             },
             there
         );
-        assert!(super::differences(&to_json(&there), &there).is_empty());
+        assert!(super::diff_rules(&to_json(&there), &there).is_empty());
         let unknown = json!({ "default_phone_region": 5, "of_a_later_release": true });
-        let differences = super::differences(&unknown, &here);
+        let differences = super::diff_rules(&unknown, &here);
         assert!(
-            change(&differences)
+            build_update(&differences)
                 .unwrap_err()
                 .starts_with("default_phone_region: 5")
         );
@@ -298,7 +298,7 @@ mod tests {
         let mut there = here.clone();
         there.retention.get_or_insert_default().inactive_accounts = here.change_retention;
         assert_eq!(to_json(&there)["retention"]["inactive_accounts"], "604800s");
-        assert!(differences(&to_json(&there), &here).is_empty());
+        assert!(diff_rules(&to_json(&there), &here).is_empty());
     }
 
     #[test]
@@ -309,7 +309,7 @@ mod tests {
             ..v1::RealmConfig::default()
         };
         let of_release_0_1 = v1::RealmConfig::default();
-        assert!(differences(&to_json(&there), &of_release_0_1).is_empty());
-        assert!(differences(&to_json(&of_release_0_1), &there).is_empty());
+        assert!(diff_rules(&to_json(&there), &of_release_0_1).is_empty());
+        assert!(diff_rules(&to_json(&of_release_0_1), &there).is_empty());
     }
 }

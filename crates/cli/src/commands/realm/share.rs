@@ -5,7 +5,7 @@ use holdfast_client::v1;
 use serde_json::json;
 
 use super::{change_rules, rules, show};
-use crate::terminal::args::{Global, Why, not_empty};
+use crate::terminal::args::{AuditArgs, Global, not_empty};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -26,7 +26,7 @@ pub(crate) struct Share {
     #[arg(long, requires = "of", group = "limit", conflicts_with_all = ["requests_per_second_max", "stored_bytes_max"])]
     remove: bool,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 impl Share {
@@ -47,7 +47,7 @@ impl Share {
         let config = realm.await?.config.unwrap_or_default();
         let rules = rules::to_json(&config);
         let document = json!({ "share": rules["share"], "caller_shares": rules["caller_shares"] });
-        output::result(global.output, &document, || match show::shares_text(&config) {
+        output::result(global.output, &document, || match show::quotas_text(&config) {
             text if text.is_empty() => "the realm has no limits".to_owned(),
             text => text,
         })

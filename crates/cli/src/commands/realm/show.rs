@@ -10,7 +10,7 @@ use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
 /// Prints the realm in a response.
-pub(super) fn realm(
+pub(super) fn print_realm(
     global: &Global,
     realm: Option<v1::Realm>,
     token: &[u8],
@@ -63,7 +63,7 @@ pub(super) fn realm(
                     .join("\n"),
             ),
         ];
-        let mut text = output::fields(&[&fields[..], &contents(&realm, &config)].concat());
+        let mut text = output::fields(&[&fields[..], &usage_fields(&realm, &config)].concat());
         if validate_only {
             text.push_str("nothing was changed (--validate-only)");
         }
@@ -113,8 +113,8 @@ pub(super) fn to_json(realm: &v1::Realm) -> serde_json::Value {
     })
 }
 
-/// The lines about what a realm has and may use.
-fn contents(realm: &v1::Realm, config: &v1::RealmConfig) -> [(&'static str, String); 6] {
+/// The output fields for a realm's collections, purposes, retention, quotas, usage and deletion.
+fn usage_fields(realm: &v1::Realm, config: &v1::RealmConfig) -> [(&'static str, String); 6] {
     let usage = realm.usage.as_ref().map(|usage| {
         let all = format!(
             "accounts: {}, items: {}, bytes: {}",
@@ -135,7 +135,7 @@ fn contents(realm: &v1::Realm, config: &v1::RealmConfig) -> [(&'static str, Stri
             config.purposes.keys().cloned().collect::<Vec<_>>().join(" "),
         ),
         ("retention", retention_text(config)),
-        ("shares", shares_text(config)),
+        ("shares", quotas_text(config)),
         ("stored", usage.unwrap_or_default()),
         (
             "deleted",
@@ -177,8 +177,8 @@ pub(crate) fn retention_text(config: &v1::RealmConfig) -> String {
     lines.join("\n")
 }
 
-/// A line for each share.
-pub(super) fn shares_text(config: &v1::RealmConfig) -> String {
+/// A line for the rate limit and storage quota of the realm, and of each caller.
+pub(super) fn quotas_text(config: &v1::RealmConfig) -> String {
     let limit = |limit: u64| {
         if limit == 0 {
             "any".to_owned()

@@ -7,12 +7,12 @@ use holdfast_client::v1;
 use holdfast_wire::convert::time;
 
 use super::show;
-use crate::terminal::args::{Global, Why, duration, duration_with_unit, not_empty};
+use crate::terminal::args::{AuditArgs, Global, duration, duration_with_unit, not_empty};
 use crate::terminal::exit::Failure;
 
-/// Some options cause a warning if their time is shorter than this. It may be a mistake, such as
-/// `30` instead of `30d`.
-const USUAL: Duration = Duration::from_secs(86_400);
+/// `--quarantine` and `--deletion-grace` cause a warning below this duration. It may be a typo,
+/// such as `30` instead of `30d`.
+const SHORT_PERIOD_THRESHOLD: Duration = Duration::from_secs(86_400);
 
 /// Change rules of the realm.
 ///
@@ -20,18 +20,18 @@ const USUAL: Duration = Duration::from_secs(86_400);
 #[derive(Debug, Args)]
 pub(crate) struct Update {
     /// How long a removed identifier is reserved before another account can claim it, such as 30d.
-    #[arg(long, value_name = "TIME", value_parser = time)]
-    quarantine: Option<Time>,
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_arg)]
+    quarantine: Option<DurationArg>,
     /// A different quarantine for one kind of identifier, such as phone=90d. An empty value removes
     /// it. May be repeated.
-    #[arg(long, value_name = "KIND=TIME", value_parser = quarantine_of)]
+    #[arg(long, value_name = "KIND=TIME", value_parser = parse_kind_quarantine)]
     quarantine_of: Vec<(String, Option<Duration>)>,
     /// How long a deleted account can be restored, such as 30d.
-    #[arg(long, value_name = "TIME", value_parser = time)]
-    deletion_grace: Option<Time>,
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_arg)]
+    deletion_grace: Option<DurationArg>,
     /// Maximum age of a request ID, such as 1h. Retries within this window are idempotent.
-    #[arg(long, value_name = "TIME", value_parser = time)]
-    request_window: Option<Time>,
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_arg)]
+    request_window: Option<DurationArg>,
     /// Maximum size of an account record.
     #[arg(long, value_name = "BYTES")]
     max_record_bytes: Option<u32>,
@@ -47,8 +47,8 @@ pub(crate) struct Update {
     #[arg(long, value_name = "REGION")]
     default_phone_region: Option<String>,
     /// How long changes are kept for `watch` and `account history`, such as 7d.
-    #[arg(long, value_name = "TIME", value_parser = time)]
-    change_retention: Option<Time>,
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_arg)]
+    change_retention: Option<DurationArg>,
     /// Approximate maximum size of the changes kept.
     #[arg(long, value_name = "BYTES")]
     change_log_bytes_max: Option<u64>,
@@ -60,8 +60,8 @@ pub(crate) struct Update {
     #[arg(long, value_name = "COUNT")]
     login_failures_max: Option<u32>,
     /// How long the restriction after failed logins lasts, such as 15m.
-    #[arg(long, value_name = "TIME", value_parser = time)]
-    login_lockout: Option<Time>,
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_arg)]
+    login_lockout: Option<DurationArg>,
     /// Whether a login may have a passkey counter of 0 although the stored one is higher.
     #[arg(long, value_name = "BOOL")]
     passkey_counter_may_reset: Option<bool>,
@@ -83,7 +83,7 @@ pub(crate) struct Update {
     #[arg(long)]
     validate_only: bool,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 /// Policy for unverified identifiers.
@@ -95,20 +95,20 @@ enum Unverified {
     HoldOnly,
 }
 
-/// A time, and whether it was given without a unit.
+/// A duration, and whether it was given with a unit.
 #[derive(Debug, Clone, Copy)]
-struct Time {
+struct DurationArg {
     value: Duration,
     has_unit: bool,
 }
 
-fn time(text: &str) -> Result<Time, String> {
+fn parse_duration_arg(text: &str) -> Result<DurationArg, String> {
     let value = duration(text)?;
     let has_unit = text.ends_with(|c: char| c.is_ascii_alphabetic());
-    Ok(Time { value, has_unit })
+    Ok(DurationArg { value, has_unit })
 }
 
-fn quarantine_of(text: &str) -> Result<(String, Option<Duration>), String> {
+fn parse_kind_quarantine(text: &str) -> Result<(String, Option<Duration>), String> {
     let (kind, length) = text
         .split_once('=')
         .ok_or("must be KIND=TIME, such as phone=90d")?;
@@ -120,7 +120,7 @@ fn quarantine_of(text: &str) -> Result<(String, Option<Duration>), String> {
 
 /// Runs the command.
 pub(super) async fn run(update: &Update, global: &Global) -> Result<(), Failure> {
-    let (mut config, mut paths) = changes(update);
+    let (mut config, mut paths) = build_update(update);
     let indexes = !update.add_search_index.is_empty() || !update.drop_search_index.is_empty();
     if paths.is_empty() && !indexes && update.quarantine_of.is_empty() {
         return Err(Failure::usage(
@@ -128,9 +128,9 @@ pub(super) async fn run(update: &Update, global: &Global) -> Result<(), Failure>
         ));
     }
     let client = global.client()?;
-    let current = super::current(global).await?;
+    let current = super::fetch_realm(global).await?;
     let before = current.config.unwrap_or_default();
-    for warning in warnings(update, &before) {
+    for warning in change_warnings(update, &before) {
         note!("warning: {warning}");
     }
     if !update.quarantine_of.is_empty() {
@@ -146,7 +146,7 @@ pub(super) async fn run(update: &Update, global: &Global) -> Result<(), Failure>
         paths.push("config.quarantine_by_kind".to_owned());
     }
     if indexes {
-        config.search_indexes = search_indexes(update, before.search_indexes)?;
+        config.search_indexes = updated_indexes(update, before.search_indexes)?;
         paths.push("config.search_indexes".to_owned());
     }
     let etag = update.etag.clone().unwrap_or(current.etag);
@@ -163,7 +163,7 @@ pub(super) async fn run(update: &Update, global: &Global) -> Result<(), Failure>
         validate_only: update.validate_only,
     };
     let response = client.update_realm(request, &global.call()).await?;
-    show::realm(
+    show::print_realm(
         global,
         response.realm,
         &response.consistency_token,
@@ -175,8 +175,8 @@ pub(super) async fn run(update: &Update, global: &Global) -> Result<(), Failure>
     })
 }
 
-/// The indexes after the change.
-fn search_indexes(update: &Update, mut indexes: Vec<String>) -> Result<Vec<String>, Failure> {
+/// The realm's search indexes after the requested additions and removals.
+fn updated_indexes(update: &Update, mut indexes: Vec<String>) -> Result<Vec<String>, Failure> {
     for field in &update.drop_search_index {
         let before = indexes.len();
         indexes.retain(|index| index != field);
@@ -196,7 +196,7 @@ fn search_indexes(update: &Update, mut indexes: Vec<String>) -> Result<Vec<Strin
 
 /// Warnings about effects of the change that the user may not expect. `before` are the current
 /// rules.
-fn warnings(update: &Update, before: &v1::RealmConfig) -> Vec<String> {
+fn change_warnings(update: &Update, before: &v1::RealmConfig) -> Vec<String> {
     let mut warnings = Vec::new();
     for (option, time, danger) in [
         (
@@ -213,7 +213,7 @@ fn warnings(update: &Update, before: &v1::RealmConfig) -> Vec<String> {
         ("change-retention", update.change_retention, ""),
         ("login-lockout", update.login_lockout, ""),
     ] {
-        let Some(Time { value, has_unit }) = time else {
+        let Some(DurationArg { value, has_unit }) = time else {
             continue;
         };
         let text = show::duration_text(Some(time::duration(value)));
@@ -222,7 +222,7 @@ fn warnings(update: &Update, before: &v1::RealmConfig) -> Vec<String> {
                 "--{option} has no unit, and was read as {text}; for days, write 30d"
             ));
         }
-        if value < USUAL && !danger.is_empty() {
+        if value < SHORT_PERIOD_THRESHOLD && !danger.is_empty() {
             warnings.push(format!("with --{option} {text}, {danger}"));
         }
     }
@@ -242,7 +242,7 @@ fn warnings(update: &Update, before: &v1::RealmConfig) -> Vec<String> {
     warnings
 }
 
-fn changes(update: &Update) -> (v1::RealmConfig, Vec<String>) {
+fn build_update(update: &Update) -> (v1::RealmConfig, Vec<String>) {
     let mut config = v1::RealmConfig::default();
     let mut paths = Vec::new();
     let mut path = |name: &str| paths.push(format!("config.{name}"));
@@ -320,7 +320,7 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Line {
+    struct CommandLine {
         #[command(flatten)]
         update: Update,
     }
@@ -328,8 +328,8 @@ mod tests {
     #[test]
     fn indexes_are_added_to_the_others_and_dropped_by_name() {
         let after = |options: &[&str]| {
-            let line = Line::parse_from([&["update"][..], options].concat());
-            search_indexes(&line.update, vec!["email".into(), "phone".into()])
+            let line = CommandLine::parse_from([&["update"][..], options].concat());
+            updated_indexes(&line.update, vec!["email".into(), "phone".into()])
         };
         let added = ["--add-search-index", "username", "--add-search-index", "email"];
         assert_eq!(after(&added).unwrap(), ["email", "phone", "username"]);
@@ -355,8 +355,8 @@ mod tests {
             (&["--default-phone-region", ""], &["were numbers of CH"]),
         ];
         for (options, expected) in cases {
-            let line = Line::parse_from([&["update"][..], options].concat());
-            let found = warnings(&line.update, &before);
+            let line = CommandLine::parse_from([&["update"][..], options].concat());
+            let found = change_warnings(&line.update, &before);
             assert_eq!(found.len(), expected.len(), "{options:?}: {found:?}");
             for (warning, words) in found.iter().zip(expected) {
                 assert!(warning.contains(words), "{warning}");

@@ -1,5 +1,5 @@
-//! The text of `holdfast top`, and its JSON document. `view.js`, beside the console's page, has the
-//! same for browsers.
+//! The text and JSON output of `holdfast top`. The web console's `view.js` renders the same view
+//! for browsers.
 
 use std::collections::BTreeMap;
 
@@ -11,27 +11,27 @@ use serde_json::{Value, json};
 use crate::terminal::output::{bytes, table};
 
 /// Maximum number of slow requests in the text.
-const SLOW_MAX: usize = 10;
-/// The same for callers.
+const SLOW_REQUESTS_MAX: usize = 10;
+/// Maximum number of callers in the text.
 const CALLERS_MAX: usize = 10;
 
-/// Everything on one page.
-pub(super) fn text(overview: &v1::GetOverviewResponse) -> String {
-    let mut parts = vec![summary(overview)];
-    parts.extend(alarms(overview));
-    parts.push(nodes(overview));
-    parts.extend(callers(overview));
-    parts.extend(methods(overview));
-    parts.extend(queues(overview));
-    parts.extend(slow_requests(overview));
-    parts.extend(consumers(overview));
-    parts.push(backup(overview));
+/// The whole overview as one screen of text.
+pub(super) fn overview_text(overview: &v1::GetOverviewResponse) -> String {
+    let mut parts = vec![summary_line(overview)];
+    parts.extend(alarm_lines(overview));
+    parts.push(nodes_table(overview));
+    parts.extend(callers_table(overview));
+    parts.extend(methods_table(overview));
+    parts.extend(queues_table(overview));
+    parts.extend(slow_requests_table(overview));
+    parts.extend(consumer_lines(overview));
+    parts.push(backup_line(overview));
     parts.extend(
         log_archive_time(overview)
             .map(|until| format!("last moment that can be restored: {}", time_text(until))),
     );
     let text = parts.join("\n\n");
-    // Parts of the text come from users and other nodes. They must not control the terminal.
+    // Remove control characters, because parts of the text come from users and other nodes.
     text.chars().filter(|c| *c == '\n' || !c.is_control()).collect()
 }
 
@@ -40,7 +40,7 @@ fn leader(overview: &v1::GetOverviewResponse) -> Option<&v1::NodeOverview> {
     overview.nodes.iter().find(|node| node.shards.iter().any(leads))
 }
 
-fn summary(overview: &v1::GetOverviewResponse) -> String {
+fn summary_line(overview: &v1::GetOverviewResponse) -> String {
     let leads = match leader(overview) {
         Some(leader) => format!("node {} leads", leader.node_id),
         None => "NO LEADER: nothing can be written".to_owned(),
@@ -53,7 +53,7 @@ fn summary(overview: &v1::GetOverviewResponse) -> String {
     )
 }
 
-fn alarms(overview: &v1::GetOverviewResponse) -> Option<String> {
+fn alarm_lines(overview: &v1::GetOverviewResponse) -> Option<String> {
     let of_node = |node: &v1::NodeOverview| {
         let alarms = node.status.iter().flat_map(|status| &status.alarms);
         let line = |alarm: &v1::Alarm| format!("ALARM node {}: {}", node.node_id, alarm.message);
@@ -63,7 +63,7 @@ fn alarms(overview: &v1::GetOverviewResponse) -> Option<String> {
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
-fn nodes(overview: &v1::GetOverviewResponse) -> String {
+fn nodes_table(overview: &v1::GetOverviewResponse) -> String {
     let leader = leader(overview).and_then(|leader| leader.shards.first());
     let progress = leader.map(|shard| shard.progress.as_slice());
     let progress = progress.unwrap_or_default();
@@ -78,7 +78,7 @@ fn nodes(overview: &v1::GetOverviewResponse) -> String {
             .find(|one| one.node_id == node.node_id && one.matched_index.is_some());
         let sum = |rate: fn(&v1::MethodLoad) -> f64| {
             let methods = node.load.iter().flat_map(|load| &load.methods);
-            per_second(methods.map(rate).sum())
+            rate_text(methods.map(rate).sum())
         };
         let disk = status.disk.clone().unwrap_or_default();
         let addresses = status.addresses.clone().unwrap_or_default();
@@ -116,8 +116,9 @@ fn nodes(overview: &v1::GetOverviewResponse) -> String {
     text
 }
 
-/// The busiest callers. Each node has counted their writes while it led.
-fn callers(overview: &v1::GetOverviewResponse) -> Option<String> {
+/// The table of the busiest callers. Each node counts writes only while it is the leader, so the
+/// counts are summed.
+fn callers_table(overview: &v1::GetOverviewResponse) -> Option<String> {
     let mut all: BTreeMap<&String, (f64, f64, u64)> = BTreeMap::new();
     for one in overview
         .nodes
@@ -143,8 +144,8 @@ fn callers(overview: &v1::GetOverviewResponse) -> Option<String> {
             };
             vec![
                 (*name).clone(),
-                per_second(*rate),
-                per_second(*refused),
+                rate_text(*rate),
+                rate_text(*refused),
                 writes.to_string(),
                 state.to_owned(),
             ]
@@ -157,9 +158,9 @@ fn callers(overview: &v1::GetOverviewResponse) -> Option<String> {
     })
 }
 
-/// The calls of one method on all nodes.
+/// The rates and latencies of one method, over all nodes.
 #[derive(Default)]
-struct Calls {
+struct MethodStats {
     calls_per_second: f64,
     failures_per_second: f64,
     /// Median of the slowest node, in seconds.
@@ -167,8 +168,8 @@ struct Calls {
     p99: f64,
 }
 
-fn methods(overview: &v1::GetOverviewResponse) -> Option<String> {
-    let mut all: BTreeMap<&str, Calls> = BTreeMap::new();
+fn methods_table(overview: &v1::GetOverviewResponse) -> Option<String> {
+    let mut all: BTreeMap<&str, MethodStats> = BTreeMap::new();
     let loads = overview.nodes.iter().filter_map(|node| node.load.as_ref());
     for method in loads.flat_map(|load| &load.methods) {
         let calls = all.entry(&method.method).or_default();
@@ -179,13 +180,13 @@ fn methods(overview: &v1::GetOverviewResponse) -> Option<String> {
     }
     let mut busiest: Vec<_> = all.into_iter().collect();
     busiest.sort_by(|(_, a), (_, b)| b.calls_per_second.total_cmp(&a.calls_per_second));
-    let row = |(name, calls): &(&str, Calls)| {
+    let row = |(name, calls): &(&str, MethodStats)| {
         vec![
-            short(name),
-            per_second(calls.calls_per_second),
-            per_second(calls.failures_per_second),
-            time(calls.median),
-            time(calls.p99),
+            short_method_name(name),
+            rate_text(calls.calls_per_second),
+            rate_text(calls.failures_per_second),
+            duration_text(calls.median),
+            duration_text(calls.p99),
         ]
     };
     let rows: Vec<Vec<String>> = busiest.iter().map(row).collect();
@@ -193,7 +194,7 @@ fn methods(overview: &v1::GetOverviewResponse) -> Option<String> {
     (!rows.is_empty()).then(|| table(&head, rows))
 }
 
-fn queues(overview: &v1::GetOverviewResponse) -> Option<String> {
+fn queues_table(overview: &v1::GetOverviewResponse) -> Option<String> {
     let row = |node: &v1::NodeOverview| {
         let queues = node.load.iter().flat_map(|load| &load.queues);
         let shown = queues.filter(|queue| queue.length > 0).map(|queue| {
@@ -212,14 +213,15 @@ fn queues(overview: &v1::GetOverviewResponse) -> Option<String> {
     (!rows.is_empty()).then(|| table(&["NODE", "IN PROGRESS OR WAITING"], rows))
 }
 
-/// How far the archived log reaches. The node that archives it knows best.
+/// The newest point in time that the log archive covers. The archiving node reports the latest
+/// value.
 fn log_archive_time(overview: &v1::GetOverviewResponse) -> Option<Timestamp> {
     let statuses = overview.nodes.iter().filter_map(|node| node.status.as_ref());
     let known = statuses.filter_map(|status| status.log_archive_time);
     known.max_by_key(|time| millis(Some(*time)))
 }
 
-fn slow_requests(overview: &v1::GetOverviewResponse) -> Option<String> {
+fn slow_requests_table(overview: &v1::GetOverviewResponse) -> Option<String> {
     let of_node = |node: &v1::NodeOverview| {
         let id = node.node_id;
         let requests = node.slow_requests.clone().into_iter();
@@ -231,14 +233,14 @@ fn slow_requests(overview: &v1::GetOverviewResponse) -> Option<String> {
         vec![
             request.end_time.map(time_text).unwrap_or_default(),
             node.to_string(),
-            short(&request.method),
+            short_method_name(&request.method),
             request.code.clone(),
-            time(seconds(request.duration)),
-            stages(request),
+            duration_text(seconds(request.duration)),
+            stages_text(request),
             request.trace_id.clone(),
         ]
     };
-    let rows: Vec<Vec<String>> = all.iter().take(SLOW_MAX).map(row).collect();
+    let rows: Vec<Vec<String>> = all.iter().take(SLOW_REQUESTS_MAX).map(row).collect();
     let head = [
         "SLOW REQUEST",
         "NODE",
@@ -252,7 +254,7 @@ fn slow_requests(overview: &v1::GetOverviewResponse) -> Option<String> {
 }
 
 /// The stages that took at least a millisecond, longest first.
-fn stages(request: &v1::RequestTiming) -> String {
+fn stages_text(request: &v1::RequestTiming) -> String {
     let stages = request.stages.iter();
     let mut long: Vec<(&str, f64)> = stages
         .map(|one| (one.stage.as_str(), seconds(one.duration)))
@@ -261,17 +263,17 @@ fn stages(request: &v1::RequestTiming) -> String {
     long.sort_by(|(_, a), (_, b)| b.total_cmp(a));
     let texts: Vec<String> = long
         .iter()
-        .map(|(stage, took)| format!("{stage} {}", time(*took)))
+        .map(|(stage, took)| format!("{stage} {}", duration_text(*took)))
         .collect();
     texts.join(", ")
 }
 
-fn consumers(overview: &v1::GetOverviewResponse) -> Option<String> {
+fn consumer_lines(overview: &v1::GetOverviewResponse) -> Option<String> {
     let statuses = overview.nodes.iter().filter_map(|node| node.status.as_ref());
     let lines: Vec<String> = statuses
         .flat_map(|status| status.watches.iter().map(move |watch| (status.node_id, watch)))
         .map(|(node, watch)| {
-            let behind = time(seconds(watch.lag));
+            let behind = duration_text(seconds(watch.lag));
             format!(
                 "node {node} streams changes to {}, {behind} behind",
                 watch.consumer
@@ -281,7 +283,7 @@ fn consumers(overview: &v1::GetOverviewResponse) -> Option<String> {
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
-fn backup(overview: &v1::GetOverviewResponse) -> String {
+fn backup_line(overview: &v1::GetOverviewResponse) -> String {
     let Some(backup) = &overview.last_backup else {
         return "the cluster knows of no backup".to_owned();
     };
@@ -289,18 +291,18 @@ fn backup(overview: &v1::GetOverviewResponse) -> String {
     format!(
         "newest backup: {}, {} old, {}",
         backup.name,
-        time(age_ms as f64 / 1_000.0),
+        duration_text(age_ms as f64 / 1_000.0),
         bytes(backup.size_bytes)
     )
 }
 
 /// The document of `--output json`. `holdfast cluster status` has the status of the nodes.
-pub(super) fn document(overview: &v1::GetOverviewResponse) -> Value {
+pub(super) fn overview_json(overview: &v1::GetOverviewResponse) -> Value {
     json!({
         "cluster_id": overview.cluster_id,
         "node_id": overview.node_id,
         "create_time": overview.create_time.map(time_text),
-        "nodes": overview.nodes.iter().map(node_document).collect::<Vec<_>>(),
+        "nodes": overview.nodes.iter().map(node_json).collect::<Vec<_>>(),
         "stopped_callers": overview.stopped_callers,
         "log_archive_time": log_archive_time(overview).map(time_text),
         "last_backup": overview.last_backup.as_ref().map(|backup| json!({
@@ -311,7 +313,7 @@ pub(super) fn document(overview: &v1::GetOverviewResponse) -> Value {
     })
 }
 
-fn node_document(node: &v1::NodeOverview) -> Value {
+fn node_json(node: &v1::NodeOverview) -> Value {
     let load = node.load.clone().unwrap_or_default();
     let method = |method: &v1::MethodLoad| {
         json!({
@@ -351,7 +353,7 @@ fn node_document(node: &v1::NodeOverview) -> Value {
 }
 
 /// A method's name without the package.
-fn short(method: &str) -> String {
+fn short_method_name(method: &str) -> String {
     method.trim_start_matches("holdfast.v1.").to_owned()
 }
 
@@ -365,7 +367,7 @@ fn millis(time: Option<Timestamp>) -> i64 {
     time.map_or(0, |time| time.seconds * 1_000 + i64::from(time.nanos) / 1_000_000)
 }
 
-fn per_second(rate: f64) -> String {
+fn rate_text(rate: f64) -> String {
     match rate {
         // Without calls, the sum of their rates is -0.
         0.0 => "0".to_owned(),
@@ -375,7 +377,7 @@ fn per_second(rate: f64) -> String {
 }
 
 /// For example `850 µs`, `1.2 ms`, `1.2 s` or `3 h 5 min`.
-fn time(seconds: f64) -> String {
+fn duration_text(seconds: f64) -> String {
     let minutes = (seconds / 60.0) as u64;
     match seconds {
         ..0.001 => format!("{:.0} µs", seconds * 1e6),
@@ -394,7 +396,7 @@ mod tests {
 
     #[test]
     fn durations_have_a_suitable_unit() {
-        let shown = [0.00085, 0.0012, 0.5, 1.21, 61.0, 11_100.0, 93_600.0].map(time);
+        let shown = [0.00085, 0.0012, 0.5, 1.21, 61.0, 11_100.0, 93_600.0].map(duration_text);
         let expected = [
             "850 µs",
             "1.2 ms",
@@ -405,7 +407,7 @@ mod tests {
             "1 d 2 h",
         ];
         assert_eq!(shown, expected);
-        assert_eq!([-0.0, 0.23, 12.4].map(per_second), ["0", "0.2", "12"]);
+        assert_eq!([-0.0, 0.23, 12.4].map(rate_text), ["0", "0.2", "12"]);
     }
 
     #[test]
@@ -449,7 +451,7 @@ mod tests {
             nodes: vec![responding, silent],
             ..v1::GetOverviewResponse::default()
         };
-        let text = text(&overview);
+        let text = overview_text(&overview);
         for part in [
             "NO LEADER",
             "DOWN",
@@ -461,7 +463,7 @@ mod tests {
             assert!(text.contains(part), "{part}: {text}");
         }
         assert_eq!(
-            document(&overview)["nodes"][0]["slow_requests"][0]["seconds"],
+            overview_json(&overview)["nodes"][0]["slow_requests"][0]["seconds"],
             0.812
         );
     }
@@ -486,7 +488,7 @@ mod tests {
             ..v1::NodeOverview::default()
         };
         let shown = |nodes| {
-            text(&v1::GetOverviewResponse {
+            overview_text(&v1::GetOverviewResponse {
                 nodes,
                 ..v1::GetOverviewResponse::default()
             })

@@ -1,4 +1,4 @@
-//! What the commands need that read the past of a running cluster.
+//! Options and helpers for the commands that read a running cluster's past state from its backups.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use holdfast_types::{Clock, Millis};
 use holdfast_undo::{Backups, Cluster, Error};
 
 use crate::commands::backup::{RootKeyTrial, failed, open_place, read_keys};
-use crate::terminal::args::{Global, since};
+use crate::terminal::args::{Global, parse_time_or_age};
 use crate::terminal::exit::{Exit, Failure};
 
 /// The backups, and their keys.
 #[derive(Debug, Args)]
-pub(crate) struct Sources {
+pub(crate) struct BackupArgs {
     /// The backup location (directory or bucket) of the cluster's scheduled backups.
     #[arg(value_name = "PLACE")]
     place: String,
@@ -44,7 +44,7 @@ pub(crate) struct Sources {
     root_key_of: Option<PathBuf>,
 }
 
-impl Sources {
+impl BackupArgs {
     pub(crate) fn open(&self, global: &Global) -> Result<Backups, Failure> {
         let root = RootKeyTrial {
             root_key_file: self.root_key_file.clone(),
@@ -59,8 +59,8 @@ impl Sources {
     }
 }
 
-/// The cluster, with calls that outlast an election.
-pub(crate) fn cluster(global: &Global) -> Result<Cluster, Failure> {
+/// Connects to the cluster, with a call deadline long enough to outlast a leader election.
+pub(crate) fn connect_cluster(global: &Global) -> Result<Cluster, Failure> {
     Ok(Cluster {
         client: global.client()?,
         realm: global.realm_name(),
@@ -68,9 +68,9 @@ pub(crate) fn cluster(global: &Global) -> Result<Cluster, Failure> {
     })
 }
 
-/// Parses a time that has passed, or an age.
-pub(crate) fn moment(text: &str) -> Result<Millis, String> {
-    let time = since(text)?;
+/// Parses a point in time in the past, or an age such as `2h`.
+pub(crate) fn parse_past_time(text: &str) -> Result<Millis, String> {
+    let time = parse_time_or_age(text)?;
     let time = Millis(u64::try_from(time.seconds * 1_000 + i64::from(time.nanos / 1_000_000)).unwrap_or(0));
     match time <= SystemClock.now() {
         true => Ok(time),
@@ -82,7 +82,7 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let why = error.to_string();
         match error {
-            // The advice for this one is about a restore.
+            // `failed` would give a replay error a hint about restores, which does not apply here.
             Error::Row(_) | Error::Backup(BackupError::Replay(_)) => Failure::new(Exit::Internal, why),
             Error::Backup(error) => failed(error),
             Error::Cluster(error) => error.into(),
@@ -94,8 +94,9 @@ impl From<Error> for Failure {
             }
             Error::NotFound(_) => Failure::new(Exit::NotFound, why),
             Error::NotCovered(_) => Failure::new(Exit::Conflict, why),
-            Error::Behind(_) => Failure::new(Exit::Unavailable, why)
-                .hint("name the place of [backup] in the nodes' configuration; --timeout waits longer"),
+            Error::Behind(_) => Failure::new(Exit::Unavailable, why).hint(
+                "name the backup location of [backup] in the nodes' configuration; --timeout waits longer",
+            ),
         }
     }
 }

@@ -8,16 +8,16 @@ use holdfast_undo::{Change, Edit, Error, Field, Outcome, Writer};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
-use super::sources::cluster;
-use crate::commands::reach::{CODES, STAMP, Whose};
-use crate::terminal::args::{Global, Why};
+use super::sources::connect_cluster;
+use crate::commands::reach::{CODES_NOTE, STAMP_NOTE, SessionOwner};
+use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::{self, Format};
 use crate::terminal::progress;
 
 /// Whether and how fast to write.
 #[derive(Debug, Args)]
-pub(crate) struct Writing {
+pub(crate) struct WriteArgs {
     /// Apply the changes. Without this, the command is a dry run.
     #[arg(long, help_heading = "Change")]
     pub(crate) apply: bool,
@@ -25,7 +25,7 @@ pub(crate) struct Writing {
     #[arg(long, value_name = "N", default_value = "2000", help_heading = "Change")]
     rate: NonZeroU32,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
     /// Print only the conflicts and the summary.
     #[arg(long)]
     quiet: bool,
@@ -34,21 +34,22 @@ pub(crate) struct Writing {
     no_progress: bool,
 }
 
-impl Writing {
-    /// The changes always have an actor, by which they can be undone.
+impl WriteArgs {
+    /// Creates the writer. Its changes always have an actor, so that `undo --by-actor` can revert
+    /// them.
     pub(crate) fn writer(&self, global: &Global, default_actor: &str) -> Result<Writer, Failure> {
         let mut context = self.why.context().unwrap_or_default();
         if context.actor.is_empty() {
             default_actor.clone_into(&mut context.actor);
         }
         Ok(Writer::new(
-            cluster(global)?,
+            connect_cluster(global)?,
             self.apply.then_some(context),
             self.rate,
         ))
     }
 
-    pub(crate) fn bar(&self, global: &Global, total: Option<u64>, template: &str) -> ProgressBar {
+    pub(crate) fn progress_bar(&self, global: &Global, total: Option<u64>, template: &str) -> ProgressBar {
         progress::bar(
             total,
             template,
@@ -56,9 +57,10 @@ impl Writing {
         )
     }
 
-    /// Prints each change of each round, and a summary. Fails if a field is left, or if there are
-    /// `unseen` collections, in which one may be left. Only an undo has a `reach`.
-    pub(crate) async fn report(
+    /// Runs all rounds, and prints each change and a summary. Fails if a field has a conflict, or
+    /// if there are `unseen` collections (without a change feed), which may hide one. Only an undo
+    /// passes a `reach`.
+    pub(crate) async fn run_rounds(
         &self,
         global: &Global,
         total: Option<u64>,
@@ -71,13 +73,13 @@ impl Writing {
             None => "{spinner} {human_pos} accounts  {elapsed} elapsed",
         };
         let (bar, mut fields, mut conflicts, mut changed) = (
-            self.bar(global, total, template),
+            self.progress_bar(global, total, template),
             0_u64,
             unseen.len() as u64,
             0_u64,
         );
         let (mut ended, mut open) = (0, Vec::new());
-        while let Some(edits) = next_round().await.map_err(|error| self.broken_off(error))? {
+        while let Some(edits) = next_round().await.map_err(|error| self.partial_failure(error))? {
             for edit in &edits {
                 let fields_before = fields;
                 for change in &edit.changes {
@@ -85,24 +87,26 @@ impl Writing {
                     conflicts += u64::from(is_left);
                     fields += u64::from(!is_left);
                     if is_left || !self.quiet {
-                        bar.suspend(|| print(global, &edit.account, change))?;
+                        bar.suspend(|| print_change(global, &edit.account, change))?;
                     }
                 }
                 changed += u64::from(fields > fields_before);
                 ended += u64::from(edit.ends_sessions);
                 open.extend(edit.keeps_a_way_in().then(|| edit.account.clone()));
                 if edit.ends_sessions && !self.quiet {
-                    bar.suspend(|| self.print_ending(global, &edit.account))?;
+                    bar.suspend(|| self.print_sessions_end(global, &edit.account))?;
                 }
             }
             bar.inc(edits.len() as u64);
         }
         let matched = bar.position();
         bar.finish_and_clear();
-        unseen.iter().try_for_each(|name| print_unseen(global, name))?;
+        unseen
+            .iter()
+            .try_for_each(|name| print_no_feed_conflict(global, name))?;
         let mut summary = json!({ "matched": matched, "accounts": changed, "fields": fields, "conflicts": conflicts, "applied": self.apply });
         if let Some(reach) = reach {
-            summary["sessions"] = self.tell_of_sessions(global, reach, ended, &open)?;
+            summary["sessions"] = self.report_sessions(global, reach, ended, &open)?;
         }
         output::result(global.output, &summary, || {
             let matched = counted(matched, "account matches", "accounts match");
@@ -117,10 +121,10 @@ impl Writing {
                 (false, _) => format!("{matched}; --apply would change {what}"),
             }
         })?;
-        refuse_conflicts(conflicts, unseen)
+        require_no_conflicts(conflicts, unseen)
     }
 
-    fn print_ending(&self, global: &Global, account: &str) -> Result<(), Failure> {
+    fn print_sessions_end(&self, global: &Global, account: &str) -> Result<(), Failure> {
         let outcome = if self.apply { "changed" } else { "planned" };
         let line = json!({ "field": "sessions", "from": null, "to": null, "account_id": account, "outcome": outcome });
         output::result(global.output, &line, || {
@@ -128,9 +132,9 @@ impl Writing {
         })
     }
 
-    /// Says which sessions an undo reaches, and returns that as JSON. `open` has the IDs of the
-    /// accounts that a stranger may still be able to log in to.
-    fn tell_of_sessions(
+    /// Prints which sessions an undo ends, and returns that as JSON. `open` has the IDs of the
+    /// accounts that an attacker may still be able to log in to.
+    fn report_sessions(
         &self,
         global: &Global,
         reach: &SessionReach,
@@ -138,7 +142,7 @@ impl Writing {
         open: &[String],
     ) -> Result<Value, Failure> {
         let any = global.account_name("ACCOUNT");
-        let (whose, mut lines) = (Whose::Account(&any), Vec::new());
+        let (whose, mut lines) = (SessionOwner::Account(&any), Vec::new());
         if ended > 0 {
             let accounts = counted(ended, "account", "accounts");
             lines.push(match (reach.reached.join(", ").as_str(), self.apply) {
@@ -149,7 +153,7 @@ impl Writing {
                 (names, false) => format!("--apply would end the sessions of {accounts} in: {names}"),
             });
             lines.extend(whose.unreached(reach));
-            lines.extend([CODES, STAMP].map(String::from));
+            lines.extend([CODES_NOTE, STAMP_NOTE].map(String::from));
         }
         if !open.is_empty() {
             lines.push(format!(
@@ -176,8 +180,9 @@ impl Writing {
         Ok(document)
     }
 
-    /// Earlier rounds may have changed accounts, so the failure must not say that nothing has.
-    fn broken_off(&self, error: Error) -> Failure {
+    /// Converts an error during the run. Earlier rounds may have changed accounts, so the failure
+    /// must not claim that nothing has changed.
+    fn partial_failure(&self, error: Error) -> Failure {
         let mut failure = Failure::from(error);
         if !self.apply {
             return failure;
@@ -191,7 +196,7 @@ impl Writing {
     }
 }
 
-fn refuse_conflicts(conflicts: u64, unseen: &[String]) -> Result<(), Failure> {
+fn require_no_conflicts(conflicts: u64, unseen: &[String]) -> Result<(), Failure> {
     let left = Failure::new(
         Exit::PartlyRejected,
         counted(conflicts, "conflict is left", "conflicts are left"),
@@ -207,14 +212,14 @@ fn refuse_conflicts(conflicts: u64, unseen: &[String]) -> Result<(), Failure> {
 }
 
 /// A change as JSON and as text.
-pub(crate) fn described(change: &Change) -> (Value, String) {
+pub(crate) fn render_change(change: &Change) -> (Value, String) {
     let field = &change.field;
     let [from, to] = [&change.from, &change.to].map(|value| field.shown(value.as_ref()));
     let text = match from.is_null() && to.is_null() {
         true => field.to_string(),
         false => {
-            let [short_from, short_to] = [&from, &to].map(addresses);
-            // The addresses are the same if only their details have changed.
+            let [short_from, short_to] = [&from, &to].map(identifier_values);
+            // Show whole identifiers if their values are equal and only other details have changed.
             match matches!(field, Field::Identifiers(_)) && short_from != short_to {
                 true => format!("{field}: {short_from} → {short_to}"),
                 false => format!("{field}: {from} → {to}"),
@@ -227,14 +232,15 @@ pub(crate) fn described(change: &Change) -> (Value, String) {
     )
 }
 
-/// A list of identifiers without their details.
-fn addresses(identifiers: &Value) -> Value {
+/// The values of a list of identifiers, without their other details.
+fn identifier_values(identifiers: &Value) -> Value {
     let all = identifiers.as_array().into_iter().flatten();
     all.map(|one| one["value"].clone()).collect()
 }
 
-/// This conflict may concern any account. No account has the ID `*`.
-fn print_unseen(global: &Global, collection: &str) -> Result<(), Failure> {
+/// Prints the conflict for a collection without a change feed. It may concern any account, so its
+/// account ID is `*`, which no account has.
+fn print_no_feed_conflict(global: &Global, collection: &str) -> Result<(), Failure> {
     let field = format!("items.{collection}");
     let message = "the collection had no feed, so the job's changes in it cannot be found";
     let line = json!({
@@ -246,8 +252,8 @@ fn print_unseen(global: &Global, collection: &str) -> Result<(), Failure> {
     })
 }
 
-fn print(global: &Global, account: &str, change: &Change) -> Result<(), Failure> {
-    let (mut line, mut text) = described(change);
+fn print_change(global: &Global, account: &str, change: &Change) -> Result<(), Failure> {
+    let (mut line, mut text) = render_change(change);
     let outcome = match &change.outcome {
         Outcome::Planned => "planned",
         Outcome::Done => "changed",

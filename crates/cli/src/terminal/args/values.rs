@@ -44,7 +44,8 @@ pub(crate) fn duration_with_unit(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// The last moment before `now` with this time of day. `None`: the text is not meant as one.
+/// The latest time up to `now` with this time of day. `None`: the text does not look like a time of
+/// day.
 pub(crate) fn time_of_day(text: &str, now: &ZonedDateTime) -> Option<Result<Timestamp, String>> {
     let is_part_of_time = |byte: u8| byte.is_ascii_digit() || b":.,".contains(&byte);
     // With an offset, jiff would read a time of day, too, but ignore the offset.
@@ -65,7 +66,7 @@ pub(crate) fn time_of_day(text: &str, now: &ZonedDateTime) -> Option<Result<Time
 }
 
 /// Parses a time, a time of day, or an age such as `2h`.
-pub(crate) fn since(text: &str) -> Result<Timestamp, String> {
+pub(crate) fn parse_time_or_age(text: &str) -> Result<Timestamp, String> {
     if let Some(time) = time_of_day(text, &ZonedDateTime::now()) {
         return time;
     }
@@ -96,8 +97,12 @@ pub(crate) fn not_empty(text: &str) -> Result<String, String> {
     }
 }
 
-/// Values by name. A repeated name is an error, because its first value would be lost.
-pub(crate) fn entries(option: &str, pairs: &[(String, String)]) -> Result<BTreeMap<String, String>, Failure> {
+/// Collects `NAME=VALUE` pairs into a map. A repeated name is an error, because its first value
+/// would be lost.
+pub(crate) fn unique_entries(
+    option: &str,
+    pairs: &[(String, String)],
+) -> Result<BTreeMap<String, String>, Failure> {
     let mut entries = BTreeMap::new();
     for (name, value) in pairs {
         if entries.insert(name.clone(), value.clone()).is_some() {
@@ -132,14 +137,18 @@ mod tests {
 
     #[test]
     fn a_start_is_a_time_or_an_age() {
-        assert_eq!(since("1970-01-01T00:00:07Z").unwrap().seconds, 7);
-        let hour = since("1h").unwrap().seconds;
-        let now = since("0s").unwrap().seconds;
+        assert_eq!(parse_time_or_age("1970-01-01T00:00:07Z").unwrap().seconds, 7);
+        let hour = parse_time_or_age("1h").unwrap().seconds;
+        let now = parse_time_or_age("0s").unwrap().seconds;
         assert!((3_599..=3_601).contains(&(now - hour)), "{now} {hour}");
-        assert!(since("yesterday").is_err());
-        assert!(since("2026-01-31").unwrap_err().contains("no time of day"));
-        // Seconds since 1970 would be taken for a very long time ago.
-        assert!(since("1766574000").unwrap_err().contains("no unit"));
+        assert!(parse_time_or_age("yesterday").is_err());
+        assert!(
+            parse_time_or_age("2026-01-31")
+                .unwrap_err()
+                .contains("no time of day")
+        );
+        // A Unix timestamp must not be mistaken for an age in seconds.
+        assert!(parse_time_or_age("1766574000").unwrap_err().contains("no unit"));
     }
 
     #[test]
@@ -153,7 +162,7 @@ mod tests {
         assert_eq!(pair("a=b=c"), Ok(("a".into(), "b=c".into())));
         assert!(pair("=x").is_err() && pair("x").is_err());
         let pairs = |values: [&str; 2]| values.map(|text| pair(text).unwrap());
-        assert_eq!(entries("set", &pairs(["a=1", "b=1"])).unwrap().len(), 2);
-        assert!(entries("set", &pairs(["a=1", "a=2"])).is_err());
+        assert_eq!(unique_entries("set", &pairs(["a=1", "b=1"])).unwrap().len(), 2);
+        assert!(unique_entries("set", &pairs(["a=1", "a=2"])).is_err());
     }
 }

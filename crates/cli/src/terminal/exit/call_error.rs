@@ -10,17 +10,17 @@ use crate::terminal::sent;
 
 impl From<ClientError> for Failure {
     fn from(mut error: ClientError) -> Self {
-        // The client does not know whether a request ID was used before, and then considers the
-        // outcome unknown.
+        // The client reports an unknown outcome for any request ID that it was given. But this ID
+        // was generated here, so no earlier call has used it.
         if error.request_id.as_deref().is_some_and(sent::is_new) && error.had_no_effect() {
             error.outcome = Outcome::NotApplied;
         }
-        let clock = clock_error(&error);
+        let clock = clock_skew_hint(&error);
         // The cluster refused a request ID that was generated just now, so nothing was applied.
         let exit = if clock.is_some() {
             Exit::Usage
         } else {
-            exit_of(&error)
+            exit_code_for(&error)
         };
         let reason = if error.reason.is_empty() {
             code_name(error.code)
@@ -75,23 +75,24 @@ impl From<ClientError> for Failure {
 }
 
 /// Up to this age, a request ID counts as generated for the call that failed.
-const JUST_DRAWN_MS: u64 = 120_000;
+const FRESH_ID_AGE_MS_MAX: u64 = 120_000;
 
-/// What to do if the cluster considers a newly generated request ID too old or too new. The ID
-/// contains the time of this machine's clock.
-fn clock_error(error: &ClientError) -> Option<String> {
-    // The cluster has found its own clock at fault.
+/// A hint about clock skew, if the cluster considers a newly generated request ID too old or too
+/// new. The ID contains the time of this machine's clock.
+fn clock_skew_hint(error: &ClientError) -> Option<String> {
+    // The cluster reports that its own clock is wrong, not this machine's.
     if error.metadata.contains_key("cluster_ahead_ms") {
         return None;
     }
     let birth_ms = RequestId::parse(error.request_id.as_deref()?).ok()?.birth().0;
     let now = jiff::Timestamp::now();
-    if u64::try_from(now.as_millisecond()).ok()?.abs_diff(birth_ms) > JUST_DRAWN_MS {
+    if u64::try_from(now.as_millisecond()).ok()?.abs_diff(birth_ms) > FRESH_ID_AGE_MS_MAX {
         return None;
     }
     let fact = |key: &str| error.metadata.get(key)?.parse::<u64>().ok();
     let (word, bound_ms) = match error.reason.as_str() {
-        // The retry of a take gets this reason without a bound, if its value is gone.
+        // A retried TakeItem whose value is gone also gets this reason, but without
+        // `oldest_birth_ms`.
         "REQUEST_ID_EXPIRED" => ("slow", Some(fact("oldest_birth_ms")?)),
         "REQUEST_ID_FROM_FUTURE" => ("fast", fact("latest_birth_ms")),
         _ => return None,
@@ -125,14 +126,15 @@ fn needs_tls(error: &ClientError) -> bool {
 }
 
 /// The exit code for an error of a call.
-fn exit_of(error: &ClientError) -> Exit {
+fn exit_code_for(error: &ClientError) -> Exit {
     if error.outcome == Outcome::Unknown {
         return Exit::UnknownOutcome;
     }
     match error.code {
         _ if needs_tls(error) => Exit::Usage,
         _ if error.is_about_certificate() => Exit::Denied,
-        // Waiting does not help, unlike with the other errors of its code.
+        // The storage quota is exhausted. Waiting does not help, unlike with other
+        // RESOURCE_EXHAUSTED errors.
         _ if error.reason == "STORAGE_SHARE_USED" => Exit::Conflict,
         Code::InvalidArgument | Code::OutOfRange | Code::Unimplemented => Exit::Usage,
         Code::NotFound => Exit::NotFound,

@@ -13,16 +13,17 @@ use tonic::Code;
 use crate::messages;
 use crate::target::{Extension, LoggedIn, Login};
 
-const METHOD: &str = "password";
+const LOGIN_METHOD: &str = "password";
 const SESSION_TTL_S: i64 = 86_400;
-/// A day in 2001, which leaves room for 13 million logins of one account.
-const FIRST_LOGIN: Duration = Duration::from_secs(1_000_000_000);
-const LOGIN_DISTANCE_S: i64 = 60;
-/// Concurrent first logins of one client.
-const CONCURRENT: usize = 32;
+/// The time of each account's first login: a day in 2001, which leaves room for 13 million logins a
+/// minute apart.
+const FIRST_LOGIN_TIME: Duration = Duration::from_secs(1_000_000_000);
+const LOGIN_INTERVAL_S: i64 = 60;
+/// How many first logins one client records concurrently.
+const CONCURRENT_LOGINS: usize = 32;
 
-/// An account that has a later login keeps it.
-pub(super) async fn first(
+/// Records a first login for each of these accounts. An account that has a later login keeps it.
+pub(super) async fn record_first_logins(
     client: &Client,
     parent: &str,
     ids: Vec<String>,
@@ -30,15 +31,15 @@ pub(super) async fn first(
 ) -> Result<(), ClientError> {
     let calls = futures::stream::iter(ids).map(|id| async move {
         let request = v1::RecordLoginRequest {
-            time: Some((UNIX_EPOCH + FIRST_LOGIN).into()),
-            name: messages::name(parent, &id),
+            time: Some((UNIX_EPOCH + FIRST_LOGIN_TIME).into()),
+            name: messages::account_name(parent, &id),
             result: v1::LoginResult::Success.into(),
-            method: METHOD.to_owned(),
+            method: LOGIN_METHOD.to_owned(),
             ..Default::default()
         };
         client.record_login(request, options).await.map(drop)
     });
-    calls.buffer_unordered(CONCURRENT).try_collect().await
+    calls.buffer_unordered(CONCURRENT_LOGINS).try_collect().await
 }
 
 /// Where logins store their sessions.
@@ -46,7 +47,7 @@ pub(super) async fn first(
 pub enum Sessions {
     /// In a plain collection, which a cluster of any release can have.
     Plain,
-    /// In one that is declared with `sessions`.
+    /// In a collection that is declared with `sessions`.
     Real,
 }
 
@@ -58,7 +59,7 @@ impl Sessions {
         }
     }
 
-    /// Adds the collection of sessions to those that the realm has.
+    /// Declares the sessions' collection in the realm, unless it exists.
     pub(super) async fn declare(
         self,
         client: &Client,
@@ -91,7 +92,8 @@ impl Sessions {
         client.update_realm(request, options).await.map(drop)
     }
 
-    /// Returns `None` if the account has never logged in.
+    /// Logs in with GetLoginRecord and CompleteLogin. Returns `None` if the account has never
+    /// logged in.
     pub(super) async fn log_in(
         self,
         client: &Client,
@@ -106,19 +108,20 @@ impl Sessions {
         };
         let id = request.name.rsplit('/').next().map(str::to_owned);
         let etag = client.complete_login(request, options).await?.session_etag;
-        // With a wrong version, the session's slides fail.
+        // An etag that is not a number gives version 0, so later slides of the session fail.
         let version = etag.parse().unwrap_or_default();
         Ok(id.map(|account| LoggedIn { account, version }))
     }
 
-    /// The second call of a login. `None`: the account has never logged in.
+    /// The CompleteLogin request, which is the second call of a login. `None`: the account has
+    /// never logged in.
     pub fn completion(
         self,
         mut record: v1::GetLoginRecordResponse,
         login: Login,
     ) -> Option<v1::CompleteLoginRequest> {
         let mut time = record.activity?.last_success?.time?;
-        time.seconds += LOGIN_DISTANCE_S;
+        time.seconds += LOGIN_INTERVAL_S;
         // Only realistic accounts have a password.
         let password = record.credentials.pop().map(|password| v1::PasswordUse {
             credential_id: password.credential_id,
@@ -127,7 +130,7 @@ impl Sessions {
         Some(v1::CompleteLoginRequest {
             name: record.name,
             result: v1::LoginResult::Success.into(),
-            method: METHOD.to_owned(),
+            method: LOGIN_METHOD.to_owned(),
             time: Some(time),
             password,
             session: Some(v1::LoginSession {
@@ -154,7 +157,8 @@ impl Sessions {
         }
     }
 
-    /// Whether these sessions can slide. A cluster of 0.6.0 lacks this method, too.
+    /// Whether the cluster can slide these sessions. Release 0.6.0 cannot, and lacks GetCollection
+    /// too.
     pub(super) async fn can_slide(
         self,
         client: &Client,
@@ -172,7 +176,7 @@ impl Sessions {
         }
     }
 
-    /// The slide after a check that has just found this session.
+    /// The request that slides the expiry of a session that was just checked.
     pub fn slide(self, parent: &str, session: Extension<'_>) -> v1::SlideSessionRequest {
         v1::SlideSessionRequest {
             name: self.name(parent, session.account, session.key),
@@ -182,7 +186,7 @@ impl Sessions {
         }
     }
 
-    /// The extension of a session that cannot slide.
+    /// The request that extends a session with UpdateItem, where SlideSession is not available.
     pub(super) fn update(self, parent: &str, session: Extension<'_>) -> v1::UpdateItemRequest {
         v1::UpdateItemRequest {
             name: self.name(parent, "-", session.key),
@@ -205,8 +209,8 @@ impl Sessions {
     }
 }
 
-/// `None` if the session has ended.
-pub(super) fn found<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+/// Converts ITEM_NOT_FOUND, which means that the session has ended, into `None`.
+pub(super) fn none_if_ended<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match answer {
         Err(error) if error.reason == "ITEM_NOT_FOUND" => Ok(None),
         answer => answer.map(Some),

@@ -1,7 +1,7 @@
-//! A person's data as one page, for a reader who does not know Holdfast.
+//! A person's data as one HTML page, for a reader who does not know Holdfast.
 //!
-//! The page is made from the JSON entries, so a new field appears without a change here. [`LABELS`]
-//! only gives fields better names and their order. All stored text goes through [`Text`]. The page
+//! The page is made from the JSON entries, so a new field appears without a change here. [`FIELD_LABELS`]
+//! only gives fields better names and their order. All stored text goes through [`EscapedText`]. The page
 //! has no script and loads nothing, and its policy forbids both.
 
 use std::fmt::{self, Display, Formatter, Write as _};
@@ -11,9 +11,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
 
-use super::{Document, Head, Section};
+use super::{DocumentFormat, ExportHeader, Section};
 
-const START: &str = r#"<!DOCTYPE html>
+const PAGE_START: &str = r#"<!DOCTYPE html>
 <html lang="en">
 <meta charset="utf-8">
 <meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">
@@ -37,10 +37,10 @@ body:has(#end) .incomplete { display: none }
 <p class="incomplete">This page is incomplete unless its last line says that the export ends there.</p>
 "#;
 
-pub(super) const END: &str = "<p id=\"end\">The export ends here.</p>";
+pub(super) const PAGE_END: &str = "<p id=\"end\">The export ends here.</p>";
 
-/// Fields in the order in which they are shown. Others follow under their own names.
-const LABELS: &[(&str, &str)] = &[
+/// The display label of each field, in display order. Unlisted fields follow under their own names.
+const FIELD_LABELS: &[(&str, &str)] = &[
     ("account_id", "Account"),
     ("display_name", "Name"),
     ("state", "State"),
@@ -83,8 +83,8 @@ const LABELS: &[(&str, &str)] = &[
     ("purge_time", "Time of erasure"),
 ];
 
-/// Fields that say nothing about the person. The JSON has them.
-const TECHNICAL: [&str; 7] = [
+/// Technical fields that say nothing about the person. Only the JSON export includes them.
+const HIDDEN_FIELDS: [&str; 7] = [
     "name",
     "etag",
     "revision",
@@ -93,21 +93,21 @@ const TECHNICAL: [&str; 7] = [
     "request_id",
     "trace_id",
 ];
-/// Fields whose keys were chosen by a service, and are shown as they are.
-const MAPS: [&str; 2] = ["attributes", "labels"];
-/// Fields whose values are constants of the API, such as `PENDING_DELETION`.
-const CONSTANTS: [&str; 3] = ["state", "kind", "decision"];
+/// Map fields. Applications choose their keys, so the keys are shown unchanged.
+const MAP_FIELDS: [&str; 2] = ["attributes", "labels"];
+/// Fields whose values are enum names of the API, such as `PENDING_DELETION`.
+const ENUM_FIELDS: [&str; 3] = ["state", "kind", "decision"];
 
 pub(super) struct Html;
 
-impl Document for Html {
-    fn begin(&self, out: &mut dyn Write, head: &Head) -> io::Result<()> {
+impl DocumentFormat for Html {
+    fn begin(&self, out: &mut dyn Write, head: &ExportHeader) -> io::Result<()> {
         writeln!(
             out,
-            "{START}<p>This is what the account store had about the account <strong>{}</strong> at {}. All \
+            "{PAGE_START}<p>This is what the account store had about the account <strong>{}</strong> at {}. All \
              times are in UTC. Passwords and other secrets are left out.</p>",
-            Text(&head.account_id),
-            Text(&head.export_time)
+            EscapedText(&head.account_id),
+            EscapedText(&head.export_time)
         )?;
         if !head.withheld_collections.is_empty() {
             let names = head.withheld_collections.join(", ");
@@ -115,7 +115,7 @@ impl Document for Html {
             writeln!(
                 out,
                 "<p>The contents of these collections are withheld, {why}: {}.</p>",
-                Text(&names)
+                EscapedText(&names)
             )?;
         }
         Ok(())
@@ -134,10 +134,10 @@ impl Document for Html {
             return Ok(());
         };
         let columns: &[(&str, &str)] = match section {
-            Section::Accounts => return account(out, before == 0, fields),
+            Section::Accounts => return write_account_table(out, before == 0, fields),
             Section::Changes => &[("change_time", "Time"), ("kind", "What happened")],
             Section::Items => {
-                let content = content(&mut fields);
+                let content = take_item_value(&mut fields);
                 fields.insert("content".to_owned(), content.into());
                 &[
                     ("collection", "Collection"),
@@ -158,10 +158,10 @@ impl Document for Html {
             write!(
                 out,
                 "<td>{}</td>",
-                Field(name, &fields.remove(*name).unwrap_or_default())
+                FieldHtml(name, &fields.remove(*name).unwrap_or_default())
             )?;
         }
-        writeln!(out, "<td>{}</td></tr>", Field("", &fields.into()))
+        writeln!(out, "<td>{}</td></tr>", FieldHtml("", &fields.into()))
     }
 
     fn end_section(&self, out: &mut dyn Write, section: Section, entries: u64) -> io::Result<()> {
@@ -173,12 +173,16 @@ impl Document for Html {
     }
 
     fn end(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(out, "{END}\n</body>\n</html>")
+        writeln!(out, "{PAGE_END}\n</body>\n</html>")
     }
 }
 
-/// One table for the account and the rows beside it.
-fn account(out: &mut dyn Write, is_first: bool, mut fields: Map<String, Value>) -> io::Result<()> {
+/// Writes one table with the account's fields, credentials, logins and consents.
+fn write_account_table(
+    out: &mut dyn Write,
+    is_first: bool,
+    mut fields: Map<String, Value>,
+) -> io::Result<()> {
     if let Some(Value::Object(own)) = fields.remove("account") {
         fields.extend(own);
     }
@@ -188,19 +192,20 @@ fn account(out: &mut dyn Write, is_first: bool, mut fields: Map<String, Value>) 
         "An account that was merged into it"
     };
     writeln!(out, "<h2>{title}</h2>\n<table>")?;
-    for (name, value) in shown(&fields) {
+    for (name, value) in visible_fields(&fields) {
         writeln!(
             out,
             "<tr><th>{}</th><td>{}</td></tr>",
-            Text(&label(name)),
-            Field(name, value)
+            EscapedText(&field_label(name)),
+            FieldHtml(name, value)
         )?;
     }
     writeln!(out, "</table>")
 }
 
-/// Takes an item's value out of its fields. Bytes are shown as text if they are text.
-fn content(item: &mut Map<String, Value>) -> String {
+/// Removes an item's value from its fields and returns it. Bytes are shown as text if they are
+/// printable UTF-8.
+fn take_item_value(item: &mut Map<String, Value>) -> String {
     match (item.remove("json"), item.remove("data")) {
         (Some(Value::String(json)), _) => json,
         (_, Some(Value::String(data))) => {
@@ -215,16 +220,16 @@ fn content(item: &mut Map<String, Value>) -> String {
     }
 }
 
-/// The fields that are worth showing, in their order.
-fn shown(fields: &Map<String, Value>) -> Vec<(&str, &Value)> {
+/// The non-empty, non-technical fields, in display order.
+fn visible_fields(fields: &Map<String, Value>) -> Vec<(&str, &Value)> {
     let is_empty =
         |value: &Value| value.is_null() || value == "" || value.as_array().is_some_and(Vec::is_empty);
     let all = fields.iter().map(|(name, value)| (name.as_str(), value));
     let mut shown: Vec<_> = all
-        .filter(|(name, value)| !TECHNICAL.contains(name) && !is_empty(value))
+        .filter(|(name, value)| !HIDDEN_FIELDS.contains(name) && !is_empty(value))
         .collect();
     shown.sort_by_key(|(name, _)| {
-        LABELS
+        FIELD_LABELS
             .iter()
             .position(|(known, _)| known == name)
             .unwrap_or(usize::MAX)
@@ -232,13 +237,13 @@ fn shown(fields: &Map<String, Value>) -> Vec<(&str, &Value)> {
     shown
 }
 
-fn label(name: &str) -> String {
-    let known = LABELS.iter().find(|(known, _)| *known == name);
-    known.map_or_else(|| in_words(name), |(_, label)| (*label).to_owned())
+fn field_label(name: &str) -> String {
+    let known = FIELD_LABELS.iter().find(|(known, _)| *known == name);
+    known.map_or_else(|| sentence_case(name), |(_, label)| (*label).to_owned())
 }
 
-/// `PENDING_DELETION` as `Pending deletion`.
-fn in_words(name: &str) -> String {
+/// Converts `PENDING_DELETION` to `Pending deletion`.
+fn sentence_case(name: &str) -> String {
     let mut words = name.replace(['_', '-'], " ").to_lowercase();
     if let Some(first) = words.get_mut(..1) {
         first.make_ascii_uppercase();
@@ -247,29 +252,35 @@ fn in_words(name: &str) -> String {
 }
 
 /// The value of the field with this name, as HTML.
-struct Field<'v>(&'v str, &'v Value);
+struct FieldHtml<'v>(&'v str, &'v Value);
 
-impl Display for Field<'_> {
+impl Display for FieldHtml<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Field(name, value) = *self;
+        let FieldHtml(name, value) = *self;
         match value {
             Value::Null => Ok(()),
             Value::Bool(is_so) => f.write_str(if *is_so { "yes" } else { "no" }),
             Value::Number(number) => number.fmt(f),
-            Value::String(text) if CONSTANTS.contains(&name) => Text(&in_words(text)).fmt(f),
-            Value::String(text) => Text(text).fmt(f),
+            Value::String(text) if ENUM_FIELDS.contains(&name) => EscapedText(&sentence_case(text)).fmt(f),
+            Value::String(text) => EscapedText(text).fmt(f),
             Value::Array(all) if all.iter().any(Value::is_object) => all
                 .iter()
-                .try_for_each(|one| write!(f, "<div>{}</div>", Field("", one))),
-            Value::Array(all) => all
-                .iter()
-                .enumerate()
-                .try_for_each(|(at, one)| write!(f, "{}{}", if at == 0 { "" } else { ", " }, Field("", one))),
-            Value::Object(entries) if MAPS.contains(&name) => entries.iter().try_for_each(|(key, one)| {
-                write!(f, "<div><strong>{}</strong> {}</div>", Text(key), Field("", one))
+                .try_for_each(|one| write!(f, "<div>{}</div>", FieldHtml("", one))),
+            Value::Array(all) => all.iter().enumerate().try_for_each(|(at, one)| {
+                write!(f, "{}{}", if at == 0 { "" } else { ", " }, FieldHtml("", one))
             }),
+            Value::Object(entries) if MAP_FIELDS.contains(&name) => {
+                entries.iter().try_for_each(|(key, one)| {
+                    write!(
+                        f,
+                        "<div><strong>{}</strong> {}</div>",
+                        EscapedText(key),
+                        FieldHtml("", one)
+                    )
+                })
+            }
             Value::Object(fields) => {
-                shown(fields)
+                visible_fields(fields)
                     .into_iter()
                     .enumerate()
                     .try_for_each(|(at, (name, one))| {
@@ -277,8 +288,8 @@ impl Display for Field<'_> {
                         write!(
                             f,
                             "{gap}<small>{}:</small> {}",
-                            Text(&label(name)),
-                            Field(name, one)
+                            EscapedText(&field_label(name)),
+                            FieldHtml(name, one)
                         )
                     })
             }
@@ -286,10 +297,10 @@ impl Display for Field<'_> {
     }
 }
 
-/// Stored text as HTML. Control characters are spelled out.
-struct Text<'t>(&'t str);
+/// Stored text, escaped for HTML. Control characters are shown as Unicode escapes.
+struct EscapedText<'t>(&'t str);
 
-impl Display for Text<'_> {
+impl Display for EscapedText<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         self.0.chars().try_for_each(|character| match character {
             '&' => f.write_str("&amp;"),

@@ -4,12 +4,12 @@ use std::io::{self, Write};
 
 use serde_json::{Value, json};
 
-use super::{Document, Head, Section};
+use super::{DocumentFormat, ExportHeader, Section};
 
 pub(super) struct Json;
 
-impl Document for Json {
-    fn begin(&self, out: &mut dyn Write, head: &Head) -> io::Result<()> {
+impl DocumentFormat for Json {
+    fn begin(&self, out: &mut dyn Write, head: &ExportHeader) -> io::Result<()> {
         write!(
             out,
             "{{\"account_id\":{},\"export_time\":{},\"withheld_collections\":{}",

@@ -1,4 +1,4 @@
-//! The calls to the API server of Kubernetes. The chart's `rollout.yaml` allows exactly these.
+//! The calls to the Kubernetes API server. The chart's `rollout.yaml` grants exactly these.
 
 use std::error::Error;
 use std::path::Path;
@@ -10,23 +10,23 @@ use serde_json::{Value, json};
 use crate::terminal::exit::{Exit, Failure};
 
 /// Where a pod finds the files of its service account.
-const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-/// How long the server may take to answer.
-const ANSWER: Duration = Duration::from_secs(20);
-const CORE: &str = "api/v1";
+const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+/// The timeout of a request to the API server.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+const CORE_API: &str = "api/v1";
 
-/// A pod that a stateful set asks for.
+/// A pod that a StatefulSet should have. It may not exist yet.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Pod {
     pub(super) name: String,
     pub(super) uid: String,
-    /// Whether it has another revision than its set. False if it is missing or stopping, because
-    /// its successor will have the right one.
+    /// Whether the pod's revision differs from its StatefulSet's. False if the pod is missing or
+    /// terminating, because its replacement will have the current revision.
     pub(super) is_outdated: bool,
     /// Whether the node's container runs.
     pub(super) is_running: bool,
     pub(super) is_ready: bool,
-    /// What Kubernetes says about it, for people.
+    /// The pod's phase and any error messages from Kubernetes, for display.
     pub(super) state: String,
 }
 
@@ -41,37 +41,37 @@ impl Pod {
                 ..Pod::default()
             };
         }
-        let container = find(&status["containerStatuses"], "/name", "holdfast");
+        let container = find_by_pointer(&status["containerStatuses"], "/name", "holdfast");
         let state = [
             &status["phase"],
-            &find(&status["conditions"], "/type", "PodScheduled")["message"],
+            &find_by_pointer(&status["conditions"], "/type", "PodScheduled")["message"],
             &container["state"]["waiting"]["reason"],
             &container["lastState"]["terminated"]["message"],
         ];
-        let state = state.into_iter().filter_map(|part| text(part).lines().last());
+        let state = state.into_iter().filter_map(|part| json_str(part).lines().last());
         Pod {
             name,
-            uid: text(&metadata["uid"]).to_owned(),
+            uid: json_str(&metadata["uid"]).to_owned(),
             is_outdated: metadata["labels"]["controller-revision-hash"] != *revision,
             is_running: container["state"]["running"].is_object(),
-            is_ready: find(&status["conditions"], "/type", "Ready")["status"] == "True",
+            is_ready: find_by_pointer(&status["conditions"], "/type", "Ready")["status"] == "True",
             state: Vec::from_iter(state).join(", "),
         }
     }
 }
 
-/// The objects of one release.
-pub(super) struct Api {
+/// A client for the Kubernetes objects of one Helm release.
+pub(super) struct KubeApi {
     client: Client,
     server: String,
     namespace: String,
     release: String,
     job_uid: String,
-    /// The UID and the generation of each stateful set, at the first look.
+    /// The UID and the generation of each StatefulSet at the first poll.
     generations: Option<Vec<Value>>,
 }
 
-impl Api {
+impl KubeApi {
     pub(super) fn of_this_pod(release: &str, job_uid: &str) -> Result<Self, Failure> {
         let address = ["KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT"].map(std::env::var);
         let [Ok(host), Ok(port)] = address else {
@@ -80,82 +80,86 @@ impl Api {
                     .hint("set the chart's value rollout.enabled, or use `holdfast cluster upgrade`"),
             );
         };
-        // This fails if the process has a default provider already, which is fine.
+        // This fails if the process already has a default crypto provider, which is fine.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let builder = Client::builder()
             .user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION")))
             .no_proxy()
-            .timeout(ANSWER);
-        let client = Certificate::from_pem_bundle(account_file("ca.crt")?.as_bytes())
+            .timeout(REQUEST_TIMEOUT);
+        let client = Certificate::from_pem_bundle(read_account_file("ca.crt")?.as_bytes())
             .and_then(|authorities| builder.tls_certs_only(authorities).build())
-            .map_err(|error| Failure::usage(format!("{ACCOUNT}/ca.crt: {}", cause(&error))))?;
-        Ok(Api {
+            .map_err(|error| {
+                Failure::usage(format!("{SERVICE_ACCOUNT_DIR}/ca.crt: {}", root_cause(&error)))
+            })?;
+        Ok(KubeApi {
             client,
             server: format!("https://{host}:{port}"),
-            namespace: account_file("namespace")?,
+            namespace: read_account_file("namespace")?,
             release: release.to_owned(),
             job_uid: job_uid.to_owned(),
             generations: None,
         })
     }
 
-    /// The pods of all stateful sets.
+    /// The pods of all StatefulSets of the release.
     ///
     /// # Errors
-    /// Also if a later upgrade or rollback has overtaken this job.
+    /// If a request fails, or if a later upgrade or rollback has superseded this job.
     pub(super) async fn pods(&mut self) -> Result<Vec<Pod>, Failure> {
         let path = format!("jobs/{}-rollout", self.release);
         let job = self.call(Method::GET, "apis/batch/v1", &path, None).await?;
         let sets = self.list("apis/apps/v1", "statefulsets").await?;
         let generation = |set: &Value| json!([set["metadata"]["uid"], set["metadata"]["generation"]]);
-        let generations: Vec<Value> = items(&sets).iter().map(generation).collect();
-        if text(&job["metadata"]["uid"]) != self.job_uid
+        let generations: Vec<Value> = json_array(&sets).iter().map(generation).collect();
+        if json_str(&job["metadata"]["uid"]) != self.job_uid
             || !job["metadata"]["deletionTimestamp"].is_null()
             || *self.generations.get_or_insert_with(|| generations.clone()) != generations
         {
             let why = "the release has changed since this job began";
             return Err(Failure::new(Exit::Conflict, why));
         }
-        pods_of(&sets, &self.list(CORE, "pods").await?)
+        expected_pods(&sets, &self.list(CORE_API, "pods").await?)
     }
 
-    /// The names of the pods that have a claim, whether or not these pods exist.
+    /// The names of the pods that have a PersistentVolumeClaim, whether or not these pods exist.
     pub(super) async fn pods_with_claims(&self) -> Result<Vec<String>, Failure> {
-        let claims = self.list(CORE, "persistentvolumeclaims").await?;
-        let names = items(&claims)
+        let claims = self.list(CORE_API, "persistentvolumeclaims").await?;
+        let names = json_array(&claims)
             .iter()
-            .map(|claim| text(&claim["metadata"]["name"]));
+            .map(|claim| json_str(&claim["metadata"]["name"]));
         Ok(names
             .filter_map(|name| name.strip_prefix("data-"))
             .map(str::to_owned)
             .collect())
     }
 
-    /// Asks whether the disruption budget lets this pod go.
+    /// Checks with a dry run that the PodDisruptionBudget allows this pod's eviction.
     pub(super) async fn check_eviction(&self, pod: &Pod) -> Result<(), Failure> {
-        self.eviction(pod, "?dryRun=All").await
+        self.post_eviction(pod, "?dryRun=All").await
     }
 
     pub(super) async fn evict(&self, pod: &Pod) -> Result<(), Failure> {
-        self.eviction(pod, "").await
+        self.post_eviction(pod, "").await
     }
 
     pub(super) async fn delete(&self, pod: &Pod) -> Result<(), Failure> {
         let path = format!("pods/{}", pod.name);
-        self.call(Method::DELETE, CORE, &path, Some(only(pod)))
+        self.call(Method::DELETE, CORE_API, &path, Some(uid_precondition(pod)))
             .await
             .map(drop)
     }
 
-    async fn eviction(&self, pod: &Pod, query: &str) -> Result<(), Failure> {
+    async fn post_eviction(&self, pod: &Pod, query: &str) -> Result<(), Failure> {
         let body = json!({
             "apiVersion": "policy/v1",
             "kind": "Eviction",
             "metadata": { "name": pod.name },
-            "deleteOptions": only(pod),
+            "deleteOptions": uid_precondition(pod),
         });
         let path = format!("pods/{}/eviction{query}", pod.name);
-        self.call(Method::POST, CORE, &path, Some(body)).await.map(drop)
+        self.call(Method::POST, CORE_API, &path, Some(body))
+            .await
+            .map(drop)
     }
 
     async fn list(&self, group: &str, kind: &str) -> Result<Value, Failure> {
@@ -173,18 +177,19 @@ impl Api {
         body: Option<Value>,
     ) -> Result<Value, Failure> {
         let url = format!("{}/{group}/namespaces/{}/{path}", self.server, self.namespace);
-        // The kubelet renews the token.
+        // Read the token for each request, because the kubelet rotates it.
         let mut request = self
             .client
             .request(method, url)
-            .bearer_auth(account_file("token")?);
+            .bearer_auth(read_account_file("token")?);
         if let Some(body) = body {
             request = request
                 .header("content-type", "application/json")
                 .body(body.to_string());
         }
-        let silent =
-            |error: reqwest::Error| wait(format!("{} does not answer: {}", self.server, cause(&error)));
+        let silent = |error: reqwest::Error| {
+            retry_later(format!("{} does not answer: {}", self.server, root_cause(&error)))
+        };
         let response = request.send().await.map_err(silent)?;
         let status = response.status();
         let answer: Value =
@@ -194,74 +199,74 @@ impl Api {
         }
         let why = format!(
             "Kubernetes answers {status} for {path}: {}",
-            text(&answer["message"])
+            json_str(&answer["message"])
         );
         Err(match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Failure::new(Exit::Denied, why)
-                .hint("the job loses its rights when Helm stops waiting; repeat with a longer --timeout"),
-            _ => wait(why),
+                .hint("the job loses its rights when Helm stops waiting; retry with a longer --timeout"),
+            _ => retry_later(why),
         })
     }
 }
 
-/// A reason to try again in the next round.
-pub(super) fn wait(why: impl Into<String>) -> Failure {
+/// A transient failure, after which the rollout tries again in its next round.
+pub(super) fn retry_later(why: impl Into<String>) -> Failure {
     Failure::new(Exit::Unavailable, why)
 }
 
-fn pods_of(sets: &Value, existing: &Value) -> Result<Vec<Pod>, Failure> {
+fn expected_pods(sets: &Value, existing: &Value) -> Result<Vec<Pod>, Failure> {
     let mut pods = Vec::new();
-    for set in items(sets) {
+    for set in json_array(sets) {
         let (metadata, spec, status) = (&set["metadata"], &set["spec"], &set["status"]);
-        let group = text(&metadata["name"]);
-        // Until then, the revision in the status is the previous one.
+        let group = json_str(&metadata["name"]);
+        // Until the controller has observed the new generation, `updateRevision` is stale.
         if status["observedGeneration"] != metadata["generation"] {
-            return Err(wait(format!(
+            return Err(retry_later(format!(
                 "Kubernetes has not taken up the change of {group} yet"
             )));
         }
         let first = spec["ordinals"]["start"].as_u64().unwrap_or_default();
-        // The annotation also counts nodes that are stopped.
-        let count = text(&metadata["annotations"]["holdfast/count"])
+        // Unlike `replicas`, the annotation also counts nodes that are stopped.
+        let count = json_str(&metadata["annotations"]["holdfast/count"])
             .parse::<u64>()
             .ok();
         for id in first..first + count.max(spec["replicas"].as_u64()).unwrap_or_default() {
             let name = format!("{group}-{id}");
-            let pod = find(existing, "/metadata/name", &name);
+            let pod = find_by_pointer(existing, "/metadata/name", &name);
             pods.push(Pod::new(name, pod, &status["updateRevision"]));
         }
     }
     Ok(pods)
 }
 
-/// Options that keep a deletion from hitting the pod's successor, which has the same name.
-fn only(pod: &Pod) -> Value {
+/// Delete options that require this pod's UID, because its replacement has the same name.
+fn uid_precondition(pod: &Pod) -> Value {
     json!({ "preconditions": { "uid": pod.uid } })
 }
 
-fn account_file(name: &str) -> Result<String, Failure> {
-    let path = Path::new(ACCOUNT).join(name);
+fn read_account_file(name: &str) -> Result<String, Failure> {
+    let path = Path::new(SERVICE_ACCOUNT_DIR).join(name);
     let text = std::fs::read_to_string(&path).map_err(|error| Failure::io(path.display(), &error))?;
     Ok(text.trim().to_owned())
 }
 
-fn cause(error: &dyn Error) -> String {
+fn root_cause(error: &dyn Error) -> String {
     match error.source() {
-        Some(source) => cause(source),
+        Some(source) => root_cause(source),
         None => error.to_string(),
     }
 }
 
-fn text(value: &Value) -> &str {
+fn json_str(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-fn items(list: &Value) -> &[Value] {
+fn json_array(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// The item that has this text at `pointer`, or null.
-fn find<'v>(list: &'v Value, pointer: &str, wanted: &str) -> &'v Value {
-    let has = |item: &&Value| item.pointer(pointer).map(text) == Some(wanted);
-    items(list).iter().find(has).unwrap_or(&Value::Null)
+/// The array element whose string at the JSON `pointer` equals `wanted`, or null.
+fn find_by_pointer<'v>(list: &'v Value, pointer: &str, wanted: &str) -> &'v Value {
+    let has = |item: &&Value| item.pointer(pointer).map(json_str) == Some(wanted);
+    json_array(list).iter().find(has).unwrap_or(&Value::Null)
 }

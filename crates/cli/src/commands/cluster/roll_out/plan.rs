@@ -1,7 +1,8 @@
-//! Decides the next step of a rollout. An error is a reason to wait, or a refusal.
+//! Decides the next action of a rollout. An error means either "wait" or "refuse", depending on its
+//! exit code.
 //!
-//! No step adds a member. New nodes join by themselves, and get their votes from the first leader
-//! that has the new `automation.voters`.
+//! No action adds a member. New nodes join by themselves, and are promoted by the first leader that
+//! has the new `automation.voters`.
 
 #[cfg(test)]
 mod tests;
@@ -9,15 +10,15 @@ mod tests;
 use clap::Args;
 use holdfast_client::v1;
 
-use super::kubernetes::{Pod, wait};
+use super::kubernetes::{Pod, retry_later};
 use crate::commands::cluster::membership::members;
-use crate::commands::cluster::nodes::Found;
-use crate::commands::cluster::upgrade::next::{self, Due, Step, is_heard};
+use crate::commands::cluster::nodes::NodeReport;
+use crate::commands::cluster::upgrade::next::{self, NextRestart, RestartFilter, has_leader_contact};
 use crate::terminal::exit::{Exit, Failure};
 
 /// The pods that the chart's values ask for.
 #[derive(Debug, Args)]
-pub(super) struct Layout {
+pub(super) struct PodLayout {
     /// The pods of the voters, in all regions.
     #[arg(long, value_name = "POD,…", value_delimiter = ',', required = true)]
     voters: Vec<String>,
@@ -26,17 +27,17 @@ pub(super) struct Layout {
     others: Vec<String>,
 }
 
-impl Layout {
-    fn has(&self, pod: &str) -> bool {
+impl PodLayout {
+    fn has_pod(&self, pod: &str) -> bool {
         self.voters.iter().chain(&self.others).any(|name| name == pod)
     }
 }
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Action {
-    /// Delete an outdated pod that the cluster does without already.
+    /// Delete an outdated pod that is not serving the cluster anyway.
     ReplaceBroken(Pod),
-    /// Replace an outdated pod that works.
+    /// Drain and evict an outdated pod that is healthy.
     Restart {
         pod: Pod,
         admin: String,
@@ -49,113 +50,127 @@ pub(super) enum Action {
     Done,
 }
 
-/// The nodes of all regions, and the pods of this one.
-pub(super) struct View {
-    pub(super) found: Vec<Found>,
+/// The status of the nodes in all regions, and the pods in this region.
+pub(super) struct ClusterView {
+    pub(super) found: Vec<NodeReport>,
     pub(super) pods: Vec<Pod>,
 }
 
-impl View {
-    /// The next step after Helm has changed the stateful sets.
-    pub(super) fn update(&self, layout: &Layout) -> Result<Action, Failure> {
+impl ClusterView {
+    /// The next action after Helm has changed the StatefulSets.
+    pub(super) fn plan_update(&self, layout: &PodLayout) -> Result<Action, Failure> {
         if self.pods.is_empty() {
             return Err(no_stateful_set());
         }
-        // Helm compares with the last upgrade that succeeded, and misses what a failed one added.
-        if let Some(pod) = self.pods.iter().find(|pod| !layout.has(&pod.name)) {
+        // Helm diffs against the last successful upgrade, so it does not delete what a failed
+        // upgrade added.
+        if let Some(pod) = self.pods.iter().find(|pod| !layout.has_pod(&pod.name)) {
             let why = format!("pod {} is not in the values, but Helm has left it", pod.name);
-            return Err(Failure::new(Exit::Conflict, why)
-                .hint("delete its stateful set if the values have no such group, and repeat the command"));
+            return Err(Failure::new(Exit::Conflict, why).hint(
+                "delete its stateful set if the values have no such group, and run the command again",
+            ));
         }
         let current = || self.pods.iter().filter(|pod| !pod.is_outdated);
-        let unready = |pod: &Pod| wait(format!("pod {} is not ready ({})", pod.name, pod.state));
-        // The new revision may be at fault, so no further pod gets it.
-        if let Some(pod) = current().find(|pod| !pod.is_ready && self.node(&pod.name).is_none()) {
+        let unready = |pod: &Pod| retry_later(format!("pod {} is not ready ({})", pod.name, pod.state));
+        // The new revision may be broken, so do not roll it out to another pod.
+        if let Some(pod) = current().find(|pod| !pod.is_ready && self.node_in_pod(&pod.name).is_none()) {
             return Err(unready(pod));
         }
-        // This comes before readiness, because the others may need this pod for a majority.
+        // Replace stuck pods before waiting for readiness, because the other pods may need them for
+        // a quorum.
         if let Some(pod) = self.pods.iter().find(|pod| pod.is_outdated && self.is_stuck(pod)) {
             return Ok(Action::ReplaceBroken(pod.clone()));
         }
         if let Some(pod) = current().find(|pod| !pod.is_ready) {
             return Err(unready(pod));
         }
-        // While a pod is not ready, the disruption budget lets no other one go.
-        let step = match self.step_among(|pod| pod.is_outdated && !pod.is_ready) {
-            step @ Step::Restart { .. } => step,
-            Step::Wait(_) | Step::Done => self.step_among(|pod| pod.is_outdated),
+        // Restart unready pods first. While one exists, the PodDisruptionBudget allows no other
+        // eviction.
+        let step = match self.next_restart_among(|pod| pod.is_outdated && !pod.is_ready) {
+            step @ NextRestart::Restart { .. } => step,
+            NextRestart::Wait(_) | NextRestart::Done => self.next_restart_among(|pod| pod.is_outdated),
         };
         match step {
-            // The wait may be for an outdated pod that only the new revision lets rejoin.
-            Step::Wait(why) => match self
+            // The blocker may be an outdated pod that can rejoin only with the new revision.
+            NextRestart::Wait(why) => match self
                 .pods
                 .iter()
                 .find(|pod| pod.is_outdated && self.is_cut_off(pod))
             {
                 Some(pod) => Ok(Action::ReplaceBroken(pod.clone())),
-                None => Err(wait(why)),
+                None => Err(retry_later(why)),
             },
-            Step::Restart { node_id, admin } => {
-                let pod = self.pod(pod_at(&admin)).cloned();
-                let pod = pod.ok_or_else(|| wait(format!("node {node_id} has no pod")))?;
-                let drained =
-                    self.node(&pod.name).map(v1::NodeStatus::serving) == Some(v1::ServingState::Draining);
+            NextRestart::Restart { node_id, admin } => {
+                let pod = self.pod(pod_of_address(&admin)).cloned();
+                let pod = pod.ok_or_else(|| retry_later(format!("node {node_id} has no pod")))?;
+                let drained = self.node_in_pod(&pod.name).map(v1::NodeStatus::serving)
+                    == Some(v1::ServingState::Draining);
                 Ok(Action::Restart { pod, admin, drained })
             }
-            Step::Done => self.finish(layout),
+            NextRestart::Done => self.check_complete(layout),
         }
     }
 
-    fn step_among(&self, is_due: fn(&Pod) -> bool) -> Step {
+    fn next_restart_among(&self, is_due: fn(&Pod) -> bool) -> NextRestart {
         let pods = self.pods.iter().filter(|pod| is_due(pod));
-        let due = pods.filter_map(|pod| Some(self.node(&pod.name)?.node_id));
-        next::step(&self.found, &Due::Nodes(due.collect()))
+        let due = pods.filter_map(|pod| Some(self.node_in_pod(&pod.name)?.node_id));
+        next::plan_restart(&self.found, &RestartFilter::Nodes(due.collect()))
     }
 
-    fn finish(&self, layout: &Layout) -> Result<Action, Failure> {
+    fn check_complete(&self, layout: &PodLayout) -> Result<Action, Failure> {
         let leader = self.leader()?;
         let is_left = |pod: &&Pod| pod.is_outdated || !has_member(leader, &pod.name);
         if let Some(pod) = self.pods.iter().find(is_left) {
-            return Err(wait(format!("pod {} has not joined the cluster", pod.name)));
+            return Err(retry_later(format!(
+                "pod {} has not joined the cluster",
+                pod.name
+            )));
         }
         let (voters, wanted) = (voters(leader).count(), layout.voters.len());
-        // Otherwise the votes may have to wait for the upgrade of another region.
+        // Wait for promotions only if all voters' pods are in this region. Otherwise they may
+        // depend on the upgrade of another region.
         if voters < wanted && layout.voters.iter().all(|name| self.pod(name).is_some()) {
-            return Err(wait(format!("{voters} of {wanted} voters have their votes")));
+            return Err(retry_later(format!(
+                "{voters} of {wanted} voters have their votes"
+            )));
         }
         Ok(Action::Done)
     }
 
-    /// Whether the cluster gets nothing from this pod.
+    /// Whether this pod is down and contributes nothing to the cluster.
     fn is_stuck(&self, pod: &Pod) -> bool {
-        let answers = self.node(&pod.name).is_some();
-        let Some(leader) = next::leader(&self.found) else {
+        let answers = self.node_in_pod(&pod.name).is_some();
+        let Some(leader) = next::leader_shard(&self.found) else {
             return !pod.is_running && !answers;
         };
         let mut own = members(leader).iter().filter(|member| pod_of(member) == pod.name);
-        !pod.is_ready && own.all(|member| !answers && !is_heard(leader, member))
+        !pod.is_ready && own.all(|member| !answers && !has_leader_contact(leader, member))
     }
 
     /// Whether a leader has a quorum without this pod, and has no contact with it. A node that
     /// cannot read its root key is excluded, because a restart would lose the keys in its memory.
     fn is_cut_off(&self, pod: &Pod) -> bool {
-        let Some(leader) = next::leader(&self.found) else {
+        let Some(leader) = next::leader_shard(&self.found) else {
             return false;
         };
-        let privacy = self.node(&pod.name).and_then(|node| node.privacy.as_ref());
+        let privacy = self.node_in_pod(&pod.name).and_then(|node| node.privacy.as_ref());
         let mut own = members(leader).iter().filter(|member| pod_of(member) == pod.name);
         !pod.is_ready
             && !privacy.is_some_and(|privacy| privacy.keys_in_memory && !privacy.key_problem.is_empty())
-            && own.all(|member| member.node_id != leader.leader_node_id && !is_heard(leader, member))
+            && own
+                .all(|member| member.node_id != leader.leader_node_id && !has_leader_contact(leader, member))
     }
 
-    /// The next step before Helm changes the stateful sets. `claimed`: the pods that have a claim.
-    pub(super) fn prepare(&self, layout: &Layout, claimed: &[String]) -> Result<Action, Failure> {
-        next::require_own_level(&self.found)?;
-        // Without a leader, such a claim may be what the cluster needs to get one.
-        if let Some(leader) = next::leader(&self.found) {
-            let is_new =
-                |name: &&String| layout.has(name) && self.pod(name).is_none() && !has_member(leader, name);
+    /// The next action before Helm changes the StatefulSets. `claimed`: the pods that have a
+    /// PersistentVolumeClaim.
+    pub(super) fn plan_removals(&self, layout: &PodLayout, claimed: &[String]) -> Result<Action, Failure> {
+        next::check_feature_level(&self.found)?;
+        // Check for stale volume claims only if there is a leader. Otherwise the cluster may need
+        // their data to elect one.
+        if let Some(leader) = next::leader_shard(&self.found) {
+            let is_new = |name: &&String| {
+                layout.has_pod(name) && self.pod(name).is_none() && !has_member(leader, name)
+            };
             let stale: Vec<_> = claimed
                 .iter()
                 .filter(is_new)
@@ -166,66 +181,74 @@ impl View {
                 return Err(Failure::new(Exit::Conflict, why)
                     .hint(format!("first run `kubectl delete pvc {}`", stale.join(" "))));
             }
-            // Helm makes missing sets again, as when volumes are enlarged. So their absence matters
-            // only if it hides a member that must be removed.
-            let leaves = |name: &String| !layout.has(name) && has_member(leader, name);
+            // Helm recreates missing StatefulSets, as when volumes are enlarged. So their absence
+            // matters only if it hides a member that must be removed.
+            let leaves = |name: &String| !layout.has_pod(name) && has_member(leader, name);
             if self.pods.is_empty() && claimed.iter().any(leaves) {
                 return Err(no_stateful_set());
             }
         }
         // An upgrade that keeps all pods must also work while the cluster is down.
-        if self.pods.iter().all(|pod| layout.has(&pod.name)) {
+        if self.pods.iter().all(|pod| layout.has_pod(&pod.name)) {
             return Ok(Action::Done);
         }
         let leader = self.leader()?;
         if leader.membership_change.is_some() {
-            return Err(wait("a change of the voters is in progress"));
+            return Err(retry_later("a change of the voters is in progress"));
         }
         let leaving = members(leader)
             .iter()
-            .filter(|member| self.pod(pod_of(member)).is_some() && !layout.has(pod_of(member)));
-        // Learners go first, or they would get the free votes. Silent voters go before sound ones.
+            .filter(|member| self.pod(pod_of(member)).is_some() && !layout.has_pod(pod_of(member)));
+        // Remove learners first, or they would be promoted to the vacant seats. Remove unreachable
+        // voters before healthy ones.
         let mut leaving: Vec<_> = leaving.collect();
         leaving.sort_by_key(|member| {
             (
-                votes(member),
+                is_voter(member),
                 member.node_id == leader.leader_node_id,
-                is_heard(leader, member),
+                has_leader_contact(leader, member),
             )
         });
         let Some(first) = leaving.first() else {
             return Ok(Action::Done);
         };
-        if leaving.iter().copied().any(votes) {
-            check_votes(leader, layout)?;
-            for member in members(leader).iter().filter(|member| layout.has(pod_of(member))) {
+        if leaving.iter().copied().any(is_voter) {
+            check_remaining_voters(leader, layout)?;
+            for member in members(leader)
+                .iter()
+                .filter(|member| layout.has_pod(pod_of(member)))
+            {
                 let node = self
-                    .node(pod_of(member))
+                    .node_in_pod(pod_of(member))
                     .filter(|node| node.node_id == member.node_id);
-                if let Some(why) = next::trouble(member.node_id, node, leader) {
-                    return Err(wait(format!("{why}; mend that before you remove voters")));
+                if let Some(why) = next::restart_blocker(member.node_id, node, leader) {
+                    return Err(retry_later(format!("{why}; fix that before you remove voters")));
                 }
             }
         }
-        Ok(removal(first, leader, layout))
+        Ok(plan_removal(first, leader, layout))
     }
 
     fn leader(&self) -> Result<&v1::ShardStatus, Failure> {
-        next::leader(&self.found).ok_or_else(|| wait("the cluster has no leader"))
+        next::leader_shard(&self.found).ok_or_else(|| retry_later("the cluster has no leader"))
     }
 
     fn pod(&self, name: &str) -> Option<&Pod> {
         self.pods.iter().find(|pod| pod.name == name)
     }
 
-    /// The node that answers in this pod.
-    fn node(&self, pod: &str) -> Option<&v1::NodeStatus> {
-        let mut there = self.found.iter().filter(|found| pod_at(&found.address) == pod);
-        there.find_map(next::node_of)
+    /// The status of the node in this pod, if it responds.
+    fn node_in_pod(&self, pod: &str) -> Option<&v1::NodeStatus> {
+        let mut there = self
+            .found
+            .iter()
+            .filter(|found| pod_of_address(&found.address) == pod);
+        there.find_map(next::node_status)
     }
 }
 
-/// Without this refusal, the job would succeed and leave every pod as it is.
+/// The error if the release has no StatefulSet. Without it, the job would succeed and update no
+/// pod.
 fn no_stateful_set() -> Failure {
     Failure::new(Exit::Conflict, "found no stateful set of the release").hint(
         "the sets must exist, and have the release's name in the label app.kubernetes.io/instance; \
@@ -234,10 +257,10 @@ fn no_stateful_set() -> Failure {
 }
 
 /// Refuses to remove voters if too few or too many would be left.
-fn check_votes(leader: &v1::ShardStatus, layout: &Layout) -> Result<(), Failure> {
+fn check_remaining_voters(leader: &v1::ShardStatus, layout: &PodLayout) -> Result<(), Failure> {
     let (now, wanted) = (voters(leader).count(), layout.voters.len());
-    let stays = |member: &&v1::Member| layout.has(pod_of(member));
-    let left = voters(leader).filter(stays).count() + heirs(leader, layout).count();
+    let stays = |member: &&v1::Member| layout.has_pod(pod_of(member));
+    let left = voters(leader).filter(stays).count() + pending_voters(leader, layout).count();
     if left < wanted.min(now) {
         return Err(Failure::new(
             Exit::Conflict,
@@ -245,7 +268,8 @@ fn check_votes(leader: &v1::ShardStatus, layout: &Layout) -> Result<(), Failure>
         )
         .hint("first add the new nodes as spares, in an upgrade of their own"));
     }
-    // The leader still has the old `automation.voters`, and no vote can be taken back.
+    // The leader still has the old `automation.voters`, so it would promote standbys, and a
+    // promotion cannot be undone.
     let may_vote = |member: &&v1::Member| !member.location.as_ref().is_some_and(|at| at.read_replica);
     if now > wanted && members(leader).iter().filter(stays).filter(may_vote).count() > wanted {
         return Err(
@@ -256,12 +280,13 @@ fn check_votes(leader: &v1::ShardStatus, layout: &Layout) -> Result<(), Failure>
     Ok(())
 }
 
-fn removal(old: &v1::Member, leader: &v1::ShardStatus, layout: &Layout) -> Action {
+fn plan_removal(old: &v1::Member, leader: &v1::ShardStatus, layout: &PodLayout) -> Action {
     let staying: Vec<_> = voters(leader)
-        .filter(|member| layout.has(pod_of(member)))
+        .filter(|member| layout.has_pod(pod_of(member)))
         .collect();
     if old.node_id == leader.leader_node_id {
-        // `automation.leader_zones` leaves the leadership with a node of the same zone.
+        // Prefer a voter in the same zone, so that `automation.leader_zones` does not move the
+        // leadership back.
         let next = staying
             .iter()
             .min_by_key(|member| member.location != old.location);
@@ -271,8 +296,8 @@ fn removal(old: &v1::Member, leader: &v1::ShardStatus, layout: &Layout) -> Actio
     let expected_membership_id = membership
         .map(|now| now.membership_id.clone())
         .unwrap_or_default();
-    match heirs(leader, layout).min_by_key(|heir| heir.location != old.location) {
-        Some(heir) if votes(old) && staying.len() < layout.voters.len() => {
+    match pending_voters(leader, layout).min_by_key(|heir| heir.location != old.location) {
+        Some(heir) if is_voter(old) && staying.len() < layout.voters.len() => {
             Action::Replace(v1::ReplaceMemberRequest {
                 old_node_id: old.node_id,
                 new_node_id: heir.node_id,
@@ -289,20 +314,23 @@ fn removal(old: &v1::Member, leader: &v1::ShardStatus, layout: &Layout) -> Actio
     }
 }
 
-/// The members that should vote, and do not.
-fn heirs<'s>(leader: &'s v1::ShardStatus, layout: &Layout) -> impl Iterator<Item = &'s v1::Member> {
+/// The learners that the layout lists as voters.
+fn pending_voters<'s>(
+    leader: &'s v1::ShardStatus,
+    layout: &PodLayout,
+) -> impl Iterator<Item = &'s v1::Member> {
     let should_vote = move |member: &&v1::Member| layout.voters.iter().any(|name| name == pod_of(member));
     members(leader)
         .iter()
         .filter(should_vote)
-        .filter(|member| !votes(member))
+        .filter(|member| !is_voter(member))
 }
 
 fn voters(leader: &v1::ShardStatus) -> impl Iterator<Item = &v1::Member> {
-    members(leader).iter().filter(|member| votes(member))
+    members(leader).iter().filter(|member| is_voter(member))
 }
 
-fn votes(member: &v1::Member) -> bool {
+fn is_voter(member: &v1::Member) -> bool {
     member.role() == v1::MemberRole::Voter
 }
 
@@ -310,14 +338,14 @@ fn has_member(leader: &v1::ShardStatus, pod: &str) -> bool {
     members(leader).iter().any(|member| pod_of(member) == pod)
 }
 
-/// A member's ID changes when it is rebuilt, but its host does not.
+/// The pod of a member, from its host name. A rebuild changes the member's ID, but not its host.
 fn pod_of(member: &v1::Member) -> &str {
     member
         .addresses
         .as_ref()
-        .map_or("", |addresses| pod_at(&addresses.admin))
+        .map_or("", |addresses| pod_of_address(&addresses.admin))
 }
 
-fn pod_at(address: &str) -> &str {
+fn pod_of_address(address: &str) -> &str {
     address.split(['.', ':']).next().unwrap_or(address)
 }

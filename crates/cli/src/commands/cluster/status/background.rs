@@ -1,4 +1,4 @@
-//! The duties and the logs of a node, for people and for programs.
+//! A node's background tasks and log retention, as text and as JSON.
 
 use holdfast_client::v1;
 use holdfast_formats::json::time_text;
@@ -6,39 +6,43 @@ use serde_json::{Value, json};
 
 use super::millis;
 
-/// A line for each duty that fails, waits or is at work.
-pub(super) fn duty_lines(node: &v1::NodeStatus) -> String {
+/// A line for each background task that is failing, blocked or running.
+pub(super) fn task_lines(node: &v1::NodeStatus) -> String {
     let obstacle = node.privacy.as_ref().map_or("", |privacy| &privacy.pass_obstacle);
     let line = |duty: &v1::DutyStatus| {
         let state = match duty.ratio {
             _ if duty.failing => format!("fails: {}", duty.last_error),
             _ if duty.name == "pass" && !obstacle.is_empty() => format!("waits: {obstacle}"),
             Some(ratio) => format!("is {:.0} % done", ratio * 100.0),
-            // Scrubbing is always at work.
+            // Scrubbing runs continuously, so its step count is not shown.
             None if duty.steps > 0 && duty.name != "scrubbing" => format!("is at step {}", duty.steps),
             None => return None,
         };
-        Some(format!("\nnode {}: duty {} {state}", node.node_id, duty.name))
+        Some(format!("\nnode {}: task {} {state}", node.node_id, duty.name))
     };
     node.duties.iter().filter_map(line).collect()
 }
 
-/// A line for each log.
-pub(super) fn log_lines(node: &v1::NodeStatus) -> String {
+/// A line for each log, saying how far back it reaches.
+pub(super) fn log_retention_lines(node: &v1::NodeStatus) -> String {
     let line = |log: &v1::LogReach| {
         let limit = match log.limited_by_size {
             true => format!(
                 " instead of {}, because of the limit on its size",
-                roughly(log.retention)
+                coarse_duration(log.retention)
             ),
             false => String::new(),
         };
-        format!("\nlog {} reaches back {}{limit}", log.log, roughly(log.reach))
+        format!(
+            "\nlog {} reaches back {}{limit}",
+            log.log,
+            coarse_duration(log.reach)
+        )
     };
     node.logs.iter().map(line).collect()
 }
 
-fn roughly(time: Option<prost_types::Duration>) -> String {
+fn coarse_duration(time: Option<prost_types::Duration>) -> String {
     match time.map_or(0, |time| time.seconds) {
         seconds @ ..120 => format!("{seconds} s"),
         seconds @ 120..7_200 => format!("{} minutes", seconds / 60),
@@ -47,7 +51,7 @@ fn roughly(time: Option<prost_types::Duration>) -> String {
     }
 }
 
-pub(super) fn duty(duty: &v1::DutyStatus) -> Value {
+pub(super) fn task_json(duty: &v1::DutyStatus) -> Value {
     json!({
         "name": duty.name,
         "steps": duty.steps,
@@ -59,7 +63,7 @@ pub(super) fn duty(duty: &v1::DutyStatus) -> Value {
     })
 }
 
-pub(super) fn log(log: &v1::LogReach) -> Value {
+pub(super) fn log_retention_json(log: &v1::LogReach) -> Value {
     json!({
         "log": log.log,
         "reach_ms": log.reach.map(millis),
@@ -74,7 +78,7 @@ mod tests {
 
     #[test]
     fn failures_progress_and_short_logs_are_shown() {
-        let duty = |name: &str, ratio, failing| v1::DutyStatus {
+        let task = |name: &str, ratio, failing| v1::DutyStatus {
             name: name.into(),
             ratio,
             failing,
@@ -85,9 +89,9 @@ mod tests {
         let mut node = v1::NodeStatus {
             node_id: 2,
             duties: vec![
-                duty("keys", None, false),
-                duty("pass", Some(0.25), false),
-                duty("retention", Some(0.5), true),
+                task("keys", None, false),
+                task("pass", Some(0.25), false),
+                task("retention", Some(0.5), true),
             ],
             logs: vec![v1::LogReach {
                 log: "audit.read".into(),
@@ -98,14 +102,14 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(
-            duty_lines(&node),
-            "\nnode 2: duty pass is 25 % done\nnode 2: duty retention fails: no room"
+            task_lines(&node),
+            "\nnode 2: task pass is 25 % done\nnode 2: task retention fails: no room"
         );
         assert_eq!(
-            log_lines(&node),
+            log_retention_lines(&node),
             "\nlog audit.read reaches back 27 minutes instead of 90 days, because of the limit on its size"
         );
         node.privacy.get_or_insert_default().pass_obstacle = "a backup".into();
-        assert!(duty_lines(&node).starts_with("\nnode 2: duty pass waits: a backup\n"));
+        assert!(task_lines(&node).starts_with("\nnode 2: task pass waits: a backup\n"));
     }
 }

@@ -1,15 +1,15 @@
-//! The status as programs read it.
+//! The cluster status as JSON.
 
 use holdfast_client::v1;
 use holdfast_formats::json::time_text;
 use serde_json::{Value, json};
 
 use super::{background, millis};
-use crate::commands::cluster::nodes::Found;
+use crate::commands::cluster::nodes::NodeReport;
 use crate::commands::cluster::{membership, privacy};
 
-/// The status of a node, or why it is unknown.
-pub(super) fn document(found: &Found) -> Value {
+/// The status of a node as JSON, or the error of the status call.
+pub(super) fn node_json(found: &NodeReport) -> Value {
     let status = match &found.status {
         Ok(status) => status,
         Err(error) => {
@@ -26,7 +26,7 @@ pub(super) fn document(found: &Found) -> Value {
         "supported_feature_level": node.supported_feature_level,
         "serving": node.serving().as_str_name().trim_start_matches("SERVING_STATE_"),
         "start_time": node.start_time.map(time_text),
-        "addresses": membership::addresses(node.addresses.as_ref()),
+        "addresses": membership::addresses_json(node.addresses.as_ref()),
         "disk": {
             "data_path": disk.data_path,
             "total_bytes": disk.total_bytes,
@@ -40,14 +40,14 @@ pub(super) fn document(found: &Found) -> Value {
             "lag_ms": watch.lag.map(millis),
         })).collect::<Vec<_>>(),
         "privacy": node.privacy.as_ref().map(privacy::node_json),
-        "duties": node.duties.iter().map(background::duty).collect::<Vec<_>>(),
-        "logs": node.logs.iter().map(background::log).collect::<Vec<_>>(),
-        "alarms": node.alarms.iter().map(alarm).collect::<Vec<_>>(),
-        "shards": status.shards.iter().map(shard).collect::<Vec<_>>(),
+        "duties": node.duties.iter().map(background::task_json).collect::<Vec<_>>(),
+        "logs": node.logs.iter().map(background::log_retention_json).collect::<Vec<_>>(),
+        "alarms": node.alarms.iter().map(alarm_json).collect::<Vec<_>>(),
+        "shards": status.shards.iter().map(shard_json).collect::<Vec<_>>(),
     })
 }
 
-fn alarm(alarm: &v1::Alarm) -> Value {
+fn alarm_json(alarm: &v1::Alarm) -> Value {
     json!({
         "kind": alarm.kind().as_str_name().trim_start_matches("ALARM_KIND_"),
         "message": alarm.message,
@@ -55,7 +55,7 @@ fn alarm(alarm: &v1::Alarm) -> Value {
     })
 }
 
-fn shard(shard: &v1::ShardStatus) -> Value {
+fn shard_json(shard: &v1::ShardStatus) -> Value {
     let progress: Vec<Value> = shard
         .progress
         .iter()
@@ -94,7 +94,7 @@ fn shard(shard: &v1::ShardStatus) -> Value {
         "log_time": shard.log_time.map(time_text),
         "staleness_ms": shard.staleness.map(millis),
         "state_digest": hex::encode(&shard.state_digest),
-        "membership": shard.membership.as_ref().map(membership::document),
+        "membership": shard.membership.as_ref().map(membership::membership_json),
         "membership_change": shard.membership_change.as_ref().map(|change| json!({
             "before_node_ids": change.before_node_ids,
             "after_node_ids": change.after_node_ids,

@@ -1,15 +1,15 @@
-//! The status as people read it.
+//! The cluster status as a table.
 
 use holdfast_client::v1;
 use holdfast_formats::json::time_text;
 
 use super::{background, millis};
-use crate::commands::cluster::membership::by_zone;
-use crate::commands::cluster::nodes::Found;
+use crate::commands::cluster::membership::members_by_zone;
+use crate::commands::cluster::nodes::NodeReport;
 use crate::terminal::output::{self, bytes};
 
-/// A warning if a node is not of this cluster, as when old nodes come back after a recovery.
-fn stranger(found: &Found, cluster_id: &str) -> Option<String> {
+/// A warning if a node belongs to another cluster, as when old nodes come back after a recovery.
+fn foreign_node_warning(found: &NodeReport, cluster_id: &str) -> Option<String> {
     let other = &found.status.as_ref().ok()?.cluster_id;
     (other != cluster_id).then(|| {
         format!(
@@ -20,15 +20,15 @@ fn stranger(found: &Found, cluster_id: &str) -> Option<String> {
 }
 
 /// The table of the nodes, and notes below it.
-pub(super) fn text(all: &[Found]) -> String {
-    let leader = leader(all);
+pub(super) fn status_text(all: &[NodeReport]) -> String {
+    let leader = leader_status(all);
     let progress = leader
         .and_then(|status| status.shards.first())
         .map(|shard| shard.progress.as_slice());
     let rows = all
         .iter()
         .filter(|found| !is_stale_endpoint(found, all))
-        .map(|found| row(found, progress.unwrap_or_default()))
+        .map(|found| node_row(found, progress.unwrap_or_default()))
         .collect();
     let head = [
         "NODE",
@@ -50,58 +50,65 @@ pub(super) fn text(all: &[Found]) -> String {
         match membership_of(status) {
             Some(membership) if !membership.membership_id.is_empty() => {
                 text.push_str(&format!(", membership {}", membership.membership_id));
-                text.push_str(&by_zone(membership));
+                text.push_str(&members_by_zone(membership));
             }
             _ => text.push_str(
                 "; this node is not a member yet. If it has been one, check its volume and node.data_dir",
             ),
         }
-        text.extend(all.iter().filter_map(|found| stranger(found, &status.cluster_id)));
+        text.extend(
+            all.iter()
+                .filter_map(|found| foreign_node_warning(found, &status.cluster_id)),
+        );
     }
     if let Some(change) = any.and_then(|status| status.shards.first()?.membership_change.as_ref()) {
-        text.push_str(&half_done(change));
+        text.push_str(&joint_consensus_note(change));
     }
-    text.push_str(&unfinished_upgrade(leader));
-    text.push_str(&unclean_erasure(any));
+    text.push_str(&pending_upgrade_note(leader));
+    text.push_str(&pending_erasure_note(any));
     text.extend(
         any.and_then(|status| status.node.as_ref())
-            .map(background::log_lines),
+            .map(background::log_retention_lines),
     );
     for progress in progress.unwrap_or_default() {
         if let Some(snapshot) = &progress.snapshot {
-            text.push_str(&format!("\nnode {} {}", progress.node_id, catching_up(snapshot)));
+            text.push_str(&format!(
+                "\nnode {} {}",
+                progress.node_id,
+                snapshot_progress_text(snapshot)
+            ));
         }
     }
     for found in all {
         match &found.status {
-            Ok(status) => text.extend(status.node.as_ref().map(notes)),
+            Ok(status) => text.extend(status.node.as_ref().map(node_notes)),
             Err(error) if is_stale_endpoint(found, all) => text.push_str(&format!(
                 "\n{} does not respond and is not the admin address of a member: {error}; if its node was \
                  replaced or removed, remove it from --admin-endpoints",
                 found.address
             )),
-            Err(error) => text.push_str(&format!("\n{} does not respond: {error}", name(found))),
+            Err(error) => text.push_str(&format!("\n{} does not respond: {error}", node_label(found))),
         }
     }
     text
 }
 
-/// The lines about a node's alarms, duties and consumers.
-fn notes(node: &v1::NodeStatus) -> String {
+/// The lines about a node's alarms, background tasks and change feed consumers.
+fn node_notes(node: &v1::NodeStatus) -> String {
     let alarms = node.alarms.iter().map(|alarm| {
         let kind = alarm.kind().as_str_name().trim_start_matches("ALARM_KIND_");
         format!("\nALARM node {}: {kind}: {}", node.node_id, alarm.message)
     });
-    let watches = node.watches.iter().map(|watch| watched(node.node_id, watch));
+    let watches = node.watches.iter().map(|watch| watch_line(node.node_id, watch));
     alarms
-        .chain([background::duty_lines(node)])
+        .chain([background::task_lines(node)])
         .chain(watches)
         .collect()
 }
 
 /// The status of the leader of the first shard. If there is none, the status of a node that has
 /// lost its quorum but still knows the progress of the others.
-fn leader(found: &[Found]) -> Option<&v1::GetStatusResponse> {
+fn leader_status(found: &[NodeReport]) -> Option<&v1::GetStatusResponse> {
     let of_role = |role| {
         let mut answers = found.iter().filter_map(|found| found.status.as_ref().ok());
         answers.find(|status| status.shards.first().is_some_and(|shard| shard.role() == role))
@@ -115,7 +122,7 @@ fn membership_of(status: &v1::GetStatusResponse) -> Option<&v1::Membership> {
 
 /// Whether an address was given on the command line, does not respond, and belongs to no member.
 /// That happens after a node has been replaced.
-fn is_stale_endpoint(one: &Found, all: &[Found]) -> bool {
+fn is_stale_endpoint(one: &NodeReport, all: &[NodeReport]) -> bool {
     let members_known = all
         .iter()
         .filter_map(|found| membership_of(found.status.as_ref().ok()?))
@@ -123,8 +130,8 @@ fn is_stale_endpoint(one: &Found, all: &[Found]) -> bool {
     one.node_id.is_none() && one.status.is_err() && members_known
 }
 
-/// Explains a change of the voters that has not finished.
-fn half_done(change: &v1::MembershipChange) -> String {
+/// Explains a change of the voters that is still in joint consensus.
+fn joint_consensus_note(change: &v1::MembershipChange) -> String {
     let list = |ids: &[u64]| ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
     format!(
         "\nthe change of the voters from {} to {} is half done; until it finishes, the cluster needs a \
@@ -136,7 +143,7 @@ fn half_done(change: &v1::MembershipChange) -> String {
 }
 
 /// Explains an upgrade that is not final yet. Empty if there is none.
-fn unfinished_upgrade(leader: Option<&v1::GetStatusResponse>) -> String {
+fn pending_upgrade_note(leader: Option<&v1::GetStatusResponse>) -> String {
     let shard = leader.and_then(|status| status.shards.first());
     let Some(shard) = shard.filter(|shard| shard.pending_feature_level > 0) else {
         return String::new();
@@ -149,7 +156,7 @@ fn unfinished_upgrade(leader: Option<&v1::GetStatusResponse>) -> String {
 }
 
 /// Names the oldest erasure that the files of a member may still contain. Empty if there is none.
-fn unclean_erasure(status: Option<&v1::GetStatusResponse>) -> String {
+fn pending_erasure_note(status: Option<&v1::GetStatusResponse>) -> String {
     let privacy = status.and_then(|status| status.node.as_ref()?.privacy.as_ref());
     let Some(time) = privacy.and_then(|privacy| privacy.oldest_unclean_time) else {
         return String::new();
@@ -161,7 +168,7 @@ fn unclean_erasure(status: Option<&v1::GetStatusResponse>) -> String {
 }
 
 /// For example `is receiving the state: 63 %, 12.3 GiB so far, about 4m 10s left`.
-fn catching_up(snapshot: &v1::SnapshotProgress) -> String {
+fn snapshot_progress_text(snapshot: &v1::SnapshotProgress) -> String {
     let percent = (snapshot.ratio * 100.0) as u32;
     let sent = bytes(snapshot.sent_bytes);
     let mut text = match snapshot.step() {
@@ -180,25 +187,25 @@ fn catching_up(snapshot: &v1::SnapshotProgress) -> String {
 }
 
 /// For example `node 2 streams changes to lake, 1.3s behind`.
-fn watched(node_id: u64, watch: &v1::WatchStatus) -> String {
+fn watch_line(node_id: u64, watch: &v1::WatchStatus) -> String {
     let behind_s = watch.lag.map_or(0, millis) as f64 / 1_000.0;
     let consumer = &watch.consumer;
     format!("\nnode {node_id} streams changes to {consumer}, {behind_s:.1}s behind")
 }
 
-fn name(found: &Found) -> String {
+fn node_label(found: &NodeReport) -> String {
     match found.node_id {
         Some(node_id) => format!("node {node_id} ({})", found.address),
         None => found.address.clone(),
     }
 }
 
-fn row(found: &Found, progress: &[v1::MemberProgress]) -> Vec<String> {
+fn node_row(found: &NodeReport, progress: &[v1::MemberProgress]) -> Vec<String> {
     let id = found
         .node_id
         .map_or("?".to_owned(), |node_id| node_id.to_string());
     let Ok(status) = &found.status else {
-        let lag = lag(found.node_id, progress);
+        let lag = lag_text(found.node_id, progress);
         let dash = || "-".to_owned();
         return vec![
             id,
@@ -231,7 +238,7 @@ fn row(found: &Found, progress: &[v1::MemberProgress]) -> Vec<String> {
         shard.term.to_string(),
         shard.committed_index.to_string(),
         shard.applied_index.to_string(),
-        lag(found.node_id, progress),
+        lag_text(found.node_id, progress),
         shard.purged_index.to_string(),
         bytes(disk.free_bytes),
         node.version,
@@ -243,7 +250,7 @@ fn row(found: &Found, progress: &[v1::MemberProgress]) -> Vec<String> {
 
 /// How many entries a member is behind, or `-` if the leader does not know. For a member that has
 /// not responded to this leader yet, the number would be the length of the log.
-fn lag(node_id: Option<u64>, progress: &[v1::MemberProgress]) -> String {
+fn lag_text(node_id: Option<u64>, progress: &[v1::MemberProgress]) -> String {
     let member = progress
         .iter()
         .find(|member| Some(member.node_id) == node_id && member.matched_index.is_some());
@@ -265,7 +272,7 @@ mod tests {
             time_left: None,
         };
         assert_eq!(
-            catching_up(&snapshot),
+            snapshot_progress_text(&snapshot),
             "is receiving the state: 63 %, 3.0 GiB so far"
         );
         snapshot.set_step(v1::SnapshotStep::Installing);
@@ -274,7 +281,7 @@ mod tests {
             ..snapshot
         };
         for (seconds, expected) in [(0, "1s"), (250, "4m 10s"), (7_260, "2h 1m")] {
-            let shown = catching_up(&left(seconds));
+            let shown = snapshot_progress_text(&left(seconds));
             assert_eq!(
                 shown,
                 format!("is installing the state: 63 % of 3.0 GiB, about {expected} left")
@@ -290,14 +297,14 @@ mod tests {
             lag_entries: 4_711,
             ..Default::default()
         };
-        assert_eq!(lag(Some(2), &[progress(Some(1))]), "4711");
-        assert_eq!(lag(Some(2), &[progress(None)]), "-");
-        assert_eq!(lag(Some(3), &[progress(Some(1))]), "-");
+        assert_eq!(lag_text(Some(2), &[progress(Some(1))]), "4711");
+        assert_eq!(lag_text(Some(2), &[progress(None)]), "-");
+        assert_eq!(lag_text(Some(3), &[progress(Some(1))]), "-");
     }
 
     #[test]
     fn a_node_of_another_cluster_is_named() {
-        let text = text(&["a", "b"].map(|id| Found {
+        let text = status_text(&["a", "b"].map(|id| NodeReport {
             address: format!("{id}:1"),
             node_id: Some(1),
             status: Ok(v1::GetStatusResponse {
@@ -321,7 +328,7 @@ mod tests {
                 ..Default::default()
             })
         };
-        let silent = || Found {
+        let silent = || NodeReport {
             address: "old:1".into(),
             node_id: None,
             status: Err(ClientError::local(
@@ -330,7 +337,7 @@ mod tests {
                 Outcome::NotApplied,
             )),
         };
-        let member = |membership| Found {
+        let member = |membership| NodeReport {
             address: "a:1".into(),
             node_id: Some(1),
             status: answer(membership),
@@ -339,14 +346,14 @@ mod tests {
             membership_id: "3-9".into(),
             members: vec![v1::Member::default()],
         });
-        let shown = text(&[joined, silent()]);
+        let shown = status_text(&[joined, silent()]);
         assert!(!shown.contains("DOWN"), "{shown}");
         assert!(
             shown.contains("old:1 does not respond and is not the admin address"),
             "{shown}"
         );
-        // If no node reports any members, the address may still belong to one.
-        let shown = text(&[member(v1::Membership::default()), silent()]);
+        // If no node reports any members, the unreachable address may still be a member's.
+        let shown = status_text(&[member(v1::Membership::default()), silent()]);
         assert!(shown.contains("DOWN"), "{shown}");
         assert!(
             shown.contains("cluster c; this node is not a member yet"),
@@ -388,12 +395,12 @@ mod tests {
             }],
         };
         let found = [
-            Found {
+            NodeReport {
                 address: "a:1".into(),
                 node_id: Some(1),
                 status: Ok(leader),
             },
-            Found {
+            NodeReport {
                 address: "b:1".into(),
                 node_id: Some(2),
                 status: Err(ClientError::local(
@@ -403,7 +410,7 @@ mod tests {
                 )),
             },
         ];
-        let text = text(&found);
+        let text = status_text(&found);
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[1].contains("LEADER") && lines[1].contains("42"), "{text}");
         assert!(lines[2].contains("DOWN") && lines[2].contains("17"), "{text}");

@@ -4,20 +4,20 @@ use holdfast_client::v1;
 use holdfast_node::FEATURE_LEVEL;
 use prost_types::Timestamp;
 
-use super::super::nodes::Found;
-use super::super::status::{hears_quorum, is_recent};
+use super::super::nodes::NodeReport;
+use super::super::status::{has_quorum_contact, is_recent};
 use crate::commands::cluster::membership;
 use crate::terminal::exit::{Exit, Failure};
 
 /// How many log entries a node may be behind while another one restarts.
-const BEHIND_MAX: u64 = 1_000;
+const LAG_ENTRIES_MAX: u64 = 1_000;
 
-/// The release of a program. Newer ones are greater.
+/// The release of a binary. Newer releases compare greater.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(in crate::commands::cluster) struct Release {
     /// The numbers of the version, such as 0, 3 and 0.
     version: Vec<u64>,
-    /// 0.2.0 reports the same version as 0.1.0, but a higher level.
+    /// Breaks ties: release 0.2.0 reports the same version as 0.1.0, but a higher feature level.
     feature_level: u32,
 }
 
@@ -32,30 +32,30 @@ impl Release {
         }
     }
 
-    fn of(node: &v1::NodeStatus) -> Self {
+    fn of_node(node: &v1::NodeStatus) -> Self {
         Release::new(&node.version, node.supported_feature_level)
     }
 
     /// The release of this program.
-    pub(super) fn own() -> Self {
+    pub(super) fn of_this_binary() -> Self {
         Release::new(env!("CARGO_PKG_VERSION"), FEATURE_LEVEL)
     }
 }
 
 /// Which nodes must be restarted.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::commands::cluster) enum Due {
+pub(in crate::commands::cluster) enum RestartFilter {
     OlderThan(Release),
     StartedBefore(Timestamp),
     Nodes(Vec<u64>),
 }
 
-impl Due {
+impl RestartFilter {
     fn includes(&self, node: &v1::NodeStatus) -> bool {
         match self {
-            Due::OlderThan(release) => Release::of(node) < *release,
-            Due::Nodes(ids) => ids.contains(&node.node_id),
-            Due::StartedBefore(time) => {
+            RestartFilter::OlderThan(release) => Release::of_node(node) < *release,
+            RestartFilter::Nodes(ids) => ids.contains(&node.node_id),
+            RestartFilter::StartedBefore(time) => {
                 let started = node.start_time.unwrap_or_default();
                 (started.seconds, started.nanos) < (time.seconds, time.nanos)
             }
@@ -63,26 +63,26 @@ impl Due {
     }
 }
 
-/// What to do now.
+/// The next step of a rolling restart.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::commands::cluster) enum Step {
+pub(in crate::commands::cluster) enum NextRestart {
     /// Restart this node.
     Restart { node_id: u64, admin: String },
     /// Wait, for this reason.
     Wait(String),
-    /// No node is left.
+    /// No node needs a restart.
     Done,
 }
 
-/// The status of the shard according to its leader, if a majority responds to the leader.
-pub(in crate::commands::cluster) fn leader(found: &[Found]) -> Option<&v1::ShardStatus> {
+/// The leader's status of the shard, if the leader is in contact with a quorum.
+pub(in crate::commands::cluster) fn leader_shard(found: &[NodeReport]) -> Option<&v1::ShardStatus> {
     let answers = found.iter().filter_map(|found| found.status.as_ref().ok());
     let mut shards = answers.filter_map(|status| status.shards.first());
-    shards.find(|shard| shard.role() == v1::ReplicaRole::Leader && hears_quorum(shard))
+    shards.find(|shard| shard.role() == v1::ReplicaRole::Leader && has_quorum_contact(shard))
 }
 
-/// Fails if a node with this program could not start in the cluster.
-pub(in crate::commands::cluster) fn require_own_level(found: &[Found]) -> Result<(), Failure> {
+/// Fails if the cluster's feature level is too high for this binary.
+pub(in crate::commands::cluster) fn check_feature_level(found: &[NodeReport]) -> Result<(), Failure> {
     let statuses = found.iter().filter_map(|found| found.status.as_ref().ok());
     let mut shards = statuses.flat_map(|status| &status.shards);
     if shards.any(|shard| shard.feature_level > FEATURE_LEVEL) {
@@ -93,48 +93,50 @@ pub(in crate::commands::cluster) fn require_own_level(found: &[Found]) -> Result
 }
 
 /// The newest release that a node runs.
-pub(super) fn newest(found: &[Found]) -> Release {
-    let releases = found.iter().filter_map(|found| node_of(found).map(Release::of));
+pub(super) fn newest_release(found: &[NodeReport]) -> Release {
+    let releases = found
+        .iter()
+        .filter_map(|found| node_status(found).map(Release::of_node));
     releases.max().unwrap_or_default()
 }
 
 /// A node with an older release than this one.
-pub(super) fn older_than(found: &[Found], release: &Release) -> Option<u64> {
-    let mut nodes = found.iter().filter_map(node_of);
+pub(super) fn find_outdated_node(found: &[NodeReport], release: &Release) -> Option<u64> {
+    let mut nodes = found.iter().filter_map(node_status);
     nodes
-        .find(|node| Release::of(node) < *release)
+        .find(|node| Release::of_node(node) < *release)
         .map(|node| node.node_id)
 }
 
 /// The node that can be restarted now, if all other nodes serve and have caught up. The leader
 /// comes last, so that there is only one election.
-pub(in crate::commands::cluster) fn step(found: &[Found], due: &Due) -> Step {
-    let Some(shard) = leader(found) else {
-        return Step::Wait("the cluster has no leader".to_owned());
+pub(in crate::commands::cluster) fn plan_restart(found: &[NodeReport], due: &RestartFilter) -> NextRestart {
+    let Some(shard) = leader_shard(found) else {
+        return NextRestart::Wait("the cluster has no leader".to_owned());
     };
     if shard.membership_change.is_some() {
-        return Step::Wait("a change of the voters is in progress".to_owned());
+        return NextRestart::Wait("a change of the voters is in progress".to_owned());
     }
     if let Some(why) = found
         .iter()
-        .filter_map(node_of)
-        .find_map(|node| key_trouble(node, due))
+        .filter_map(node_status)
+        .find_map(|node| root_key_blocker(node, due))
     {
-        return Step::Wait(why);
+        return NextRestart::Wait(why);
     }
     let members = membership::members(shard);
     let mut due_nodes = Vec::new();
     let mut troubles = Vec::new();
     for member in members {
         let answer = found.iter().find(|found| found.node_id == Some(member.node_id));
-        let node = answer.and_then(node_of);
-        if let Some(trouble) = trouble(member.node_id, node, shard) {
+        let node = answer.and_then(node_status);
+        if let Some(trouble) = restart_blocker(member.node_id, node, shard) {
             troubles.push((member.node_id, trouble));
         } else if member.role() == v1::MemberRole::Voter
             && member.node_id != shard.leader_node_id
-            && !is_heard(shard, member)
+            && !has_leader_contact(shard, member)
         {
-            // It may answer this command, and yet be cut off from the leader.
+            // The voter may respond to this command, and yet be partitioned from the leader.
             troubles.push((
                 member.node_id,
                 format!("node {} does not answer the leader", member.node_id),
@@ -151,33 +153,37 @@ pub(in crate::commands::cluster) fn step(found: &[Found], due: &Due) -> Step {
     let next = due_nodes
         .iter()
         .find(|(_, node_id, _)| all_others_serve(*node_id));
-    if let Some(why) = next.and(found.iter().find_map(|one| issuer_trouble(one, due))) {
-        return Step::Wait(why);
+    if let Some(why) = next.and(found.iter().find_map(|one| issuer_keys_blocker(one, due))) {
+        return NextRestart::Wait(why);
     }
     match (next, troubles.into_iter().next()) {
-        (Some((_, node_id, found)), _) => Step::Restart {
+        (Some((_, node_id, found)), _) => NextRestart::Restart {
             node_id: *node_id,
             admin: found.address.clone(),
         },
-        (None, Some((_, trouble))) => Step::Wait(trouble),
-        (None, None) => Step::Done,
+        (None, Some((_, trouble))) => NextRestart::Wait(trouble),
+        (None, None) => NextRestart::Done,
     }
 }
 
-pub(in crate::commands::cluster) fn is_heard(leader: &v1::ShardStatus, member: &v1::Member) -> bool {
+pub(in crate::commands::cluster) fn has_leader_contact(
+    leader: &v1::ShardStatus,
+    member: &v1::Member,
+) -> bool {
     let mut progress = leader.progress.iter();
     progress.any(|one| one.node_id == member.node_id && one.last_heard.is_some_and(is_recent))
 }
 
-pub(in crate::commands::cluster) fn node_of(found: &Found) -> Option<&v1::NodeStatus> {
+pub(in crate::commands::cluster) fn node_status(found: &NodeReport) -> Option<&v1::NodeStatus> {
     found.status.as_ref().ok()?.node.as_ref()
 }
 
-/// Why a restart might lose the keys. Nodes usually share the source of their root key, so the
-/// trouble of one stops all restarts. Only a node without keys may need its restart to get them.
-fn key_trouble(node: &v1::NodeStatus, due: &Due) -> Option<String> {
+/// A root key problem that blocks restarts, because a restarted node might not get its keys back.
+/// Nodes usually share their root key's source, so one node's problem blocks all restarts. The
+/// exception is a node without keys, which may need its restart to get them.
+fn root_key_blocker(node: &v1::NodeStatus, due: &RestartFilter) -> Option<String> {
     let privacy = node.privacy.as_ref().filter(|one| !one.key_problem.is_empty())?;
-    // Release 0.3.0 reports only the generation.
+    // Release 0.3.0 reports only `key_generation`, not `keys_in_memory`.
     let has_keys = privacy.keys_in_memory || privacy.key_generation > 0;
     (has_keys || !due.includes(node)).then(|| {
         format!(
@@ -187,10 +193,11 @@ fn key_trouble(node: &v1::NodeStatus, due: &Due) -> Option<String> {
     })
 }
 
-/// A node forgets an issuer's keys at its restart. The first restart may bring the settings that
-/// mend the trouble, so only a node that has had its turn stops the others.
-fn issuer_trouble(found: &Found, due: &Due) -> Option<String> {
-    let node = node_of(found).filter(|node| !due.includes(node))?;
+/// An unreachable token issuer that blocks restarts, because a restart drops the issuer's cached
+/// keys. The first restart may apply settings that fix the problem, so only an already restarted
+/// node blocks the others.
+fn issuer_keys_blocker(found: &NodeReport, due: &RestartFilter) -> Option<String> {
+    let node = node_status(found).filter(|node| !due.includes(node))?;
     let mut alarms = node.alarms.iter();
     let alarm = alarms.find(|alarm| alarm.kind() == v1::AlarmKind::IssuerKeysUnreadable)?;
     Some(format!(
@@ -199,8 +206,8 @@ fn issuer_trouble(found: &Found, due: &Due) -> Option<String> {
     ))
 }
 
-/// Why no other node should be restarted while this one is in its present state.
-pub(in crate::commands::cluster) fn trouble(
+/// Why this node blocks the restart of the others: it is down, draining, starting or lagging.
+pub(in crate::commands::cluster) fn restart_blocker(
     node_id: u64,
     node: Option<&v1::NodeStatus>,
     leader: &v1::ShardStatus,
@@ -220,7 +227,7 @@ pub(in crate::commands::cluster) fn trouble(
     let progress = progress.find(|progress| progress.node_id == node_id);
     match progress.filter(|progress| progress.matched_index.is_some()) {
         None => Some(format!("node {node_id} has not received any log entry yet")),
-        Some(progress) if progress.lag_entries > BEHIND_MAX => Some(format!(
+        Some(progress) if progress.lag_entries > LAG_ENTRIES_MAX => Some(format!(
             "node {node_id} is {} log entries behind",
             progress.lag_entries
         )),
@@ -239,7 +246,10 @@ mod tests {
 
     /// The status of three nodes, of which node 1 leads. `levels` are their feature levels; 0 means
     /// that the node does not respond.
-    fn found(levels: [u32; 3], change: impl Fn(&mut v1::NodeStatus, &mut v1::ShardStatus)) -> Vec<Found> {
+    fn three_nodes(
+        levels: [u32; 3],
+        change: impl Fn(&mut v1::NodeStatus, &mut v1::ShardStatus),
+    ) -> Vec<NodeReport> {
         let one = |node_id: u64| {
             let level = levels[node_id as usize - 1];
             let mut node = v1::NodeStatus {
@@ -253,7 +263,7 @@ mod tests {
                 }),
                 ..Default::default()
             };
-            let mut shard = shard(node_id);
+            let mut shard = shard_status(node_id);
             change(&mut node, &mut shard);
             let answer = v1::GetStatusResponse {
                 node: Some(node),
@@ -261,7 +271,7 @@ mod tests {
                 ..Default::default()
             };
             let silent = || ClientError::local(Code::Unavailable, "refused", Outcome::NotApplied);
-            Found {
+            NodeReport {
                 address: format!("hf{node_id}:7200"),
                 node_id: Some(node_id),
                 status: if level == 0 { Err(silent()) } else { Ok(answer) },
@@ -270,7 +280,7 @@ mod tests {
         NODES.map(one).into()
     }
 
-    fn shard(node_id: u64) -> v1::ShardStatus {
+    fn shard_status(node_id: u64) -> v1::ShardStatus {
         let members = NODES.map(|node_id| v1::Member {
             node_id,
             role: v1::MemberRole::Voter.into(),
@@ -298,12 +308,12 @@ mod tests {
         }
     }
 
-    fn upgrade(found: &[Found]) -> Step {
-        step(found, &Due::OlderThan(Release::new("0.1.0", 2)))
+    fn plan_upgrade(found: &[NodeReport]) -> NextRestart {
+        plan_restart(found, &RestartFilter::OlderThan(Release::new("0.1.0", 2)))
     }
 
-    fn restart(node_id: u64) -> Step {
-        Step::Restart {
+    fn restart_of(node_id: u64) -> NextRestart {
+        NextRestart::Restart {
             node_id,
             admin: format!("hf{node_id}:7200"),
         }
@@ -313,15 +323,18 @@ mod tests {
 
     #[test]
     fn the_leader_comes_last() {
-        assert_eq!(upgrade(&found([1, 1, 1], unchanged)), restart(2));
-        assert_eq!(upgrade(&found([1, 2, 1], unchanged)), restart(3));
-        assert_eq!(upgrade(&found([1, 2, 2], unchanged)), restart(1));
-        assert_eq!(upgrade(&found([2, 2, 2], unchanged)), Step::Done);
+        assert_eq!(plan_upgrade(&three_nodes([1, 1, 1], unchanged)), restart_of(2));
+        assert_eq!(plan_upgrade(&three_nodes([1, 2, 1], unchanged)), restart_of(3));
+        assert_eq!(plan_upgrade(&three_nodes([1, 2, 2], unchanged)), restart_of(1));
+        assert_eq!(
+            plan_upgrade(&three_nodes([2, 2, 2], unchanged)),
+            NextRestart::Done
+        );
     }
 
     #[test]
     fn no_node_is_restarted_while_another_one_is_missing() {
-        let Step::Wait(why) = upgrade(&found([1, 0, 1], unchanged)) else {
+        let NextRestart::Wait(why) = plan_upgrade(&three_nodes([1, 0, 1], unchanged)) else {
             panic!("node 2 is down")
         };
         assert_eq!(why, "node 2 does not respond");
@@ -329,8 +342,8 @@ mod tests {
             shard.progress[1].lag_entries = 5_000;
         };
         // Only node 2 itself can be restarted while it is behind.
-        assert_eq!(upgrade(&found([1, 1, 1], behind)), restart(2));
-        let Step::Wait(why) = upgrade(&found([1, 2, 1], behind)) else {
+        assert_eq!(plan_upgrade(&three_nodes([1, 1, 1], behind)), restart_of(2));
+        let NextRestart::Wait(why) = plan_upgrade(&three_nodes([1, 2, 1], behind)) else {
             panic!("node 2 is behind")
         };
         assert!(why.contains("5000 log entries behind"), "{why}");
@@ -339,7 +352,7 @@ mod tests {
     #[test]
     fn only_one_node_loses_the_keys_of_an_issuer_that_is_away() {
         let away = |levels| {
-            upgrade(&found(levels, |node, _| {
+            plan_upgrade(&three_nodes(levels, |node, _| {
                 node.alarms.push(v1::Alarm {
                     kind: v1::AlarmKind::IssuerKeysUnreadable.into(),
                     message: "refused".into(),
@@ -347,10 +360,10 @@ mod tests {
                 });
             }))
         };
-        assert_eq!(away([1, 1, 1]), restart(2));
+        assert_eq!(away([1, 1, 1]), restart_of(2));
         let why = "node 2 may refuse tokens: refused";
-        assert_eq!(away([1, 2, 1]), Step::Wait(why.into()));
-        assert_eq!(away([2, 2, 2]), Step::Done);
+        assert_eq!(away([1, 2, 1]), NextRestart::Wait(why.into()));
+        assert_eq!(away([2, 2, 2]), NextRestart::Done);
     }
 
     #[test]
@@ -360,16 +373,16 @@ mod tests {
                 node.set_serving(v1::ServingState::Draining);
             }
         };
-        assert_eq!(upgrade(&found([1, 1, 1], drained)), restart(3));
+        assert_eq!(plan_upgrade(&three_nodes([1, 1, 1], drained)), restart_of(3));
     }
 
     #[test]
     fn nodes_are_restarted_by_their_start_time_whatever_their_release() {
-        let before = |seconds| Due::StartedBefore(Timestamp { seconds, nanos: 0 });
-        let nodes = found([2, 2, 1], unchanged);
-        assert_eq!(step(&nodes, &before(250)), restart(2));
-        assert_eq!(step(&nodes, &before(150)), restart(1));
-        assert_eq!(step(&nodes, &before(100)), Step::Done);
+        let before = |seconds| RestartFilter::StartedBefore(Timestamp { seconds, nanos: 0 });
+        let nodes = three_nodes([2, 2, 1], unchanged);
+        assert_eq!(plan_restart(&nodes, &before(250)), restart_of(2));
+        assert_eq!(plan_restart(&nodes, &before(150)), restart_of(1));
+        assert_eq!(plan_restart(&nodes, &before(100)), NextRestart::Done);
     }
 
     #[test]
@@ -377,8 +390,8 @@ mod tests {
         let release = |version| Release::new(version, 2);
         assert!(release("0.10.0") > release("0.9.1"));
         assert!(release("0.1.0") > Release::new("0.1.0", 1));
-        let nodes = found([1, 2, 1], unchanged);
-        assert_eq!(newest(&nodes), release("0.1.0"));
-        assert_eq!(older_than(&nodes, &newest(&nodes)), Some(1));
+        let nodes = three_nodes([1, 2, 1], unchanged);
+        assert_eq!(newest_release(&nodes), release("0.1.0"));
+        assert_eq!(find_outdated_node(&nodes, &newest_release(&nodes)), Some(1));
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the accounts that the lines of a dry run name from the cluster.
+//! Reads the existing accounts that the lines of a dry run refer to.
 
 use std::collections::BTreeMap;
 
@@ -9,23 +9,24 @@ use holdfast_wire::convert::accounts;
 use holdfast_wire::status::Problem;
 use tokio::runtime::Handle;
 
-use crate::commands::import::realm::lacks_realm;
+use crate::commands::import::realm::is_realm_missing;
 use crate::terminal::exit::{Exit, Failure};
 
-/// The realm to read from.
-pub(super) struct Existing {
+/// Reads accounts from one realm of the cluster.
+pub(super) struct AccountReader {
     pub(super) client: Client,
     pub(super) parent: String,
     pub(super) call: CallOptions,
 }
 
-impl Existing {
-    /// The accounts of at most 100 items. This blocks. `None`: the cluster does not tell.
+impl AccountReader {
+    /// Reads the accounts of at most 100 items. Blocks the thread. `None`: the accounts cannot be
+    /// read.
     pub(super) fn read<'a>(
         &self,
         items: impl Iterator<Item = &'a v1::ImportItem>,
     ) -> Result<Option<Accounts>, Failure> {
-        // The check of its line reports an invalid ID.
+        // Skip invalid IDs here. The validation of their line reports them.
         let ids = items.filter_map(|item| AccountId::new(item.account_id.as_str()).ok());
         let names: BTreeMap<_, _> = ids
             .map(|id| (key(&id), format!("{}/accounts/{id}", self.parent)))
@@ -39,7 +40,7 @@ impl Existing {
             };
             let answer = Handle::current().block_on(self.client.batch_get_accounts(request, &self.call));
             let answer = match answer {
-                Err(error) if !lacks_realm(&error) => {
+                Err(error) if !is_realm_missing(&error) => {
                     note!("warning: the cluster's accounts cannot be read: {error}");
                     return Ok(None);
                 }

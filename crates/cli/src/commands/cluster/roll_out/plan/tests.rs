@@ -2,12 +2,13 @@ use holdfast_node::FEATURE_LEVEL;
 
 use super::*;
 
-/// Each word is a node: its ID, and letters for what is special. Node 1 leads.
+/// Builds a view from a test description. Each word is a node: its ID, then flag letters. Node 1 is
+/// the leader.
 ///
 /// `o`: outdated. `x`: crashed. `d`: drained. `l`: a learner. `f`: in another region.
 /// `u`: not ready. `c`: cut off from the leader. `e`: empty, and waiting to join under a new id.
 /// `k`: has keys in memory, but cannot read its root key.
-fn view(nodes: &str) -> View {
+fn parse_view(nodes: &str) -> ClusterView {
     let mut shard = v1::ShardStatus {
         leader_node_id: 1,
         ..Default::default()
@@ -46,7 +47,7 @@ fn view(nodes: &str) -> View {
         running.extend(runs.then_some((node_id, admin, word)));
     }
     let found = running.into_iter().map(|(node_id, address, word)| {
-        let (node, mut shard) = (node(node_id, word), shard.clone());
+        let (node, mut shard) = (node_status(node_id, word), shard.clone());
         let node_id = node.node_id;
         if node_id == 1 {
             shard.set_role(v1::ReplicaRole::Leader);
@@ -56,20 +57,20 @@ fn view(nodes: &str) -> View {
             shards: vec![shard],
             ..Default::default()
         });
-        Found {
+        NodeReport {
             address,
             node_id: Some(node_id),
             status,
         }
     });
-    View {
+    ClusterView {
         found: found.collect(),
         pods,
     }
 }
 
-/// The status of a node that runs, for its word in [`view`].
-fn node(id: u64, word: &str) -> v1::NodeStatus {
+/// The status of a running node with the flags in `word`; see [`parse_view`].
+fn node_status(id: u64, word: &str) -> v1::NodeStatus {
     let serving = match word.contains('d') {
         true => v1::ServingState::Draining,
         false => v1::ServingState::Serving,
@@ -86,14 +87,14 @@ fn node(id: u64, word: &str) -> v1::NodeStatus {
     }
 }
 
-/// The voters' IDs, and those of the others after a `+`.
-fn layout(ids: &str) -> Layout {
+/// Parses a layout such as `123+6`: the voters' IDs, then those of the other nodes after a `+`.
+fn parse_layout(ids: &str) -> PodLayout {
     let (voters, others) = ids.split_once('+').unwrap_or((ids, ""));
     let [voters, others] = [voters, others].map(|ids| ids.chars().map(String::from).collect::<Vec<_>>());
-    Layout { voters, others }
+    PodLayout { voters, others }
 }
 
-fn told(step: Result<Action, Failure>) -> String {
+fn action_text(step: Result<Action, Failure>) -> String {
     match step {
         Ok(Action::ReplaceBroken(pod)) => format!("replace broken {}", pod.name),
         Ok(Action::Restart { pod, .. }) => format!("restart {}", pod.name),
@@ -132,7 +133,7 @@ fn pods_are_replaced_only_while_the_cluster_can_spare_them() {
         ("1f 2 3 4l", "12345", "done"),
         ("1f 2f 3f", "123", "refuse: found no stateful set"),
     ] {
-        let step = told(view(nodes).update(&layout(wanted)));
+        let step = action_text(parse_view(nodes).plan_update(&parse_layout(wanted)));
         assert!(step.starts_with(expected), "{nodes}: {step}");
     }
 }
@@ -155,14 +156,14 @@ fn members_are_removed_before_their_pods() {
         ("1f 2f 3f", "123", "done"),
         ("1f 2f 3f 9fl", "123", "refuse: found no stateful set"),
     ] {
-        let step = told(view(nodes).prepare(&layout(wanted), &["9".to_owned()]));
+        let step = action_text(parse_view(nodes).plan_removals(&parse_layout(wanted), &["9".to_owned()]));
         assert!(step.starts_with(expected), "{nodes}: {step}");
     }
 }
 
 #[test]
 fn an_image_that_cannot_read_the_data_is_refused() {
-    let mut view = view("1 2 3");
+    let mut view = parse_view("1 2 3");
     view.found[0].status.as_mut().unwrap().shards[0].feature_level = FEATURE_LEVEL + 1;
-    assert!(told(view.prepare(&layout("123"), &[])).starts_with("refuse: the upgrade"));
+    assert!(action_text(view.plan_removals(&parse_layout("123"), &[])).starts_with("refuse: the upgrade"));
 }

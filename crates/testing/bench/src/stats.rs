@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 
 use crate::measurement::{Errors, Latency, Window};
-use crate::pace::Span;
+use crate::pace::RunWindow;
 use crate::target::{Class, Failure};
 use crate::workload::Operation;
 
 /// Significant digits of a latency, for an accuracy of 0.1 %.
-const DIGITS: u8 = 3;
+const SIGNIFICANT_DIGITS: u8 = 3;
 
 /// Counts and latencies of one client.
 ///
@@ -19,67 +19,67 @@ const DIGITS: u8 = 3;
 /// end. So operations that cross either boundary count with their full latency, and a store cannot
 /// hide a slow operation behind the end of the run. Throughput counts only operations that ended
 /// during the measurement.
-pub(crate) struct Tally {
-    span: Span,
-    /// By [`Operation`], in microseconds.
+pub(crate) struct ClientStats {
+    span: RunWindow,
+    /// A latency histogram for each [`Operation`], in microseconds.
     latencies: [Histogram<u64>; Operation::ALL.len()],
-    /// Whole operations, without the parts of sign-ups.
+    /// The latencies of whole operations, without the parts of sign-ups.
     all: Histogram<u64>,
     windows: Vec<Window>,
     errors: BTreeMap<Class, Errors>,
     pub(crate) conflicts: u64,
     late: Histogram<u64>,
-    reads: Moments,
-    writes: Moments,
+    reads: SuccessBitmap,
+    writes: SuccessBitmap,
 }
 
-impl Tally {
-    pub(crate) fn new(span: Span) -> Self {
+impl ClientStats {
+    pub(crate) fn new(span: RunWindow) -> Self {
         let seconds = (span.end() - span.measured).as_secs_f64().ceil() as usize;
-        Tally {
+        ClientStats {
             span,
-            latencies: Operation::ALL.map(|_| empty()),
-            all: empty(),
+            latencies: Operation::ALL.map(|_| new_histogram()),
+            all: new_histogram(),
             windows: vec![Window::default(); seconds],
             errors: BTreeMap::new(),
             conflicts: 0,
-            late: empty(),
-            reads: Moments::default(),
-            writes: Moments::default(),
+            late: new_histogram(),
+            reads: SuccessBitmap::default(),
+            writes: SuccessBitmap::default(),
         }
     }
 
     /// Allocates the histograms of these operations in advance. A histogram grows when it records a
     /// higher latency than before. Without this, hundreds of clients would allocate memory when the
     /// measurement starts, and distort it.
-    pub(crate) fn grow(&mut self, operations: &[Operation]) {
+    pub(crate) fn preallocate(&mut self, operations: &[Operation]) {
         let latencies = operations.iter().map(|operation| *operation as usize);
         for which in latencies {
-            grow(&mut self.latencies[which]);
+            preallocate_histogram(&mut self.latencies[which]);
         }
-        grow(&mut self.all);
-        grow(&mut self.late);
+        preallocate_histogram(&mut self.all);
+        preallocate_histogram(&mut self.late);
     }
 
     /// Sets the times of the run. This must happen before the first operation is recorded.
-    pub(crate) fn begin(&mut self, span: Span) {
+    pub(crate) fn set_window(&mut self, span: RunWindow) {
         self.span = span;
     }
 
     /// Records a whole operation: `result` has its units of work or its failure.
-    pub(crate) fn whole(
+    pub(crate) fn record_operation(
         &mut self,
         operation: Operation,
         due: Instant,
         ended: Instant,
         result: &Result<u64, Failure>,
     ) {
-        if !self.counts(due, ended) {
+        if !self.is_measured(due, ended) {
             return;
         }
         let latency_us = micros(ended - due);
-        note(&mut self.all, latency_us);
-        self.part(operation, due, ended);
+        record_value(&mut self.all, latency_us);
+        self.record_latency(operation, due, ended);
         let at = ended - self.span.measured;
         let second = at.as_secs() as usize;
         let within = ended < self.span.end();
@@ -93,34 +93,34 @@ impl Tally {
         match result {
             Ok(_) if operation.writes() => self.writes.mark(at),
             Ok(_) => self.reads.mark(at),
-            Err(failure) => self.failed(failure),
+            Err(failure) => self.record_failure(failure),
         }
     }
 
     /// Records only the latency of an operation or of one of its parts.
-    pub(crate) fn part(&mut self, operation: Operation, due: Instant, ended: Instant) {
-        if self.counts(due, ended) {
-            note(&mut self.latencies[operation as usize], micros(ended - due));
+    pub(crate) fn record_latency(&mut self, operation: Operation, due: Instant, ended: Instant) {
+        if self.is_measured(due, ended) {
+            record_value(&mut self.latencies[operation as usize], micros(ended - due));
         }
     }
 
     /// Records an operation that was due but never started.
-    pub(crate) fn never_begun(&mut self, due: Instant) {
+    pub(crate) fn record_never_begun(&mut self, due: Instant) {
         if due >= self.span.measured {
-            note(&mut self.all, micros(self.span.end() - due));
+            record_value(&mut self.all, micros(self.span.end() - due));
         }
     }
 
     /// Records how late the generator started an operation.
-    pub(crate) fn late(&mut self, late: Duration) {
-        note(&mut self.late, micros(late));
+    pub(crate) fn record_start_delay(&mut self, late: Duration) {
+        record_value(&mut self.late, micros(late));
     }
 
-    fn counts(&self, due: Instant, ended: Instant) -> bool {
+    fn is_measured(&self, due: Instant, ended: Instant) -> bool {
         ended >= self.span.measured && due < self.span.end()
     }
 
-    fn failed(&mut self, failure: &Failure) {
+    fn record_failure(&mut self, failure: &Failure) {
         let errors = self.errors.entry(failure.class).or_insert_with(|| Errors {
             count: 0,
             first: failure.message.clone(),
@@ -129,7 +129,7 @@ impl Tally {
     }
 
     /// Adds the results of another client of the same run.
-    pub(crate) fn add(&mut self, other: &Tally) {
+    pub(crate) fn add(&mut self, other: &ClientStats) {
         let histograms = self.latencies.iter_mut().chain([&mut self.all, &mut self.late]);
         let others = other.latencies.iter().chain([&other.all, &other.late]);
         for (mine, theirs) in histograms.zip(others) {
@@ -155,7 +155,7 @@ impl Tally {
 
     /// Latencies of all whole operations.
     pub(crate) fn all(&self) -> Latency {
-        latency(&self.all)
+        summarize_latency(&self.all)
     }
 
     /// Latencies of the operations that occurred.
@@ -164,13 +164,13 @@ impl Tally {
             .iter()
             .zip(&self.latencies)
             .filter(|(_, histogram)| !histogram.is_empty())
-            .map(|(operation, histogram)| (operation.name().to_owned(), latency(histogram)))
+            .map(|(operation, histogram)| (operation.name().to_owned(), summarize_latency(histogram)))
             .collect()
     }
 
     /// How late the generator started operations. `None` in a closed loop.
     pub(crate) fn lateness(&self) -> Option<Latency> {
-        (!self.late.is_empty()).then(|| latency(&self.late))
+        (!self.late.is_empty()).then(|| summarize_latency(&self.late))
     }
 
     /// Results for each second of the measurement. The last one may be shorter.
@@ -186,25 +186,25 @@ impl Tally {
 
     /// The longest time without a successful read, and without a successful write, during the
     /// measurement. `None` if there was no such operation at all.
-    pub(crate) fn silences(&self) -> (Option<Duration>, Option<Duration>) {
+    pub(crate) fn longest_gaps(&self) -> (Option<Duration>, Option<Duration>) {
         let whole = self.span.end() - self.span.measured;
         (self.reads.longest_gap(whole), self.writes.longest_gap(whole))
     }
 }
 
-fn empty() -> Histogram<u64> {
-    Histogram::new(DIGITS).expect("three digits are allowed")
+fn new_histogram() -> Histogram<u64> {
+    Histogram::new(SIGNIFICANT_DIGITS).expect("three digits are allowed")
 }
 
 /// Latency up to which histograms are allocated in advance. Each then takes 90 KB.
-const GROWN_US: u64 = 1_000_000;
+const PREALLOCATED_LATENCY_US: u64 = 1_000_000;
 
-fn grow(histogram: &mut Histogram<u64>) {
-    note(histogram, GROWN_US);
+fn preallocate_histogram(histogram: &mut Histogram<u64>) {
+    record_value(histogram, PREALLOCATED_LATENCY_US);
     histogram.reset();
 }
 
-fn note(histogram: &mut Histogram<u64>, value_us: u64) {
+fn record_value(histogram: &mut Histogram<u64>, value_us: u64) {
     histogram
         .record(value_us)
         .expect("a resizable histogram accepts any value");
@@ -214,7 +214,7 @@ fn micros(duration: Duration) -> u64 {
     duration.as_micros() as u64
 }
 
-fn latency(histogram: &Histogram<u64>) -> Latency {
+fn summarize_latency(histogram: &Histogram<u64>) -> Latency {
     Latency {
         count: histogram.len(),
         mean_us: histogram.mean(),
@@ -229,11 +229,11 @@ fn latency(histogram: &Histogram<u64>) -> Latency {
 /// One bit for each millisecond of the measurement: whether an operation succeeded in it. An hour
 /// takes 450 KB.
 #[derive(Debug, Default)]
-struct Moments {
+struct SuccessBitmap {
     words: Vec<u64>,
 }
 
-impl Moments {
+impl SuccessBitmap {
     fn mark(&mut self, at: Duration) {
         let millis = at.as_millis() as usize;
         let word = millis / 64;
@@ -243,7 +243,7 @@ impl Moments {
         self.words[word] |= 1 << (millis % 64);
     }
 
-    fn add(&mut self, other: &Moments) {
+    fn add(&mut self, other: &SuccessBitmap) {
         if other.words.len() > self.words.len() {
             self.words.resize(other.words.len(), 0);
         }
@@ -279,17 +279,17 @@ mod tests {
         Duration::from_millis(count)
     }
 
-    fn span() -> Span {
+    fn span() -> RunWindow {
         let start = Instant::now();
-        Span::new(start, start + millis(1_000), start + millis(3_000))
+        RunWindow::new(start, start + millis(1_000), start + millis(3_000))
     }
 
     #[test]
     fn only_operations_that_overlap_the_measurement_count() {
         let span = span();
         let at = |ms| span.start + millis(ms);
-        let mut tally = Tally::new(span.clone());
-        let mut get = |due, ended| tally.whole(Operation::Get, at(due), at(ended), &Ok(1));
+        let mut tally = ClientStats::new(span.clone());
+        let mut get = |due, ended| tally.record_operation(Operation::Get, at(due), at(ended), &Ok(1));
         get(0, 999);
         get(900, 1_100);
         get(1_500, 1_510);
@@ -309,13 +309,13 @@ mod tests {
     #[test]
     fn allocating_histograms_records_nothing() {
         let span = span();
-        let mut tally = Tally::new(span.clone());
-        tally.grow(&[Operation::Get]);
-        tally.begin(span.clone());
+        let mut tally = ClientStats::new(span.clone());
+        tally.preallocate(&[Operation::Get]);
+        tally.set_window(span.clone());
         assert_eq!((tally.all().count, tally.lateness()), (0, None));
         assert!(tally.operations().is_empty());
         let at = |ms| span.start + millis(ms);
-        tally.whole(Operation::Get, at(1_000), at(1_010), &Ok(1));
+        tally.record_operation(Operation::Get, at(1_000), at(1_010), &Ok(1));
         assert!(
             (10_000..10_010).contains(&tally.all().max_us),
             "{:?}",
@@ -327,13 +327,13 @@ mod tests {
     fn results_of_clients_are_added_up() {
         let span = span();
         let at = |ms| span.start + millis(ms);
-        let mut one = Tally::new(span.clone());
-        let mut other = Tally::new(span.clone());
-        one.whole(Operation::Get, at(1_000), at(1_010), &Ok(1));
-        other.whole(Operation::Get, at(2_000), at(2_030), &Ok(1));
+        let mut one = ClientStats::new(span.clone());
+        let mut other = ClientStats::new(span.clone());
+        one.record_operation(Operation::Get, at(1_000), at(1_010), &Ok(1));
+        other.record_operation(Operation::Get, at(2_000), at(2_030), &Ok(1));
         for message in ["first", "second"] {
             let failure = Err(Failure::new(Class::Unavailable, message));
-            other.whole(Operation::Create, at(2_000), at(2_100), &failure);
+            other.record_operation(Operation::Create, at(2_000), at(2_100), &failure);
         }
         other.conflicts = 3;
         one.add(&other);
@@ -353,7 +353,7 @@ mod tests {
     fn the_longest_gap_may_be_at_the_start_or_end() {
         let whole = millis(1_000);
         let gap = |marks: &[u64]| {
-            let mut moments = Moments::default();
+            let mut moments = SuccessBitmap::default();
             marks.iter().for_each(|at| moments.mark(millis(*at)));
             moments.longest_gap(whole)
         };

@@ -1,4 +1,4 @@
-//! The sessions of a day: which exist, and which one a request brings.
+//! The login sessions of the workload `Day`: which exist, and which one each request presents.
 //!
 //! Each account has a *dormant* session that outlasts the run. All others are made by the run's
 //! logins, and end one lifetime after their last extension.
@@ -10,23 +10,25 @@ use std::time::{Duration, Instant};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-/// The share of checks that bring a dormant session, whose rows are rarely in a cache.
-const DORMANT_SHARE: f64 = 0.1;
-/// A session is used only in this share of its first lifetime, so that none ends on the way.
-const USED_SHARE: f64 = 0.75;
+/// The fraction of checks that present a dormant session, whose rows are rarely in a cache.
+const DORMANT_CHECK_RATIO: f64 = 0.1;
+/// A session is used only in this fraction of its first lifetime, so that none expires during a
+/// request.
+const USABLE_LIFETIME_RATIO: f64 = 0.75;
 
-/// A session that a request brings.
-pub(crate) struct Visit {
-    /// The number of its account.
+/// The session that one request presents.
+pub(crate) struct PickedSession {
+    /// The number of the session's account.
     pub(crate) account: u64,
     pub(crate) key: String,
-    /// What its login has returned. 0 if it is dormant.
+    /// The version that the session's login returned. 0 for a dormant session.
     pub(crate) version: u64,
-    /// Its position among all logins of the run. `None`: it is dormant.
+    /// The position of the session's login among all logins of the run. `None` for a dormant
+    /// session.
     login: Option<usize>,
 }
 
-struct Made {
+struct CreatedSession {
     account: u64,
     key: u128,
     version: u64,
@@ -35,37 +37,37 @@ struct Made {
 }
 
 #[derive(Default)]
-struct Recent {
-    /// The number of sessions that have ended and are forgotten.
+struct RecentSessions {
+    /// The number of expired sessions that were removed from the front of `made`.
     forgotten: usize,
-    /// Oldest first.
-    made: VecDeque<Made>,
+    /// The sessions that the run's logins have created, oldest first.
+    made: VecDeque<CreatedSession>,
 }
 
 /// The sessions that all clients of a run share.
-pub(crate) struct Visits {
+pub(crate) struct SessionPool {
     lifetime: Duration,
     accounts: u64,
-    recent: Mutex<Recent>,
+    recent: Mutex<RecentSessions>,
 }
 
-impl Visits {
+impl SessionPool {
     pub(crate) fn new(lifetime: Duration, accounts: u64) -> Self {
-        Visits {
+        SessionPool {
             lifetime,
             accounts,
             recent: Mutex::default(),
         }
     }
 
-    /// Notes a login that began at this time.
+    /// Records the session of a login that began at this time.
     pub(crate) fn add(&self, account: u64, (key, version): (u128, u64), began: Instant) {
         let mut recent = self.lock();
         while recent.made.front().is_some_and(|first| first.ends < began) {
             recent.made.pop_front();
             recent.forgotten += 1;
         }
-        recent.made.push_back(Made {
+        recent.made.push_back(CreatedSession {
             account,
             key,
             version,
@@ -74,13 +76,13 @@ impl Visits {
         });
     }
 
-    /// A session to check.
-    pub(crate) fn any(&self, random: &mut StdRng, now: Instant) -> Visit {
-        let is_dormant = random.random_bool(DORMANT_SHARE);
-        let recent = (!is_dormant).then(|| self.recent(random, now)).flatten();
+    /// Picks a dormant or a recent session for a check.
+    pub(crate) fn pick_any(&self, random: &mut StdRng, now: Instant) -> PickedSession {
+        let is_dormant = random.random_bool(DORMANT_CHECK_RATIO);
+        let recent = (!is_dormant).then(|| self.pick_recent(random, now)).flatten();
         recent.unwrap_or_else(|| {
             let account = random.random_range(0..self.accounts);
-            Visit {
+            PickedSession {
                 account,
                 key: key_text(dormant_key(account)),
                 version: 0,
@@ -89,15 +91,16 @@ impl Visits {
         })
     }
 
-    /// A session of the run, if one is young enough. The younger it is, the more often it comes.
-    pub(crate) fn recent(&self, random: &mut StdRng, now: Instant) -> Option<Visit> {
+    /// Picks a session that the run has created, if one is young enough. Younger sessions are
+    /// picked more often.
+    pub(crate) fn pick_recent(&self, random: &mut StdRng, now: Instant) -> Option<PickedSession> {
         let recent = self.lock();
-        let age_max = self.lifetime.mul_f64(USED_SHARE);
+        let age_max = self.lifetime.mul_f64(USABLE_LIFETIME_RATIO);
         let too_old = recent.made.partition_point(|made| made.began + age_max < now);
         let young = recent.made.len() - too_old;
         let back = (young as f64 * random.random::<f64>().powi(2)) as usize;
         let at = too_old + young.checked_sub(back + 1)?;
-        Some(Visit {
+        Some(PickedSession {
             account: recent.made[at].account,
             key: key_text(recent.made[at].key),
             version: recent.made[at].version,
@@ -105,8 +108,8 @@ impl Visits {
         })
     }
 
-    /// Notes an extension that began at this time.
-    pub(crate) fn extend(&self, visit: &Visit, began: Instant) {
+    /// Records that a session was extended by a call that began at this time.
+    pub(crate) fn extend(&self, visit: &PickedSession, began: Instant) {
         let mut recent = self.lock();
         let at = visit.login.and_then(|login| login.checked_sub(recent.forgotten));
         if let Some(made) = at.and_then(|at| recent.made.get_mut(at)) {
@@ -115,11 +118,11 @@ impl Visits {
     }
 
     /// The number of the run's sessions that exist at this time.
-    pub(crate) fn live(&self, now: Instant) -> u64 {
+    pub(crate) fn live_count(&self, now: Instant) -> u64 {
         self.lock().made.iter().filter(|made| made.ends > now).count() as u64
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Recent> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, RecentSessions> {
         self.recent
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner)
@@ -131,7 +134,7 @@ pub(crate) fn dormant_key(account: u64) -> u128 {
     StdRng::seed_from_u64(account).random()
 }
 
-/// A key as long as the hash of a token. Its digits compress no better.
+/// A session key as long as the hash of a token, and just as incompressible.
 pub(crate) fn key_text(key: u128) -> String {
     const ODD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
     let bytes = [key, key.wrapping_mul(ODD).rotate_left(61)].map(u128::to_be_bytes);
@@ -151,21 +154,21 @@ mod tests {
     #[test]
     fn only_young_sessions_are_used_and_an_extension_keeps_one_alive() {
         let (start, second) = (Instant::now(), Duration::from_secs(1));
-        let (visits, mut random) = (Visits::new(100 * second, 7), StdRng::seed_from_u64(1));
-        assert!(visits.recent(&mut random, start).is_none());
-        assert!(visits.any(&mut random, start).account < 7);
+        let (visits, mut random) = (SessionPool::new(100 * second, 7), StdRng::seed_from_u64(1));
+        assert!(visits.pick_recent(&mut random, start).is_none());
+        assert!(visits.pick_any(&mut random, start).account < 7);
         visits.add(10, (1, 0), start);
         visits.add(11, (2, 0), start + 50 * second);
         let now = start + 80 * second;
         for _ in 0..20 {
-            let visit = visits.recent(&mut random, now).expect("one is young");
+            let visit = visits.pick_recent(&mut random, now).expect("one is young");
             assert_eq!((visit.account, visit.key.len()), (11, 64));
             visits.extend(&visit, now);
         }
         assert_eq!(
-            [99, 101, 179, 181].map(|at| visits.live(start + at * second)),
+            [99, 101, 179, 181].map(|at| visits.live_count(start + at * second)),
             [2, 1, 1, 0]
         );
-        assert!(visits.recent(&mut random, start + 126 * second).is_none());
+        assert!(visits.pick_recent(&mut random, start + 126 * second).is_none());
     }
 }

@@ -17,17 +17,17 @@ pub(crate) const WRONG_CLUSTER: &str = "WRONG_CLUSTER";
 /// The caller's identity and the cluster ID, which every request carries. Clones share the learned
 /// cluster ID.
 #[derive(Clone)]
-pub(crate) struct Parties {
+pub(crate) struct CallIdentity {
     caller: Option<MetadataValue<Ascii>>,
     pub(crate) token: Option<TokenSource>,
     cluster: Arc<OnceLock<MetadataValue<Ascii>>>,
 }
 
-impl Parties {
+impl CallIdentity {
     /// An empty caller name is not sent.
     pub(crate) fn new(caller: &str) -> Result<Self, InvalidEndpoint> {
         let value = (!caller.is_empty()).then(|| caller.parse()).transpose();
-        Ok(Parties {
+        Ok(CallIdentity {
             caller: value.map_err(|_| InvalidEndpoint {
                 endpoint: caller.to_owned(),
                 why: "a caller's name must be printable ASCII".into(),
@@ -38,7 +38,7 @@ impl Parties {
     }
 
     /// Pins the cluster ID. Fails if the ID is invalid, or if another one is already set.
-    pub(crate) fn keep_to(&self, cluster: &str) -> Result<(), InvalidEndpoint> {
+    pub(crate) fn pin_cluster(&self, cluster: &str) -> Result<(), InvalidEndpoint> {
         match cluster.parse::<MetadataValue<Ascii>>() {
             Ok(value) if *self.cluster.get_or_init(|| value.clone()) == value => Ok(()),
             _ => Err(InvalidEndpoint {
@@ -48,10 +48,11 @@ impl Parties {
         }
     }
 
-    /// Whether a newer token may help after this error. The next request then asks for one.
+    /// Whether the token has expired. If so, clears the cached token, so that the next request gets
+    /// a new one.
     pub(crate) fn renews_token_after(&self, error: &ClientError) -> bool {
         let source = self.token.as_ref().filter(|_| error.reason == TOKEN_EXPIRED);
-        source.inspect(|source| source.forget()).is_some()
+        source.inspect(|source| source.clear_cache()).is_some()
     }
 
     /// Adds the caller, token and cluster ID to a request. Fails if no token is available, because
@@ -77,7 +78,7 @@ impl Parties {
     }
 
     /// Learns the cluster ID from a response. Call it before using any address in the response.
-    pub(crate) fn hear<T>(&self, answer: &Result<Response<T>, Status>) {
+    pub(crate) fn learn_cluster_id<T>(&self, answer: &Result<Response<T>, Status>) {
         let metadata = answer.as_ref().map_or_else(Status::metadata, Response::metadata);
         if self.cluster.get().is_none()
             && let Some(cluster) = metadata.get(CLUSTER_KEY)

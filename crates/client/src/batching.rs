@@ -18,19 +18,19 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::Status;
 
-use self::exchange::{Route, Waiting};
-use self::lane::{Lane, Running, WAIT_MAX};
-use crate::call::{Failed, no_response};
+use self::exchange::{BatchRouter, QueuedCall};
+use self::lane::{InFlightGuard, Lane, SLOT_HOLD_MAX};
+use crate::call::{FailedAttempt, no_response};
 use crate::client::Client;
 use crate::endpoints::Endpoints;
-use crate::near::Nearby;
+use crate::near::NearbyNodes;
 use crate::trace::Trace;
 
 /// Larger requests are not batched, so that a full batch fits the smallest message limit that a
 /// node can have.
 const REQUEST_BYTES_MAX: usize = 4 << 10;
 /// The node name in errors of a call whose batch was never sent, because its runtime stopped.
-const NO_NODE: &str = "the client's queue";
+const UNSENT_NODE_NAME: &str = "the client's queue";
 
 impl Client {
     /// A clone with its own batches, which batches even a lone call. An ordinary client sends a
@@ -38,9 +38,9 @@ impl Client {
     /// timeout below 20 ms, and calls to nodes before release 0.4.0 are never batched.
     #[must_use]
     pub fn gathering(&self) -> Client {
-        let gatherer = Gatherer::new(&self.shared.accounts, self.nearby.clone(), Lone::Batched);
+        let batcher = Batcher::new(&self.shared.accounts, self.nearby.clone(), LoneCallMode::Batched);
         let mut client = self.clone();
-        client.gatherer = Some(gatherer);
+        client.batcher = Some(batcher);
         client
     }
 
@@ -48,14 +48,14 @@ impl Client {
     #[must_use]
     pub fn without_gathering(&self) -> Client {
         let mut client = self.clone();
-        client.gatherer = None;
+        client.batcher = None;
         client
     }
 }
 
 /// How a call is sent if no other call of its lane is in progress.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Lone {
+pub(crate) enum LoneCallMode {
     Alone,
     Batched,
 }
@@ -63,20 +63,20 @@ pub(crate) enum Lone {
 /// The lanes of a client. Reads have their own, because they may go to other nodes than changes,
 /// and must not wait behind disk syncs.
 #[derive(Clone)]
-pub(crate) struct Gatherer {
-    lone: Lone,
+pub(crate) struct Batcher {
+    lone: LoneCallMode,
     reads: Arc<Lane>,
     changes: Arc<Lane>,
 }
 
 /// A call that a batch can carry. `R` is its response.
-pub(crate) struct Batched<'g, R> {
+pub(crate) struct BatchableCall<'g, R> {
     lane: &'g Arc<Lane>,
     call: v1::BatchedCall,
     decode: fn(Bytes) -> Result<R, prost::DecodeError>,
 }
 
-impl<R> Batched<'_, R> {
+impl<R> BatchableCall<'_, R> {
     /// Sends the call with the next batch. `limit` is the attempt's timeout, and `deadline` its
     /// end. `None`: the call must be sent unbatched.
     pub(crate) async fn send(
@@ -84,9 +84,9 @@ impl<R> Batched<'_, R> {
         limit: Duration,
         deadline: Instant,
         trace: Trace<'_>,
-    ) -> Option<Result<R, Failed>> {
+    ) -> Option<Result<R, FailedAttempt>> {
         // The wait in the lane must leave the node time to answer.
-        if limit < 2 * WAIT_MAX {
+        if limit < 2 * SLOT_HOLD_MAX {
             return None;
         }
         let call = v1::BatchedCall {
@@ -95,13 +95,13 @@ impl<R> Batched<'_, R> {
             ..self.call
         };
         let (reply, replied) = oneshot::channel();
-        let node = self.lane.add(Waiting {
+        let node = self.lane.add(QueuedCall {
             call,
             deadline,
             reply,
         });
         let replied = tokio::time::timeout(limit, replied).await;
-        let address = node.get().map_or(NO_NODE, String::as_str);
+        let address = node.get().map_or(UNSENT_NODE_NAME, String::as_str);
         let answer = match replied {
             Ok(Ok(reply)) => reply?,
             // Without details, the outcome counts as unknown.
@@ -111,33 +111,33 @@ impl<R> Batched<'_, R> {
             Err(_) => Err(no_response(address, limit)),
         };
         let decode = |bytes| (self.decode)(bytes).map_err(|error| Status::internal(error.to_string()));
-        Some(answer.and_then(decode).map_err(|status| Failed {
+        Some(answer.and_then(decode).map_err(|status| FailedAttempt {
             address: address.to_owned(),
             status,
         }))
     }
 }
 
-impl Gatherer {
-    pub(crate) fn new(endpoints: &Endpoints, nearby: Option<Arc<Nearby>>, lone: Lone) -> Self {
-        Gatherer {
+impl Batcher {
+    pub(crate) fn new(endpoints: &Endpoints, nearby: Option<Arc<NearbyNodes>>, lone: LoneCallMode) -> Self {
+        Batcher {
             lone,
-            reads: Lane::new(Route::new(endpoints.clone(), nearby)),
-            changes: Lane::new(Route::new(endpoints.clone(), None)),
+            reads: Lane::new(BatchRouter::new(endpoints.clone(), nearby)),
+            changes: Lane::new(BatchRouter::new(endpoints.clone(), None)),
         }
     }
 
-    /// Routes reads to these nodes. Changes still share their batches with earlier clones.
-    pub(crate) fn read_from(&mut self, endpoints: &Endpoints, nearby: Arc<Nearby>) {
-        self.reads = Lane::new(Route::new(endpoints.clone(), Some(nearby)));
+    /// Routes reads to these nearby nodes. Changes still share their batches with earlier clones.
+    pub(crate) fn route_reads_to(&mut self, endpoints: &Endpoints, nearby: Arc<NearbyNodes>) {
+        self.reads = Lane::new(BatchRouter::new(endpoints.clone(), Some(nearby)));
     }
 
     /// Registers a call. `None` if it cannot be batched. The inner `None` means that it is sent
     /// unbatched anyway.
-    pub(crate) fn begin<M: Rpc, R: Message + Default>(
+    pub(crate) fn register_call<M: Rpc, R: Message + Default>(
         &self,
         request: &M,
-    ) -> Option<(Running<'_>, Option<Batched<'_, R>>)> {
+    ) -> Option<(InFlightGuard<'_>, Option<BatchableCall<'_, R>>)> {
         if !M::METHOD.is_batchable || request.encoded_len() > REQUEST_BYTES_MAX {
             return None;
         }
@@ -145,8 +145,8 @@ impl Gatherer {
             Effect::Read => &self.reads,
             _ => &self.changes,
         };
-        let running = lane.enter();
-        let batched = (!running.is_lone || self.lone == Lone::Batched).then(|| Batched {
+        let running = lane.track_call();
+        let batched = (!running.is_lone || self.lone == LoneCallMode::Batched).then(|| BatchableCall {
             lane,
             call: v1::BatchedCall {
                 method: M::METHOD.name.to_owned(),

@@ -10,16 +10,16 @@ use crate::terminal::exit::Failure;
 
 /// The failure of a change of identifiers. If one of them is not available, the hint names it and
 /// says whether the account already has it.
-pub(super) async fn explained(
+pub(super) async fn explain_conflict(
     error: ClientError,
     client: &Client,
     global: &Global,
     request: &v1::ChangeIdentifiersRequest,
 ) -> Failure {
-    let Some(taken) = taken(&error, request) else {
+    let Some(taken) = unavailable_identifier(&error, request) else {
         return Failure::from(error);
     };
-    let text = reference::text(&taken);
+    let text = reference::reference_text(&taken);
     let lookup = v1::LookupAccountRequest {
         parent: global.realm_name(),
         identifier: Some(taken),
@@ -33,8 +33,11 @@ pub(super) async fn explained(
     })
 }
 
-/// The identifier that is not available, if that is the error.
-fn taken(error: &ClientError, request: &v1::ChangeIdentifiersRequest) -> Option<v1::IdentifierReference> {
+/// The identifier that caused an IDENTIFIER_UNAVAILABLE error. `None` for any other error.
+fn unavailable_identifier(
+    error: &ClientError,
+    request: &v1::ChangeIdentifiersRequest,
+) -> Option<v1::IdentifierReference> {
     if error.reason != "IDENTIFIER_UNAVAILABLE" {
         return None;
     }

@@ -12,17 +12,17 @@ use holdfast_api::BATCH_ITEMS_MAX;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
-use super::exchange::{Route, Waiting};
+use super::exchange::{BatchRouter, QueuedCall};
 
-/// How many batches may be without an answer. With two, the node works on one while the client
-/// reads the answers of the other.
-const SLOTS: usize = 2;
+/// How many batches may be waiting for their first answer. With two, the node works on one while
+/// the client reads the answers of the other.
+const BATCHES_IN_FLIGHT_MAX: usize = 2;
 /// The maximum time that a batch holds its slot, because its node may be frozen. This also bounds
 /// how long a call waits in the queue.
-pub(super) const WAIT_MAX: Duration = Duration::from_millis(10);
+pub(super) const SLOT_HOLD_MAX: Duration = Duration::from_millis(10);
 
 pub(super) struct Lane {
-    route: Route,
+    route: BatchRouter,
     slots: Semaphore,
     /// The number of calls in progress, batched or not.
     running: AtomicUsize,
@@ -32,42 +32,42 @@ pub(super) struct Lane {
 #[derive(Default)]
 struct Queue {
     next: Batch,
-    /// Whether a [`Sender`] will take the next batch.
+    /// Whether a [`BatchSender`] will take the next batch.
     has_sender: bool,
 }
 
 #[derive(Default)]
 struct Batch {
-    calls: Vec<Waiting>,
+    calls: Vec<QueuedCall>,
     /// The address of the batch's node, set once the batch is sent.
     node: Arc<OnceLock<String>>,
 }
 
 /// Counts a call as in progress until this is dropped.
-pub(crate) struct Running<'l> {
+pub(crate) struct InFlightGuard<'l> {
     count: &'l AtomicUsize,
     /// Whether no other call of the lane was in progress when this one began.
     pub(super) is_lone: bool,
 }
 
-impl Drop for Running<'_> {
+impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
         self.count.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl Lane {
-    pub(super) fn new(route: Route) -> Arc<Self> {
+    pub(super) fn new(route: BatchRouter) -> Arc<Self> {
         Arc::new(Lane {
             route,
-            slots: Semaphore::new(SLOTS),
+            slots: Semaphore::new(BATCHES_IN_FLIGHT_MAX),
             running: AtomicUsize::new(0),
             queue: Mutex::default(),
         })
     }
 
-    pub(super) fn enter(&self) -> Running<'_> {
-        Running {
+    pub(super) fn track_call(&self) -> InFlightGuard<'_> {
+        InFlightGuard {
             count: &self.running,
             is_lone: self.running.fetch_add(1, Ordering::Relaxed) == 0,
         }
@@ -75,7 +75,7 @@ impl Lane {
 
     /// Adds a call to the next batch. Returns the cell that will hold the address of the batch's
     /// node.
-    pub(super) fn add(self: &Arc<Self>, call: Waiting) -> Arc<OnceLock<String>> {
+    pub(super) fn add(self: &Arc<Self>, call: QueuedCall) -> Arc<OnceLock<String>> {
         let mut queue = self.queue.lock();
         let node = queue.next.node.clone();
         queue.next.calls.push(call);
@@ -86,7 +86,7 @@ impl Lane {
             tokio::spawn(async move { lane.route.send(full.calls, &full.node, None).await });
         } else if !std::mem::replace(&mut queue.has_sender, true) {
             drop(queue);
-            let sender = Sender {
+            let sender = BatchSender {
                 lane: self.clone(),
                 has_taken: false,
             };
@@ -95,27 +95,27 @@ impl Lane {
         node
     }
 
-    fn take(&self) -> Batch {
+    fn take_batch(&self) -> Batch {
         std::mem::take(&mut *self.queue.lock()).next
     }
 }
 
-/// The task that waits for a slot, and sends what has arrived by then.
-struct Sender {
+/// The task that waits for a free slot, and then sends all queued calls as one batch.
+struct BatchSender {
     lane: Arc<Lane>,
     has_taken: bool,
 }
 
-impl Sender {
+impl BatchSender {
     async fn run(mut self) {
         let slot = self.lane.slots.acquire().await;
         // Yield, so that tasks that were woken at the same time can add their calls to this batch.
         tokio::task::yield_now().await;
-        let batch = self.lane.take();
+        let batch = self.lane.take_batch();
         self.has_taken = true;
         let (unanswered, answered) = oneshot::channel();
         let keep_slot = async {
-            drop(tokio::time::timeout(WAIT_MAX, answered).await);
+            drop(tokio::time::timeout(SLOT_HOLD_MAX, answered).await);
             drop(slot);
         };
         let send = self.lane.route.send(batch.calls, &batch.node, Some(unanswered));
@@ -123,12 +123,12 @@ impl Sender {
     }
 }
 
-impl Drop for Sender {
+impl Drop for BatchSender {
     /// Fails the queued calls if the runtime drops this task, so that the client still works in
     /// another runtime.
     fn drop(&mut self) {
         if !self.has_taken {
-            drop(self.lane.take());
+            drop(self.lane.take_batch());
         }
     }
 }

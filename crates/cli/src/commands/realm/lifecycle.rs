@@ -9,8 +9,8 @@ use holdfast_wire::convert::time;
 use serde_json::json;
 
 use super::show;
-use crate::commands::reach::Whose;
-use crate::terminal::args::{Global, Why, duration_with_unit, not_empty, token_text};
+use crate::commands::reach::SessionOwner;
+use crate::terminal::args::{AuditArgs, Global, duration_with_unit, not_empty, token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 
@@ -59,22 +59,26 @@ pub(crate) struct Create {
     #[arg(long, value_name = "REALM", value_parser = not_empty)]
     rules_of: Option<String>,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 impl Create {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
         let request = v1::CreateRealmRequest {
             realm: Some(v1::Realm {
-                name: name_of(&self.name),
+                name: realm_resource_name(&self.name),
                 ..v1::Realm::default()
             }),
-            rules_of: self.rules_of.as_deref().map(name_of).unwrap_or_default(),
+            rules_of: self
+                .rules_of
+                .as_deref()
+                .map(realm_resource_name)
+                .unwrap_or_default(),
             context: self.why.context(),
             ..v1::CreateRealmRequest::default()
         };
         let response = global.client()?.create_realm(request, &global.call()).await?;
-        changed(global, "created", response.realm, &response.consistency_token)
+        print_changed_realm(global, "created", response.realm, &response.consistency_token)
     }
 }
 
@@ -93,20 +97,20 @@ pub(crate) struct Delete {
     #[arg(long, value_name = "TIME", value_parser = duration_with_unit, default_value = "30d")]
     grace: Duration,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 impl Delete {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
         let request = v1::DeleteRealmRequest {
-            name: name_of(&self.name),
+            name: realm_resource_name(&self.name),
             confirm: self.confirm.clone(),
             grace: Some(time::duration(self.grace)),
             context: self.why.context(),
             validate_only: false,
         };
         let response = global.client()?.delete_realm(request, &global.call()).await?;
-        changed(global, "deleted", response.realm, &response.consistency_token)
+        print_changed_realm(global, "deleted", response.realm, &response.consistency_token)
     }
 }
 
@@ -116,18 +120,18 @@ pub(crate) struct Undelete {
     /// Name of the realm.
     name: String,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 impl Undelete {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
         let request = v1::UndeleteRealmRequest {
-            name: name_of(&self.name),
+            name: realm_resource_name(&self.name),
             context: self.why.context(),
             validate_only: false,
         };
         let response = global.client()?.undelete_realm(request, &global.call()).await?;
-        changed(global, "in use", response.realm, &response.consistency_token)
+        print_changed_realm(global, "in use", response.realm, &response.consistency_token)
     }
 }
 
@@ -143,12 +147,12 @@ pub(crate) struct EndSessions {
     #[arg(long, value_name = "NAME")]
     confirm: String,
     #[command(flatten)]
-    why: Why,
+    why: AuditArgs,
 }
 
 impl EndSessions {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
-        let name = name_of(&self.name);
+        let name = realm_resource_name(&self.name);
         let request = v1::EndRealmSessionsRequest {
             name: name.clone(),
             confirm: self.confirm.clone(),
@@ -158,7 +162,7 @@ impl EndSessions {
             .client()?
             .end_realm_sessions(request, &global.call())
             .await?;
-        let (collections, text) = Whose::Realm(&name).told(response.reach);
+        let (collections, text) = SessionOwner::Realm(&name).end_sessions_report(response.reach);
         output::result(
             global.output,
             &json!({ "name": name, "collections": collections }),
@@ -167,11 +171,16 @@ impl EndSessions {
     }
 }
 
-fn name_of(realm: &str) -> String {
+fn realm_resource_name(realm: &str) -> String {
     format!("realms/{}", realm.strip_prefix("realms/").unwrap_or(realm))
 }
 
-fn changed(global: &Global, state: &str, realm: Option<v1::Realm>, token: &[u8]) -> Result<(), Failure> {
+fn print_changed_realm(
+    global: &Global,
+    state: &str,
+    realm: Option<v1::Realm>,
+    token: &[u8],
+) -> Result<(), Failure> {
     let realm = realm.unwrap_or_default();
     let done = format!("{} is {state}", realm.name);
     let purge = realm

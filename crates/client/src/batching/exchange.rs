@@ -15,38 +15,39 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Request, Status};
 
 use crate::call::LEADER_HINT;
-use crate::client::ANSWER_BYTES_MAX;
+use crate::client::RESPONSE_BYTES_MAX;
 use crate::endpoints::{Endpoints, Target};
-use crate::near::{self, Attempt, Nearby};
+use crate::near::{self, Attempt, NearbyNodes};
 use crate::trace::Trace;
 
 /// How long a node without the batch method gets only single calls. It may have been upgraded by
 /// then.
-const UNSUPPORTED: Duration = Duration::from_secs(60);
-/// This long after the last deadline, every call of a batch has timed out by itself.
-const OVERDUE: Duration = Duration::from_secs(1);
+const NO_BATCH_SUPPORT_TTL: Duration = Duration::from_secs(60);
+/// A batch is abandoned this long after its last deadline, when all its calls have timed out by
+/// themselves.
+const DEADLINE_GRACE: Duration = Duration::from_secs(1);
 
 /// The result of a batched call. `None`: it was not executed, and must be sent unbatched.
 type Reply = Option<Result<Bytes, Status>>;
 
 /// A call that waits for its batch to be sent.
-pub(super) struct Waiting {
+pub(super) struct QueuedCall {
     pub(super) call: v1::BatchedCall,
     pub(super) deadline: Instant,
     pub(super) reply: oneshot::Sender<Reply>,
 }
 
 /// The nodes to which the batches of a lane go.
-pub(super) struct Route {
+pub(super) struct BatchRouter {
     endpoints: Endpoints,
-    nearby: Option<Arc<Nearby>>,
+    nearby: Option<Arc<NearbyNodes>>,
     /// The addresses that lack the batch method, and until when they get no batches.
     unsupported: Mutex<BTreeMap<String, Instant>>,
 }
 
-impl Route {
-    pub(super) fn new(endpoints: Endpoints, nearby: Option<Arc<Nearby>>) -> Self {
-        Route {
+impl BatchRouter {
+    pub(super) fn new(endpoints: Endpoints, nearby: Option<Arc<NearbyNodes>>) -> Self {
+        BatchRouter {
             endpoints,
             nearby,
             unsupported: Mutex::default(),
@@ -57,7 +58,7 @@ impl Route {
     /// first answer or error.
     pub(super) async fn send(
         &self,
-        mut batch: Vec<Waiting>,
+        mut batch: Vec<QueuedCall>,
         node: &OnceLock<String>,
         unanswered: Option<oneshot::Sender<()>>,
     ) {
@@ -65,10 +66,10 @@ impl Route {
         let Some(deadline) = batch.iter().map(|call| call.deadline).max() else {
             return;
         };
-        let (target, near) = near::choose(self.nearby.as_deref(), &self.endpoints, batch.len());
+        let (target, near) = near::choose_node(self.nearby.as_deref(), &self.endpoints, batch.len());
         node.get_or_init(|| target.address.clone());
         let now = Instant::now();
-        let with_timeout = |waiting: Waiting| {
+        let with_timeout = |waiting: QueuedCall| {
             let left = waiting.deadline.saturating_duration_since(now).as_millis();
             let call = v1::BatchedCall {
                 timeout_ms: u32::try_from(left).unwrap_or(u32::MAX).max(1),
@@ -77,13 +78,13 @@ impl Route {
             (call, Some(waiting.reply))
         };
         let (calls, replies) = batch.into_iter().map(with_timeout).unzip();
-        let mut exchange = Exchange {
+        let mut exchange = BatchExchange {
             route: self,
             replies,
             near,
             unanswered,
         };
-        let limit = deadline.saturating_duration_since(now) + OVERDUE;
+        let limit = deadline.saturating_duration_since(now) + DEADLINE_GRACE;
         if let Ok(Err(rest)) = tokio::time::timeout(limit, exchange.run(target, calls)).await {
             for reply in exchange.replies.into_iter().flatten() {
                 // The caller may have been cancelled, so send errors are ignored here and below.
@@ -99,11 +100,11 @@ impl Route {
     }
 
     /// The error for every call of a refused batch. `None`: the calls must be sent unbatched.
-    fn refusal(&self, address: String, status: Status) -> Option<Status> {
+    fn handle_refusal(&self, address: String, status: Status) -> Option<Status> {
         if status.code() == Code::Unimplemented {
             self.unsupported
                 .lock()
-                .insert(address, Instant::now() + UNSUPPORTED);
+                .insert(address, Instant::now() + NO_BATCH_SUPPORT_TTL);
             return None;
         }
         // If the batch had no effect, resend the calls unbatched, so that each gets its own answer.
@@ -113,8 +114,8 @@ impl Route {
     }
 }
 
-struct Exchange<'r> {
-    route: &'r Route,
+struct BatchExchange<'r> {
+    route: &'r BatchRouter,
     /// The reply channel of each call, by its index in the batch. `None` once it is answered.
     replies: Vec<Option<oneshot::Sender<Reply>>>,
     /// Measures the node's latency from sending the batch to its first answer.
@@ -122,23 +123,23 @@ struct Exchange<'r> {
     unanswered: Option<oneshot::Sender<()>>,
 }
 
-impl Exchange<'_> {
+impl BatchExchange<'_> {
     /// Runs the batch. The error is the status for all unanswered calls, or `None` to resend them
     /// unbatched.
     async fn run(&mut self, target: Target, calls: Vec<v1::BatchedCall>) -> Result<(), Option<Status>> {
-        let (route, parties) = (self.route, self.route.endpoints.parties());
+        let (route, identity) = (self.route, self.route.endpoints.identity());
         if route.lacks_batches(&target.address) {
             return Err(None);
         }
         let mut request = Request::new(v1::BatchRequest { calls });
         // Without a token, resend the calls unbatched, so that each reports the reason.
-        parties.add_to(request.metadata_mut()).map_err(|_| None)?;
+        identity.add_to(request.metadata_mut()).map_err(|_| None)?;
         Trace::fresh().add_to(request.metadata_mut());
-        let mut stub = BatchServiceClient::new(target.channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let mut stub = BatchServiceClient::new(target.channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let opened = stub.batch(request).await;
-        parties.hear(&opened);
+        identity.learn_cluster_id(&opened);
         let mut answers = opened
-            .map_err(|status| route.refusal(target.address, status))?
+            .map_err(|status| route.handle_refusal(target.address, status))?
             .into_inner();
         // The calls may have been executed, so drop any details that claim otherwise.
         let broken =
@@ -150,24 +151,25 @@ impl Exchange<'_> {
     }
 
     fn deliver(&mut self, answers: Vec<v1::BatchedAnswer>) {
-        // Failed calls update the node's health and handle leader hints themselves.
+        // Record a success here. Each failed call updates the node's health and handles its leader
+        // hint itself.
         if let Some(near) = self.near.take() {
-            near.end(false);
+            near.record_result(false);
         }
         let names_leader = |answer: &&v1::BatchedAnswer| answer.code == 0 && !answer.leader.is_empty();
         if let Some(answer) = answers.iter().rfind(names_leader) {
-            self.route.endpoints.leader_may_be(&answer.leader);
+            self.route.endpoints.note_leader_hint(&answer.leader);
         }
         for answer in answers {
             if let Some(reply) = self.replies.get_mut(answer.index as usize).and_then(Option::take) {
-                drop(reply.send(Some(as_if_alone(answer))));
+                drop(reply.send(Some(to_unary_result(answer))));
             }
         }
         self.unanswered = None;
     }
 }
 
-fn as_if_alone(answer: v1::BatchedAnswer) -> Result<Bytes, Status> {
+fn to_unary_result(answer: v1::BatchedAnswer) -> Result<Bytes, Status> {
     let code = Code::from_i32(answer.code);
     if code == Code::Ok {
         return Ok(answer.response);
