@@ -1,9 +1,8 @@
-//! A key of 32 bytes, and how it seals a value.
+//! A 32-byte data key, and how it seals (encrypts and authenticates) a value.
 //!
 //! A sealed value is a salt of 16 random bytes, the ciphertext of AES-256-GCM, and its tag of 16
 //! bytes. Keyed BLAKE3 derives the cipher's key from the salt, so each cipher key is used once and
-//! the nonce can be zero. With random nonces under one key, the key would be worn out after 2^32
-//! values.
+//! the nonce can be zero. With random nonces, one key could safely encrypt only 2^32 values.
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use zeroize::Zeroizing;
@@ -11,9 +10,9 @@ use zeroize::Zeroizing;
 const SALT_BYTES: usize = 16;
 const TAG_BYTES: usize = 16;
 
-/// What is sealed. A value of one kind never opens as another kind.
+/// The kind of plaintext, for domain separation: a value of one kind never decrypts as another.
 #[derive(Clone, Copy)]
-pub(crate) enum Kind {
+pub(crate) enum PlaintextKind {
     Row = 1,
     #[cfg(feature = "root")]
     Key = 2,
@@ -26,8 +25,8 @@ pub struct DataKey(Zeroizing<[u8; 32]>);
 /// A [`DataKey`] that is encrypted with a root key, and may be stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wrapped {
-    /// Names the root key for people, such as `version 2 (9f3a61c0)` or `transit key holdfast,
-    /// version 3`. Only messages use it.
+    /// A description of the root key, such as `version 2 (9f3a61c0)` or
+    /// `transit key holdfast, version 3`. Only messages use it.
     pub root_key: String,
     /// All that is needed to unwrap the key, except the root key.
     pub bytes: Vec<u8>,
@@ -48,8 +47,8 @@ impl DataKey {
         &self.0
     }
 
-    /// Appends the sealed value to `sealed`. `bound_to` is authenticated, but not stored.
-    pub(crate) fn seal(&self, kind: Kind, bound_to: &[u8], plain: &[u8], sealed: &mut Vec<u8>) {
+    /// Encrypts `plain` and appends it to `sealed`. `bound_to` is authenticated, but not stored.
+    pub(crate) fn seal(&self, kind: PlaintextKind, bound_to: &[u8], plain: &[u8], sealed: &mut Vec<u8>) {
         let salt: [u8; SALT_BYTES] = rand::random();
         sealed.reserve_exact(SALT_BYTES + plain.len() + TAG_BYTES);
         sealed.extend_from_slice(&salt);
@@ -57,23 +56,24 @@ impl DataKey {
         sealed.extend_from_slice(plain);
         let tag = self
             .cipher(kind, &salt)
-            .seal_in_place_separate_tag(only_nonce(), Aad::from(bound_to), &mut sealed[start..])
+            .seal_in_place_separate_tag(zero_nonce(), Aad::from(bound_to), &mut sealed[start..])
             .expect("a value is shorter than the cipher's limit of 64 GiB");
         sealed.extend_from_slice(tag.as_ref());
     }
 
-    /// The plain value. `None` if this key, `kind`, `bound_to` or a byte differs from the sealing.
-    pub(crate) fn open(&self, kind: Kind, bound_to: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+    /// Decrypts a value. `None` if the key, `kind`, `bound_to` or any byte differs from the
+    /// encryption.
+    pub(crate) fn open(&self, kind: PlaintextKind, bound_to: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
         let (salt, rest) = sealed.split_first_chunk()?;
         let mut plain = rest.to_vec();
         let cipher = self.cipher(kind, salt);
-        let opened = cipher.open_in_place(only_nonce(), Aad::from(bound_to), &mut plain);
+        let opened = cipher.open_in_place(zero_nonce(), Aad::from(bound_to), &mut plain);
         let length = opened.ok()?.len();
         plain.truncate(length);
         Some(plain)
     }
 
-    fn cipher(&self, kind: Kind, salt: &[u8; SALT_BYTES]) -> LessSafeKey {
+    fn cipher(&self, kind: PlaintextKind, salt: &[u8; SALT_BYTES]) -> LessSafeKey {
         let mut input = [kind as u8; 1 + SALT_BYTES];
         input[1..].copy_from_slice(salt);
         let key = Zeroizing::new(<[u8; 32]>::from(blake3::keyed_hash(&self.0, &input)));
@@ -81,7 +81,7 @@ impl DataKey {
     }
 }
 
-fn only_nonce() -> Nonce {
+fn zero_nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; NONCE_LEN])
 }
 
@@ -93,7 +93,7 @@ impl From<[u8; 32]> for DataKey {
 
 impl PartialEq for DataKey {
     fn eq(&self, other: &Self) -> bool {
-        // Hashes are compared in constant time.
+        // `blake3::Hash` compares in constant time.
         blake3::Hash::from_bytes(*self.0) == *other.0
     }
 }

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 
 use parking_lot::RwLock;
 
-use crate::data_key::{DataKey, Kind};
+use crate::data_key::{DataKey, PlaintextKind};
 
 /// Data keys by ID. All threads of a node share one ring.
 #[derive(Debug, Default)]
 pub struct Keyring(RwLock<BTreeMap<u8, DataKey>>);
 
-/// Why a sealed row was not opened.
+/// Why an encrypted row could not be decrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// The ring lacks the key. That says nothing about the row.
+    /// The keyring lacks the data key. The row may well be intact.
     #[error("the data key of this row is not open")]
     NoKey,
-    /// The bytes are not those that this key has sealed for this row.
+    /// Authentication failed: the bytes were changed, or belong to another row or key.
     #[error("the sealed row was changed, or belongs to another row or data key")]
     Changed,
 }
@@ -36,7 +36,8 @@ impl Keyring {
     /// `None` if the ring lacks the key.
     pub fn seal(&self, id: u8, bound_to: &[u8], plain: &[u8]) -> Option<Vec<u8>> {
         let mut sealed = Vec::new();
-        self.get(id)?.seal(Kind::Row, bound_to, plain, &mut sealed);
+        self.get(id)?
+            .seal(PlaintextKind::Row, bound_to, plain, &mut sealed);
         Some(sealed)
     }
 
@@ -46,7 +47,8 @@ impl Keyring {
     /// See [`OpenError`].
     pub fn open(&self, id: u8, bound_to: &[u8], sealed: &[u8]) -> Result<Vec<u8>, OpenError> {
         let key = self.get(id).ok_or(OpenError::NoKey)?;
-        key.open(Kind::Row, bound_to, sealed).ok_or(OpenError::Changed)
+        key.open(PlaintextKind::Row, bound_to, sealed)
+            .ok_or(OpenError::Changed)
     }
 }
 

@@ -13,13 +13,13 @@ use crate::DataKey;
 /// The size of the largest note that [`verify`] accepts.
 pub const NOTE_BYTES_MAX: usize = 1 << 20;
 /// The specification's number for Ed25519.
-const ALGORITHM: u8 = 1;
+const ED25519_ALGORITHM_ID: u8 = 1;
 const SIGNATURE_START: &str = "\u{2014} ";
 
 /// Why a note was not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NoteError {
-    /// The verifier key is not one.
+    /// The verifier key is malformed.
     #[error("the key is not valid: {0}")]
     BadKey(&'static str),
     /// The bytes do not have the form of a note.
@@ -36,7 +36,7 @@ pub enum NoteError {
         /// The name and ID of the given key.
         expected: String,
     },
-    /// The signature does not fit the text.
+    /// The signature does not match the text.
     #[error("the signature does not fit the text, so one of them was changed after the signing")]
     Changed,
 }
@@ -46,12 +46,12 @@ pub enum NoteError {
 /// The result is always a valid note. A missing last line end is added, and other control
 /// characters become U+FFFD. Spaces and `+` in `name` become `-`.
 pub fn sign(name: &str, seed: &DataKey, text: &str) -> String {
-    let mut text = text.replace(is_forbidden, "\u{fffd}");
+    let mut text = text.replace(is_forbidden_in_text, "\u{fffd}");
     if !text.ends_with('\n') {
         text.push('\n');
     }
     let pair = key_pair(seed);
-    let key = Verifier::of(name, &pair);
+    let key = Verifier::from_key_pair(name, &pair);
     let signature = [&key.id().to_be_bytes(), pair.sign(text.as_bytes()).as_ref()].concat();
     let signature = BASE64_STANDARD.encode(signature);
     format!("{text}\n{SIGNATURE_START}{} {signature}\n", key.name)
@@ -59,9 +59,9 @@ pub fn sign(name: &str, seed: &DataKey, text: &str) -> String {
 
 /// The public key that verifies what [`sign`] makes with this name and seed: `NAME+ID+KEY`.
 pub fn verifier_key(name: &str, seed: &DataKey) -> String {
-    let key = Verifier::of(name, &key_pair(seed));
+    let key = Verifier::from_key_pair(name, &key_pair(seed));
     let typed = BASE64_STANDARD.encode(&key.typed);
-    format!("{}+{typed}", label(&key.name, key.id()))
+    format!("{}+{typed}", key_label(&key.name, key.id()))
 }
 
 /// The text of a note that this key has signed. Signatures of other keys are ignored.
@@ -70,16 +70,17 @@ pub fn verifier_key(name: &str, seed: &DataKey) -> String {
 /// See [`NoteError`].
 pub fn verify(note: &[u8], verifier_key: &str) -> Result<String, NoteError> {
     let key = Verifier::parse(verifier_key.trim())?;
-    let (text, signatures) = split(note)?;
+    let (text, signatures) = split_note(note)?;
     let id = key.id();
     let mut known = signatures
         .iter()
         .filter(|one| one.name == key.name && one.id == id);
-    // Only the first is checked, as in Go. Otherwise a long note could ask for much work.
+    // Check only the first matching signature, as Go does, so that a long note cannot cost much
+    // CPU.
     let Some(signature) = known.next() else {
         return Err(NoteError::OtherKey {
-            signer: label(&signatures[0].name.escape_debug().to_string(), signatures[0].id),
-            expected: label(&key.name, id),
+            signer: key_label(&signatures[0].name.escape_debug().to_string(), signatures[0].id),
+            expected: key_label(&key.name, id),
         });
     };
     UnparsedPublicKey::new(&ED25519, &key.typed[1..])
@@ -92,7 +93,7 @@ fn key_pair(seed: &DataKey) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(seed.bytes()).expect("any 32 bytes are a seed")
 }
 
-fn is_forbidden(character: char) -> bool {
+fn is_forbidden_in_text(character: char) -> bool {
     character < ' ' && character != '\n'
 }
 
@@ -100,35 +101,35 @@ fn is_forbidden_in_name(character: char) -> bool {
     character < ' ' || character.is_whitespace() || character == '+'
 }
 
-fn is_name(name: &str) -> bool {
+fn is_valid_name(name: &str) -> bool {
     !name.is_empty() && !name.contains(is_forbidden_in_name)
 }
 
-fn label(name: &str, id: u32) -> String {
+fn key_label(name: &str, id: u32) -> String {
     format!("{name}+{id:08x}")
 }
 
 struct Verifier {
     name: String,
-    /// [`ALGORITHM`] and the public key.
+    /// [`ED25519_ALGORITHM_ID`] and the public key.
     typed: Vec<u8>,
 }
 
 impl Verifier {
-    fn of(name: &str, pair: &Ed25519KeyPair) -> Self {
+    fn from_key_pair(name: &str, pair: &Ed25519KeyPair) -> Self {
         let name = if name.is_empty() { "-" } else { name };
         Verifier {
             name: name.replace(is_forbidden_in_name, "-"),
-            typed: [&[ALGORITHM], pair.public_key().as_ref()].concat(),
+            typed: [&[ED25519_ALGORITHM_ID], pair.public_key().as_ref()].concat(),
         }
     }
 
     fn parse(text: &str) -> Result<Self, NoteError> {
         let form = NoteError::BadKey("it must have the form NAME+ID+KEY");
         let (name, rest) = text.split_once('+').ok_or(form.clone())?;
-        let (id, typed) = rest.split_once('+').filter(|_| is_name(name)).ok_or(form)?;
+        let (id, typed) = rest.split_once('+').filter(|_| is_valid_name(name)).ok_or(form)?;
         let typed = BASE64_STANDARD.decode(typed).unwrap_or_default();
-        if typed.len() != 33 || typed[0] != ALGORITHM {
+        if typed.len() != 33 || typed[0] != ED25519_ALGORITHM_ID {
             return Err(NoteError::BadKey("its last part is not a whole Ed25519 key"));
         }
         let name = name.to_owned();
@@ -158,7 +159,7 @@ impl<'n> Signature<'n> {
         let (name, encoded) = line.strip_prefix(SIGNATURE_START)?.split_once(' ')?;
         let decoded = BASE64_STANDARD.decode(encoded).ok()?;
         let (id, bytes) = decoded.split_first_chunk()?;
-        (is_name(name) && !bytes.is_empty()).then(|| Signature {
+        (is_valid_name(name) && !bytes.is_empty()).then(|| Signature {
             name,
             id: u32::from_be_bytes(*id),
             bytes: bytes.to_vec(),
@@ -166,8 +167,8 @@ impl<'n> Signature<'n> {
     }
 }
 
-/// The text, and at least one signature.
-fn split(note: &[u8]) -> Result<(&str, Vec<Signature<'_>>), NoteError> {
+/// Splits a note into its text and its signatures, of which there is at least one.
+fn split_note(note: &[u8]) -> Result<(&str, Vec<Signature<'_>>), NoteError> {
     use NoteError::{Converted, Malformed};
     match note {
         [] => return Err(Malformed("it is empty")),
@@ -179,7 +180,7 @@ fn split(note: &[u8]) -> Result<(&str, Vec<Signature<'_>>), NoteError> {
         _ => {}
     }
     let note = str::from_utf8(note).map_err(|_| Malformed("it is not UTF-8"))?;
-    if note.contains(is_forbidden) {
+    if note.contains(is_forbidden_in_text) {
         return Err(Malformed(
             "it contains a control character, such as a tab or a carriage return",
         ));

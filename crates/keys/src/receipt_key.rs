@@ -1,4 +1,4 @@
-//! The key with which one cluster signs its receipts.
+//! The key with which one cluster signs its erasure receipts.
 //!
 //! A restored cluster inherits the stored key of the original. It must not sign with that, or a
 //! purge in a test copy would give a receipt that is valid for production. So it derives its own
@@ -9,9 +9,9 @@ use zeroize::Zeroizing;
 use crate::{DataKey, note};
 
 const NAME_PREFIX: &str = "holdfast/";
-const CONTEXT: &str = "holdfast 2026 receipt key of a restored cluster v1";
+const DERIVATION_CONTEXT: &str = "holdfast 2026 receipt key of a restored cluster v1";
 
-/// Signs in the name of one cluster.
+/// The key with which one cluster signs its erasure receipts.
 #[derive(Debug, Clone)]
 pub struct ReceiptKey {
     name: String,
@@ -36,20 +36,23 @@ impl ReceiptKey {
             return self;
         }
         let material = Zeroizing::new([self.seed.bytes(), cluster_id.as_bytes()].concat());
-        Self::new(cluster_id, blake3::derive_key(CONTEXT, &material).into())
+        Self::new(
+            cluster_id,
+            blake3::derive_key(DERIVATION_CONTEXT, &material).into(),
+        )
     }
 
-    /// The secret part, to be wrapped.
+    /// The secret seed of the key pair, which is stored wrapped by the root key.
     pub fn seed(&self) -> &DataKey {
         &self.seed
     }
 
-    /// The public part.
+    /// The public key, as `NAME+ID+KEY`.
     pub fn verifier_key(&self) -> String {
         note::verifier_key(&self.name, &self.seed)
     }
 
-    /// The text as a signed note.
+    /// Signs the text, and returns the signed note.
     pub fn sign(&self, text: &str) -> String {
         note::sign(&self.name, &self.seed, text)
     }

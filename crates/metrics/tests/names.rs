@@ -6,12 +6,12 @@ use std::fs;
 use std::path::Path;
 
 /// Adds to `found` the calls that contain a metric's name instead of a constant from a table.
-fn search(directory: &Path, found: &mut Vec<String>) {
+fn find_literal_metric_names(directory: &Path, found: &mut Vec<String>) {
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
             if !path.ends_with("tests") {
-                search(&path, found);
+                find_literal_metric_names(&path, found);
             }
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = fs::read_to_string(&path).unwrap();
@@ -29,6 +29,6 @@ fn search(directory: &Path, found: &mut Vec<String>) {
 #[test]
 fn metrics_are_named_only_in_the_tables() {
     let mut found = Vec::new();
-    search(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &mut found);
+    find_literal_metric_names(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &mut found);
     assert!(found.is_empty(), "{found:?}");
 }

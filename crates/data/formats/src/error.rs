@@ -2,19 +2,19 @@
 
 use std::fmt::Display;
 
-/// A problem that ends reading or writing.
+/// An error that ends the reading or writing of a whole file.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
-    /// Whose fault it is.
+    /// The category of the error.
     pub kind: ErrorKind,
-    /// What is wrong, for people.
+    /// The description that is shown to the user.
     pub message: String,
     /// What the user can do about it, if known.
     pub hint: Option<String>,
 }
 
-/// Whose fault an [`Error`] is.
+/// The category of an [`Error`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorKind {
     /// The file is not what it should be, or the options do not fit it.
@@ -36,7 +36,7 @@ impl Error {
         Self::new(ErrorKind::Invalid, message.into())
     }
 
-    /// The failure of a file.
+    /// An I/O error, with the name of the file in its message.
     pub fn io(file: impl Display, error: &std::io::Error) -> Self {
         Self::new(ErrorKind::Io(error.kind()), format!("{file}: {error}"))
     }
@@ -46,7 +46,7 @@ impl Error {
         Self::new(ErrorKind::Internal, error.to_string())
     }
 
-    /// Adds what the user can do.
+    /// Adds a hint on how to fix the error.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());

@@ -9,7 +9,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 /// Read and write for the owner.
-const MODE: u32 = 0o600;
+const OWNER_ONLY_MODE: u32 = 0o600;
 
 /// Opens a file for reading and writing, and creates it if necessary. Keeps its content, but
 /// removes the access of other users.
@@ -19,12 +19,12 @@ pub fn open(path: &Path) -> std::io::Result<File> {
         .write(true)
         .create(true)
         .truncate(false)
-        .mode(MODE)
+        .mode(OWNER_ONLY_MODE)
         .open(path)?;
     if file.metadata()?.permissions().mode() & 0o077 != 0 {
         // This fails if the file belongs to another user. Its permissions are then that user's
         // decision.
-        let _ = file.set_permissions(std::fs::Permissions::from_mode(MODE));
+        let _ = file.set_permissions(std::fs::Permissions::from_mode(OWNER_ONLY_MODE));
     }
     Ok(file)
 }
@@ -34,11 +34,11 @@ pub fn create(path: &Path, content: &[u8]) -> std::io::Result<()> {
     let mut file = OpenOptions::new()
         .write(true)
         .create_new(true)
-        .mode(MODE)
+        .mode(OWNER_ONLY_MODE)
         .open(path)?;
     let written = std::io::Write::write_all(&mut file, content).and_then(|()| file.sync_all());
     if written.is_err() {
-        // Ignore this error. The first one is returned.
+        // Ignore a failure of the cleanup, because the write error is returned.
         let _ = std::fs::remove_file(path);
     }
     written
@@ -110,18 +110,18 @@ mod tests {
         drop(open(&path).unwrap());
         assert_eq!(
             (mode(&path), std::fs::read(&path).unwrap()),
-            (MODE, b"old".to_vec())
+            (OWNER_ONLY_MODE, b"old".to_vec())
         );
         replace(&path, b"new").unwrap();
         assert_eq!(
             (mode(&path), std::fs::read(&path).unwrap()),
-            (MODE, b"new".to_vec())
+            (OWNER_ONLY_MODE, b"new".to_vec())
         );
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
 
         let second = directory.path().join("second");
         create(&second, b"key").unwrap();
-        assert_eq!(mode(&second), MODE);
+        assert_eq!(mode(&second), OWNER_ONLY_MODE);
         assert!(create(&second, b"other key").is_err());
         assert_eq!(std::fs::read(&second).unwrap(), b"key");
     }

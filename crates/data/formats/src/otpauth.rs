@@ -1,12 +1,12 @@
-//! Reads the address in the QR code of an authenticator app, such as
-//! `otpauth://totp/Shop:ann?secret=JBSWY3DPEHPK3PXP&digits=8`. Error messages never repeat it.
+//! Parses the `otpauth://` URI in the QR code of an authenticator app, such as
+//! `otpauth://totp/Shop:ann?secret=JBSWY3DPEHPK3PXP&digits=8`. Error messages never contain it.
 
 use holdfast_wire::v1;
 use percent_encoding::percent_decode_str;
 
 use crate::binary;
 
-/// Reads an address.
+/// Parses an `otpauth://` URI into a TOTP secret and its settings.
 pub fn read(address: &str) -> Result<v1::Totp, String> {
     let (start, query) = address.split_once('?').unwrap_or((address, ""));
     if !start.to_ascii_lowercase().starts_with("otpauth://totp/") {
@@ -31,7 +31,7 @@ pub fn read(address: &str) -> Result<v1::Totp, String> {
                 let algorithm = v1::TotpAlgorithm::from_str_name(&name);
                 totp.algorithm = algorithm.ok_or_else(|| wrong("SHA1, SHA256 or SHA512"))?.into();
             }
-            // The others, such as the issuer, only say how the app shows the entry.
+            // Other parameters, such as the issuer, only affect how the app shows the entry.
             _ => {}
         }
     }

@@ -20,21 +20,21 @@ use holdfast_types::{Account, AccountId, Caller, Millis, Mirror, Realm, RealmCon
 use holdfast_wire::convert::import::{self, ImportOptions};
 use holdfast_wire::status::Problem;
 
-use self::seen::Seen;
-use crate::edits::Removed;
+use self::seen::DryRunState;
+use crate::edits::RemovalCounts;
 use crate::lines::{self, Wanted};
 use crate::{Mode, Report};
 
 /// The caller of the requests that are only evaluated here.
 const CALLER: &str = "dry-run";
-/// The accounts of this many lines are read together, or of fewer lines with this many bytes.
+/// The limits of a batch of lines, whose existing accounts are fetched in one call.
 const BATCH_LINES: usize = 100;
 const BATCH_BYTES: usize = 1024 * 1024;
 
 /// Accounts by their [`key`].
 pub type Accounts = HashMap<String, Account>;
 
-/// One spelling for each account, because the case of a UUID does not matter.
+/// The map key of an account ID. A UUID is lowercased, because its case does not matter.
 pub fn key(id: &AccountId) -> String {
     match id.other_spellings().is_empty() {
         true => id.as_str().to_owned(),
@@ -53,8 +53,8 @@ fn import_rules(config: v1::RealmConfig) -> RealmConfig {
     }
 }
 
-/// Adds the result that each record would have to the report. `existing` reads the accounts of some
-/// items, or returns `None` if the cluster does not tell.
+/// Adds the result that each record would have to the report. `existing` fetches the accounts of
+/// some items, or returns `None` if the cluster cannot provide them.
 pub fn check_all<E: From<Error>>(
     records: Records,
     wanted: Wanted,
@@ -62,12 +62,13 @@ pub fn check_all<E: From<Error>>(
     mut existing: Option<impl Fn(Vec<&v1::ImportItem>) -> Result<Option<Accounts>, E>>,
     report: &mut Report,
 ) -> Result<(), E> {
-    let mut cluster = Imitation::new(rules);
+    let mut cluster = SimulatedCluster::new(rules);
     let mut lines = lines::read_all(records, wanted).peekable();
     while let Some(first) = lines.next() {
         let (mut batch, mut bytes, mut next) = (Vec::new(), 0, Some(first));
         while let Some((mut pending, item)) = next.transpose()? {
-            // Otherwise the reader could wait for memory that this batch holds.
+            // Release the memory permit. Otherwise the reader could wait for memory that this batch
+            // holds.
             pending._room = None;
             bytes += pending.text.len();
             batch.push((pending, item));
@@ -81,7 +82,7 @@ pub fn check_all<E: From<Error>>(
         for (pending, item) in batch {
             report.read(pending);
             if let Some(item) = item {
-                report.settled(cluster.result(item))?;
+                report.settled(cluster.import_item(item))?;
             }
         }
     }
@@ -96,7 +97,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Those of the realm, or of a new one if it is not known.
+    /// The rules of `realm`, or the defaults if the realm is not known.
     pub fn of(
         parent: String,
         mode: Mode,
@@ -140,16 +141,16 @@ impl Rules {
     }
 
     /// Why the cluster would reject an item, whichever accounts it has.
-    pub(super) fn fault(&self, item: &v1::ImportItem) -> Option<String> {
-        // An absent user has nothing that could be wrong.
+    pub(super) fn rejection_reason(&self, item: &v1::ImportItem) -> Option<String> {
+        // An item for a deleted user has no account to validate.
         item.account.as_ref()?;
         let plan = self
-            .request(item.clone())
-            .and_then(|request| self.plan(&Seen::default(), &request));
+            .build_request(item.clone())
+            .and_then(|request| self.evaluate_request(&DryRunState::default(), &request));
         plan.err().map(|problem| problem.message)
     }
 
-    fn request(&self, item: v1::ImportItem) -> Result<Request, Problem> {
+    fn build_request(&self, item: v1::ImportItem) -> Result<Request, Problem> {
         let mutation = import::item(&self.options, self.options.import_id.birth(), item)?;
         let mut request = mutation.into_request(&self.realm, Caller::new(CALLER));
         // Without a request id, the evaluation does not look for an earlier request.
@@ -158,7 +159,7 @@ impl Rules {
     }
 
     /// What the cluster would do with a request. `None`: nothing.
-    fn plan(&self, seen: &Seen, request: &Request) -> Result<Option<Box<Plan>>, Problem> {
+    fn evaluate_request(&self, seen: &DryRunState, request: &Request) -> Result<Option<Box<Plan>>, Problem> {
         let now = Millis(jiff::Timestamp::now().as_millisecond().unsigned_abs());
         let context = Context {
             realm: &self.realm,
@@ -180,31 +181,31 @@ impl Rules {
     }
 }
 
-/// Answers like a cluster that had no other accounts before the import than those of its lines.
-struct Imitation {
+/// Simulates a cluster whose only accounts before the import are those that the input names.
+struct SimulatedCluster {
     rules: Rules,
-    seen: Seen,
-    /// The accounts of the next lines. `None`: they are not known.
+    seen: DryRunState,
+    /// The cluster's accounts for the current batch of lines. `None`: they are not known.
     stored: Option<Accounts>,
-    removed: Removed,
+    removed: RemovalCounts,
 }
 
-impl Imitation {
+impl SimulatedCluster {
     fn new(rules: Rules) -> Self {
-        // A restored account takes nothing from others.
-        let seen = Seen::new(rules.realm.config.displace_unverified && !rules.options.restore);
-        Imitation {
+        // A restore never takes an identifier from another account.
+        let seen = DryRunState::new(rules.realm.config.displace_unverified && !rules.options.restore);
+        SimulatedCluster {
             rules,
             seen,
             stored: None,
-            removed: Removed::default(),
+            removed: RemovalCounts::default(),
         }
     }
 
     /// The result that an item would have.
-    fn result(&mut self, item: v1::ImportItem) -> v1::ImportItemResult {
+    fn import_item(&mut self, item: v1::ImportItem) -> v1::ImportItemResult {
         let index = item.index;
-        match self.carry_out(item) {
+        match self.apply_item(item) {
             Ok(action) => v1::ImportItemResult {
                 index,
                 action: action.into(),
@@ -215,12 +216,12 @@ impl Imitation {
         }
     }
 
-    fn carry_out(&mut self, item: v1::ImportItem) -> Result<v1::ImportAction, Problem> {
+    fn apply_item(&mut self, item: v1::ImportItem) -> Result<v1::ImportAction, Problem> {
         let (options, has_row) = (
             &self.rules.options,
             item.source_row() == v1::SourceRow::Unspecified,
         );
-        let mut request = self.rules.request(item)?;
+        let mut request = self.rules.build_request(item)?;
         if !has_row {
             return Ok(v1::ImportAction::Skipped);
         }
@@ -238,7 +239,7 @@ impl Imitation {
             true => id.as_str().to_owned(),
             false => key(id),
         };
-        let is_known = self.seen.begin(&id);
+        let is_known = self.seen.begin_account(&id);
         match options.mode {
             ImportMode::Create if is_known => {
                 return Err(Problem::refused(&Refusal::AccountExists, &request.operation));
@@ -246,7 +247,7 @@ impl Imitation {
             ImportMode::Skip if is_known => return Ok(v1::ImportAction::Skipped),
             _ => {}
         }
-        let Some(plan) = self.rules.plan(&self.seen, &request)? else {
+        let Some(plan) = self.rules.evaluate_request(&self.seen, &request)? else {
             return Ok(v1::ImportAction::Skipped);
         };
         self.seen.add(&plan);
@@ -274,18 +275,18 @@ mod tests {
 
     use super::*;
 
-    fn cluster(mode: v1::ImportMode) -> Imitation {
+    fn cluster(mode: v1::ImportMode) -> SimulatedCluster {
         cluster_with(mode, RealmConfig::default())
     }
 
-    fn cluster_with(mode: v1::ImportMode, config: RealmConfig) -> Imitation {
+    fn cluster_with(mode: v1::ImportMode, config: RealmConfig) -> SimulatedCluster {
         let options = import::options(v1::ImportOptions {
             parent: "realms/default".to_owned(),
             import_id: new_request_id().to_string(),
             mode: mode.into(),
             ..v1::ImportOptions::default()
         });
-        Imitation::new(Rules::new(options.unwrap(), config))
+        SimulatedCluster::new(Rules::new(options.unwrap(), config))
     }
 
     fn item(index: u64, id: &str, kind: v1::IdentifierKind, value: &str) -> v1::ImportItem {
@@ -327,7 +328,7 @@ mod tests {
         ];
         for (item, reason) in results {
             let index = item.index;
-            assert_eq!(cluster.result(item).reason(), reason, "item {index}");
+            assert_eq!(cluster.import_item(item).reason(), reason, "item {index}");
         }
     }
 
@@ -364,7 +365,7 @@ mod tests {
                     account: Some(account),
                     ..v1::ImportItem::default()
                 };
-                cluster.result(item).reason()
+                cluster.import_item(item).reason()
             };
             assert_eq!(result(1, &[ANN], false), created);
             assert_eq!(result(2, &[BEN], false), created);
@@ -389,7 +390,7 @@ mod tests {
             }
         };
         let mut result = |index, credentials| {
-            cluster.result(v1::ImportItem {
+            cluster.import_item(v1::ImportItem {
                 credentials,
                 ..item(index, "", v1::IdentifierKind::Username, &format!("user{index}"))
             })
@@ -412,7 +413,7 @@ mod tests {
         let mut cluster = cluster(v1::ImportMode::Patch);
         let mut result = |index, id: &str, email: &str| {
             let item = item(index, id, v1::IdentifierKind::Email, email);
-            let result = cluster.result(item);
+            let result = cluster.import_item(item);
             (result.action(), result.reason())
         };
         let updated = (v1::ImportAction::Updated, v1::Reason::Unspecified);
@@ -434,7 +435,7 @@ mod tests {
             let mut cluster = cluster(mode);
             for (index, action) in [(1, v1::ImportAction::Created), (2, action)] {
                 let item = item(index, "a", v1::IdentifierKind::Email, "ann@example.org");
-                assert_eq!(cluster.result(item).action(), action);
+                assert_eq!(cluster.import_item(item).action(), action);
             }
         }
     }

@@ -37,7 +37,7 @@ impl Edits {
         Ok(())
     }
 
-    /// The options without spaces, so that a resumed import can be checked for the same ones.
+    /// The options as a string without spaces, to check that a resumed import has the same ones.
     pub fn word(&self) -> String {
         let condition = if self.if_unchanged { "+if-unchanged" } else { "" };
         self.remove_attribute
@@ -45,7 +45,7 @@ impl Edits {
             .fold(condition.to_owned(), |word, name| word + "," + name)
     }
 
-    /// Adds the options to the item of a line with this [`revision`].
+    /// Adds the options to the item of a line with this [`exported_revision`].
     pub(super) fn add_to(
         &self,
         mut item: v1::ImportItem,
@@ -66,14 +66,14 @@ impl Edits {
     }
 }
 
-fn attribute_name(text: &str) -> Result<String, &'static str> {
+fn parse_attribute_name(text: &str) -> Result<String, &'static str> {
     (is_attribute_name(text) && !text.starts_with("attributes."))
         .then(|| text.to_owned())
         .ok_or("must be the name of an attribute, such as `plan`, without `attributes.`")
 }
 
 /// The revision that a line's account had when it was exported. Tables have no etag.
-pub(super) fn revision(line: &AccountJson) -> Option<u64> {
+pub(super) fn exported_revision(line: &AccountJson) -> Option<u64> {
     match line.etag.is_empty() {
         true => Some(line.revision).filter(|revision| *revision > 0),
         false => line.etag.parse().ok(),
@@ -87,12 +87,12 @@ pub(super) struct Losses {
     stale: u64,
     first_stale: u64,
     /// For a dry run that has read the cluster's accounts: how many things of each kind would go.
-    pub(super) removed: Option<Removed>,
+    pub(super) removed: Option<RemovalCounts>,
 }
 
 impl Losses {
     /// Notes the result of a line whose account was exported at this revision.
-    pub(super) fn note(&mut self, line: u64, exported: Option<u64>, result: &v1::ImportItemResult) {
+    pub(super) fn record_result(&mut self, line: u64, exported: Option<u64>, result: &v1::ImportItemResult) {
         if result.action() == v1::ImportAction::Updated
             && exported.is_some_and(|exported| exported < result.revision.saturating_sub(1))
         {
@@ -122,15 +122,16 @@ impl Losses {
         if is_dry_run {
             summary["cluster_checked"] = self.removed.is_some().into();
         }
-        if let Some(Removed(counts)) = &self.removed {
+        if let Some(RemovalCounts(counts)) = &self.removed {
             summary["removed"] = json!(counts);
         }
     }
 
-    /// The line for the summary of a dry run.
+    /// The text about removed data in the summary of a dry run.
     pub(super) fn text(&self) -> String {
-        let Some(Removed(counts)) = &self.removed else {
-            return "It could not look at the cluster's accounts, so it does not know what would be replaced.".to_owned();
+        let Some(RemovalCounts(counts)) = &self.removed else {
+            return "It could not read the cluster's accounts, so it does not know what would be replaced."
+                .to_owned();
         };
         let counts = Vec::from_iter(
             counts
@@ -144,11 +145,11 @@ impl Losses {
     }
 }
 
-/// Counts by kind.
+/// How many identifiers, restrictions, attributes and so on an import would remove, by kind.
 #[derive(Debug, Default)]
-pub(super) struct Removed(BTreeMap<&'static str, u64>);
+pub(super) struct RemovalCounts(BTreeMap<&'static str, u64>);
 
-impl Removed {
+impl RemovalCounts {
     /// Counts what an account has before, but not after.
     pub(super) fn add(&mut self, before: &Account, after: &Account) {
         for had in &before.restrictions {
@@ -161,7 +162,7 @@ impl Removed {
                 *self.0.entry("restrictions_shortened").or_default() += 1;
             }
         }
-        for ((kind, had), (_, has)) in parts(before).into_iter().zip(parts(after)) {
+        for ((kind, had), (_, has)) in part_names(before).into_iter().zip(part_names(after)) {
             for _ in had.iter().filter(|one| !has.contains(one)) {
                 *self.0.entry(kind).or_default() += 1;
             }
@@ -170,7 +171,7 @@ impl Removed {
 }
 
 /// The names of an account's parts, by kind.
-fn parts(account: &Account) -> [(&'static str, Vec<Vec<u8>>); 6] {
+fn part_names(account: &Account) -> [(&'static str, Vec<Vec<u8>>); 6] {
     let bytes = |name: &String| name.clone().into_bytes();
     let fields = [
         ("display_name", &account.display_name),

@@ -12,7 +12,7 @@ use holdfast_formats::read::Records;
 use holdfast_formats::text::NamedEncoding;
 
 use super::source::is_special;
-use super::survey::Shared;
+use super::survey::SharedIdentifiers;
 
 /// Which program wrote the file.
 #[derive(Debug, Clone, Default, Args)]
@@ -28,7 +28,7 @@ pub struct Foreign {
         value_name = "SERVICE",
         help_heading = "Files of other programs"
     )]
-    from: Option<Writer>,
+    from: Option<SourceFormat>,
     /// What a column or field means, such as email=E-Mail or attributes.tier=Plan. The others are
     /// guessed.
     ///
@@ -80,7 +80,7 @@ pub struct Foreign {
         requires = "from",
         help_heading = "Files of other programs"
     )]
-    pub(super) shared_identifiers: Shared,
+    pub(super) shared_identifiers: SharedIdentifiers,
     /// Do not import password hashes, secrets of authenticator apps and passkeys.
     #[arg(long, requires = "from", help_heading = "Files of other programs")]
     without_credentials: bool,
@@ -88,7 +88,7 @@ pub struct Foreign {
 
 /// The programs that `--from` knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Writer {
+enum SourceFormat {
     /// A service, with what it exports.
     Service(Service, &'static str),
     /// A table. `None`: of any program.
@@ -97,34 +97,38 @@ enum Writer {
     Json,
 }
 
-static WRITERS: LazyLock<Vec<Writer>> = LazyLock::new(|| {
+static SOURCE_FORMATS: LazyLock<Vec<SourceFormat>> = LazyLock::new(|| {
     let services = [
-        Writer::Service(Service::Auth0, "Auth0: exports of users or password hashes"),
-        Writer::Service(
+        SourceFormat::Service(Service::Auth0, "Auth0: exports of users or password hashes"),
+        SourceFormat::Service(
             Service::Cognito,
             "Amazon Cognito: output of list-users, or its CSV table",
         ),
-        Writer::Service(
+        SourceFormat::Service(
             Service::Firebase,
             "Firebase Authentication: output of auth:export",
         ),
-        Writer::Service(Service::Keycloak, "Keycloak: exported realms or users"),
+        SourceFormat::Service(Service::Keycloak, "Keycloak: exported realms or users"),
     ];
-    let tables = PROGRAMS.iter().map(Some).chain([None]).map(Writer::Table);
-    services.into_iter().chain(tables).chain([Writer::Json]).collect()
+    let tables = PROGRAMS.iter().map(Some).chain([None]).map(SourceFormat::Table);
+    services
+        .into_iter()
+        .chain(tables)
+        .chain([SourceFormat::Json])
+        .collect()
 });
 
-impl Writer {
+impl SourceFormat {
     /// The name after `--from`, and its help.
-    fn described(self) -> (&'static str, &'static str) {
+    fn name_and_help(self) -> (&'static str, &'static str) {
         match self {
-            Writer::Service(service, about) => (service.name(), about),
-            Writer::Table(Some(program)) => (program.name, program.about),
-            Writer::Json => (
+            SourceFormat::Service(service, about) => (service.name(), about),
+            SourceFormat::Table(Some(program)) => (program.name, program.about),
+            SourceFormat::Json => (
                 "json",
                 "JSON objects of any program. Their paths, such as profile.city, are read like columns",
             ),
-            Writer::Table(None) => (
+            SourceFormat::Table(None) => (
                 "csv",
                 "A table of any program. What each column becomes is guessed from its name, and shown",
             ),
@@ -132,13 +136,13 @@ impl Writer {
     }
 }
 
-impl ValueEnum for Writer {
+impl ValueEnum for SourceFormat {
     fn value_variants<'a>() -> &'a [Self] {
-        &WRITERS
+        &SOURCE_FORMATS
     }
 
     fn to_possible_value(&self) -> Option<PossibleValue> {
-        let (name, about) = self.described();
+        let (name, about) = self.name_and_help();
         Some(PossibleValue::new(name).help(about))
     }
 }
@@ -151,7 +155,7 @@ impl Foreign {
 
     /// Refuses a mapping file for a service, whose fields have fixed meanings.
     fn refuse_service(&self) -> Result<(), Error> {
-        let Some(Writer::Service(service, _)) = self.from else {
+        let Some(SourceFormat::Service(service, _)) = self.from else {
             return Ok(());
         };
         let what = format!(
@@ -186,8 +190,9 @@ impl Foreign {
             None => Mapping::new(&self.maps).map_err(Error::invalid)?,
         };
         if let Some(mut rules) = realm.and_then(|realm| realm.config.clone()) {
-            // Services write a number with which a user logs in with its country code.
-            if let Some(Writer::Service(..)) = self.from {
+            // Providers store login phone numbers with a country code, so no default region
+            // applies.
+            if let Some(SourceFormat::Service(..)) = self.from {
                 rules.default_phone_region.clear();
             }
             mapping.set_rules(&rules);
@@ -211,17 +216,17 @@ impl Foreign {
             return Ok(Origin::Holdfast);
         };
         match (writer, mapping.field_of_tables()) {
-            (Writer::Json, _) if is_special(file) && !mapping.is_confirmed() => Err(Error::invalid(
+            (SourceFormat::Json, _) if is_special(file) && !mapping.is_confirmed() => Err(Error::invalid(
                 "--from json needs --mapping for a stream, whose paths are not known in advance",
             )
             .hint("save the stream or a part of it, and draft one with `holdfast import --dry-run --write-mapping FILE`")),
-            (Writer::Json, _) => Ok(Records::json_origin(file, encoding, &mapping)?),
-            (Writer::Table(program), _) => {
+            (SourceFormat::Json, _) => Ok(Records::json_origin(file, encoding, &mapping)?),
+            (SourceFormat::Table(program), _) => {
                 mapping.program = program;
                 Ok(Origin::Table(Arc::new(mapping)))
             }
-            (Writer::Service(service, _), None) => Ok(Origin::Service(service, Arc::new(mapping))),
-            (Writer::Service(service, _), Some(field)) => {
+            (SourceFormat::Service(service, _), None) => Ok(Origin::Service(service, Arc::new(mapping))),
+            (SourceFormat::Service(service, _), Some(field)) => {
                 let what = format!("--map {field} cannot be combined with --from {}", service.name());
                 Err(Error::invalid(what).hint("it is for --from csv and json"))
             }
@@ -245,24 +250,25 @@ impl Foreign {
         self.from.is_some() && !self.without_credentials
     }
 
-    /// The options that decide how the file is read, as one word. Empty if there are none.
+    /// The options that decide how the file is read, as a string without spaces. Empty if there are
+    /// none.
     pub fn word(&self, mapping: Option<&Mapping>) -> String {
         let Some(writer) = self.from else {
             return String::new();
         };
-        let (name, _) = writer.described();
+        let (name, _) = writer.name_and_help();
         let mut options = self.maps.clone();
         options.extend(self.hash_settings.iter().cloned());
         let file = mapping.filter(|mapping| mapping.is_confirmed());
         options.extend(file.map(|file| ("mapping".to_owned(), file.digest())));
         options.extend(self.users_in.clone().map(|list| ("users_in".to_owned(), list)));
-        if self.shared_identifiers == Shared::Attribute {
+        if self.shared_identifiers == SharedIdentifiers::Attribute {
             options.push(("shared".to_owned(), String::new()));
         }
         if options.is_empty() {
             return name.to_owned();
         }
-        // Names of columns may contain spaces, so the word has a digest of them.
+        // Column names may contain spaces, so the options are hashed.
         let digest = blake3::hash(format!("{options:?}").as_bytes());
         format!("{name}-{}", digest.to_hex())
     }
@@ -281,8 +287,8 @@ mod tests {
 
     use super::*;
 
-    fn writer(name: &str) -> Option<Writer> {
-        Some(Writer::from_str(name, false).unwrap())
+    fn source_format(name: &str) -> Option<SourceFormat> {
+        Some(SourceFormat::from_str(name, false).unwrap())
     }
 
     #[test]
@@ -319,16 +325,16 @@ mod tests {
             ..Foreign::default()
         };
         assert_eq!(foreign(None, &[]).word(None), "");
-        assert_eq!(foreign(writer("auth0"), &[]).word(None), "auth0");
-        let mapped = foreign(writer("csv"), &[("email", "Private mail")]);
+        assert_eq!(foreign(source_format("auth0"), &[]).word(None), "auth0");
+        let mapped = foreign(source_format("csv"), &[("email", "Private mail")]);
         assert_eq!(mapped.word(None).split_whitespace().count(), 1);
         assert_ne!(
             mapped.word(None),
-            foreign(writer("csv"), &[("email", "Mail")]).word(None)
+            foreign(source_format("csv"), &[("email", "Mail")]).word(None)
         );
         let origin = |foreign: Foreign| foreign.origin(foreign.mapping(None)?, Path::new("-"), None);
         assert!(matches!(origin(mapped), Ok(Origin::Table(_))));
-        let refused = origin(foreign(writer("keycloak"), &[("email", "Mail")]));
+        let refused = origin(foreign(source_format("keycloak"), &[("email", "Mail")]));
         assert!(refused.unwrap_err().message.contains("--map"));
     }
 }

@@ -13,11 +13,11 @@ use holdfast_formats::text::{self, NamedEncoding};
 use crate::dry_run::Rules;
 use crate::lines::Wanted;
 use crate::rejects::refuse_other_content;
-use crate::source::{Source, refuse_same_file, with_own_options};
+use crate::source::{Source, add_options_to_hint, refuse_same_file};
 use crate::survey::{Sort, Survey};
 use crate::{Edits, Foreign, Mode};
 
-/// What to read, and how.
+/// The input file, and the options for reading it.
 #[derive(Debug, Clone, Default)]
 #[expect(missing_docs, reason = "the options of `holdfast import` describe the fields")]
 pub struct Reading {
@@ -35,13 +35,13 @@ pub struct Reading {
 /// The file or stream to import.
 pub struct Input {
     reading: Reading,
-    /// The program that wrote it.
+    /// The program that wrote the input.
     pub origin: Origin,
     /// The realm, if it is needed and known.
     pub realm: Option<v1::Realm>,
-    /// Whether it is a file.
+    /// Whether the input is a file or a stream.
     pub source: Source,
-    /// The accounts, if this is a file.
+    /// The opened records, if the input is a file.
     opened: Option<Records>,
     survey: Survey,
 }
@@ -79,8 +79,8 @@ impl Input {
         Ok(input)
     }
 
-    /// Makes the [survey](crate::survey), if this is a file of another program. `advance` learns of
-    /// the bytes that it has read.
+    /// Runs the [survey](crate::survey), if this is a file of another program. `advance` is called
+    /// with the number of bytes read.
     pub fn survey(
         &mut self,
         claims: impl Sort,
@@ -89,7 +89,7 @@ impl Input {
     ) -> Result<(), Error> {
         if let Some(mapping) = self.origin.mapping().filter(|_| self.opened.is_some()) {
             let records = self.read_through(|bytes| bytes)?;
-            self.survey = Survey::of(records, mapping, &self.reading, claims, say, advance)?;
+            self.survey = Survey::scan(records, mapping, &self.reading, claims, say, advance)?;
         }
         Ok(())
     }
@@ -103,8 +103,8 @@ impl Input {
         let Reading { file, encoding, .. } = &self.reading;
         let (name, bytes) = text::open(file)?;
         let records = Records::of(name, filter(bytes), *encoding, self.origin.clone());
-        let records = records.map_err(|error| with_own_options(error, file, std::env::args_os()))?;
-        self.reading.mode.checked(records, self.reading.replace)
+        let records = records.map_err(|error| add_options_to_hint(error, file, std::env::args_os()))?;
+        self.reading.mode.check_table(records, self.reading.replace)
     }
 
     /// What the index of an account counts: lines or items.
@@ -115,7 +115,8 @@ impl Input {
         }
     }
 
-    /// What to take from each record. It gets the survey. Only a mirror needs `rules`.
+    /// The settings for converting records. The survey moves into them. Only a mirror needs
+    /// `rules`.
     pub fn wanted(&mut self, rules: Option<Rules>) -> Wanted {
         let Reading { mode, restore, .. } = self.reading;
         Wanted {
@@ -132,7 +133,7 @@ impl Input {
         }
     }
 
-    /// The accounts. If the meaning of a table's columns was guessed, `say` gets the guesses.
+    /// Returns the records. If the meanings of a table's columns were guessed, `say` gets them.
     pub fn records(mut self, say: impl FnOnce(ColumnMeanings)) -> Result<Records, Error> {
         let records = match self.opened.take() {
             Some(records) => records,

@@ -22,19 +22,19 @@ use super::report::{Pending, Report};
 use super::survey::Survey;
 
 /// Maximum number of records read ahead.
-const AHEAD: usize = 1_024;
+const READ_AHEAD_MAX: usize = 1_024;
 
-/// What an import takes from each record.
+/// The settings for converting records into import items.
 pub struct Wanted {
     /// Which of the states and times in the record are used.
     pub(super) fields: Take,
-    /// What the whole file says about its records. Empty if it was not read in advance.
+    /// The results of scanning the whole file in advance. Empty if it was not scanned.
     pub(super) survey: Survey,
     pub(super) mode: Mode,
     pub(super) edits: Edits,
     /// Whether a field of unknown meaning ends the import. Otherwise only its line is rejected.
     pub(super) stops_at_doubt: bool,
-    /// For a mirror: what the cluster would reject.
+    /// In mirror mode: the rules that predict which items the cluster would reject.
     pub(super) rules: Option<Rules>,
 }
 
@@ -50,10 +50,10 @@ pub fn items(
     report: Arc<Mutex<Report>>,
     resume_after: Arc<AtomicU64>,
 ) -> impl Stream<Item = v1::ImportItem> + Send + 'static {
-    let (sender, receiver) = mpsc::channel(AHEAD);
+    let (sender, receiver) = mpsc::channel(READ_AHEAD_MAX);
     tokio::task::spawn_blocking(move || {
         let send = |read| sender.blocking_send(read).ok();
-        // This fails if the import has ended.
+        // Sending fails if the import has ended.
         let _ = match open() {
             Ok(records) => read_all(records, wanted).try_for_each(send),
             Err(failure) => send(Err(failure)),
@@ -70,11 +70,11 @@ pub fn items(
                     match read {
                         // The import ends here and reports this failure.
                         Err(failure) => {
-                            report.failed(failure);
+                            report.set_failure(failure);
                             return None;
                         }
                         Ok((pending, _)) if pending.index <= resume_after.load(Ordering::Relaxed) => {
-                            report.passed_over(&pending);
+                            report.skip_completed(&pending);
                         }
                         Ok((pending, item)) => {
                             report.read(pending);
@@ -94,7 +94,7 @@ pub fn items(
 /// dropped.
 pub(super) fn read_all(records: Records, wanted: Wanted) -> impl Iterator<Item = Result<Read, Error>> {
     let (are_items, parser, mut repeats) = (records.are_items(), records.parser(), wanted.repeats());
-    let converted = parallel::read(records, move |record, room| {
+    let converted = parallel::convert_records(records, move |record, room| {
         let (mut pending, item) = wanted.convert(record, &parser, are_items)?;
         pending._room = Some(room);
         Ok((pending, item))
@@ -103,40 +103,41 @@ pub(super) fn read_all(records: Records, wanted: Wanted) -> impl Iterator<Item =
 }
 
 impl Wanted {
-    /// Converts a record. `are_items` is [`Records::are_items`]. Fails if no more may be imported.
+    /// Converts a record. `are_items` is [`Records::are_items`]. Fails if the import must stop.
     pub fn convert(&self, record: Record, parser: &Parser, are_items: bool) -> Result<Read, Error> {
         if let Some(doubt) = record.rest.doubts.first().filter(|_| self.stops_at_doubt) {
             let error = Error::invalid(format!("line {}: {}", record.line, doubt.message));
             return Err(error.hint("the import has stopped before this line"));
         }
-        let read = item(record, self, are_items);
+        let read = convert_record(record, self, are_items);
         Ok(match &self.rules {
-            Some(rules) => for_mirror(read, rules, parser),
+            Some(rules) => mark_unreadable(read, rules, parser),
             None => read,
         })
     }
 
-    /// The check for users with several rows. It must get all rows of such a user, in their order.
+    /// Returns the check for users with several rows. It must get all rows of such a user, in
+    /// order.
     pub fn repeats(&self) -> impl FnMut(Read) -> Read + use<> {
         let mode = self.mode;
         let mut first_rows =
             (mode != Mode::Patch && !mode.mirrors() && self.survey.is_foreign).then(FirstRows::default);
         move |read| match &mut first_rows {
-            Some(first_rows) => unless_repeated(read, first_rows, mode),
+            Some(first_rows) => check_repeated_user(read, first_rows, mode),
             None => read,
         }
     }
 }
 
-/// Sends a line that cannot be imported as unreadable. It may have a ban or a new password, so its
-/// account must not stay as it is.
-fn for_mirror((mut pending, item): Read, rules: &Rules, parser: &Parser) -> Read {
+/// In mirror mode, turns an invalid line into an item that is marked unreadable. The line may have
+/// a ban or a new password, so its account must not stay as it is.
+fn mark_unreadable((mut pending, item): Read, rules: &Rules, parser: &Parser) -> Read {
     let (account_id, why) = match &item {
         Some(item) => (
             AccountId::new(item.account_id.as_str())
                 .is_ok()
                 .then(|| item.account_id.clone()),
-            rules.fault(item),
+            rules.rejection_reason(item),
         ),
         None => (parser.id(&pending.text), pending.wrong.clone()),
     };
@@ -154,12 +155,12 @@ fn for_mirror((mut pending, item): Read, rules: &Rules, parser: &Parser) -> Read
 }
 
 /// Compares the row of another program's user with the earlier rows of the same user.
-fn unless_repeated((mut pending, item): Read, first_rows: &mut FirstRows, mode: Mode) -> Read {
+fn check_repeated_user((mut pending, item): Read, first_rows: &mut FirstRows, mode: Mode) -> Read {
     let replaces = mode == Mode::Upsert;
     let repeated = item
         .as_ref()
         .and_then(|item| first_rows.add(pending.line, item, replaces));
-    // Only in this mode does the cluster reject the row itself.
+    // Only in the mode `create` does the cluster reject a duplicate row itself.
     if repeated.is_none() || mode == Mode::Create {
         pending.repeated = repeated;
         return (pending, item);
@@ -175,20 +176,22 @@ fn unless_repeated((mut pending, item): Read, first_rows: &mut FirstRows, mode: 
 }
 
 /// Converts a record to an item, or rejects it.
-fn item(record: Record, wanted: &Wanted, are_items: bool) -> Read {
+fn convert_record(record: Record, wanted: &Wanted, are_items: bool) -> Read {
     let (mut rest, take) = (record.rest, wanted.fields);
     let mut shared = None;
     let revision = record
         .account
         .as_ref()
         .ok()
-        .and_then(edits::revision)
+        .and_then(edits::exported_revision)
         .filter(|_| !wanted.mode.mirrors());
     let item = record.account.and_then(|mut account| {
         if let Some(doubt) = rest.doubts.first() {
             return Err(doubt.message.clone());
         }
-        shared = wanted.survey.settle(record.index, &mut account, &mut rest);
+        shared = wanted
+            .survey
+            .resolve_shared(record.index, &mut account, &mut rest);
         if let Some(shared) = shared.as_ref().filter(|shared| shared.is_ahead) {
             return Err(shared.message.clone());
         }

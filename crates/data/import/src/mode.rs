@@ -40,13 +40,13 @@ impl From<Mode> for v1::ImportMode {
 }
 
 impl Mode {
-    /// Whether a line is all that another database has for an account.
+    /// Whether the mode treats a line as the account's complete state in another database.
     pub fn mirrors(self) -> bool {
         matches!(self, Mode::Mirror | Mode::Compare)
     }
 
     /// Refuses a table with which this mode would not do what its user expects.
-    pub(super) fn checked(self, records: Records, replace: bool) -> Result<Records, Error> {
+    pub(super) fn check_table(self, records: Records, replace: bool) -> Result<Records, Error> {
         let mode = match self {
             Mode::Create => return Ok(records),
             Mode::Upsert => "upsert",

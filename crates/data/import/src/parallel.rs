@@ -13,59 +13,64 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 
 use holdfast_formats::Error;
-use holdfast_formats::read::{Found, Record, Records};
+use holdfast_formats::read::{Record, Records, UnparsedRecord};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Maximum number of records that a worker takes at once.
-const TAKEN_MAX: usize = 128;
-/// More workers would be faster than the one thread that finds the records.
+const BATCH_RECORDS_MAX: usize = 128;
+/// The maximum number of workers. More would outrun the one thread that splits the input.
 const WORKERS_MAX: usize = 16;
-/// Maximum size of all records whose [`Room`] is in use, in bytes.
-const BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Maximum size of all records whose [`MemoryPermit`] is in use, in bytes.
+const MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Approximate memory per record in addition to its text.
-const RECORD_BYTES: usize = 512;
+const RECORD_OVERHEAD_BYTES: usize = 512;
 
-/// The memory of a record. Reading pauses while too much of it is in use.
-pub(super) type Room = OwnedSemaphorePermit;
+/// A record's permit from the memory budget. Reading pauses while the budget is used up.
+pub(super) type MemoryPermit = OwnedSemaphorePermit;
 
-/// What `convert` makes of each record. A failure to read is the last item. The threads end when
-/// the iterator is dropped.
-pub(super) fn read<T: Send + 'static>(
+/// Calls `convert` for each record on worker threads, and returns the results in order. A read
+/// error is the last item. The threads end when the iterator is dropped.
+pub(super) fn convert_records<T: Send + 'static>(
     records: Records,
-    convert: impl Fn(Record, Room) -> T + Send + Sync + 'static,
+    convert: impl Fn(Record, MemoryPermit) -> T + Send + Sync + 'static,
 ) -> impl Iterator<Item = Result<T, Error>> {
     let workers = thread::available_parallelism()
         .map_or(1, usize::from)
         .min(WORKERS_MAX);
     let parser = records.parser();
-    let work = Arc::new(move |(found, room): (Found, Room)| Some(convert(parser.parse(found)?, room)));
-    let (sender, found) = sync_channel(TAKEN_MAX * workers);
-    let finder = thread::spawn(move || find_all(records, &sender));
+    let work = Arc::new(move |(found, room): (UnparsedRecord, MemoryPermit)| {
+        Some(convert(parser.parse(found)?, room))
+    });
+    let (sender, found) = sync_channel(BATCH_RECORDS_MAX * workers);
+    let finder = thread::spawn(move || split_records(records, &sender));
     let found = Arc::new(Mutex::new(found));
     let (sender, turns) = sync_channel(2 * workers);
     for _ in 0..workers {
         let (found, turns, work) = (found.clone(), sender.clone(), work.clone());
         thread::spawn(move || {
-            while let Some((taken, results)) = take(&found, &turns) {
-                // This fails if the caller has stopped.
+            while let Some((taken, results)) = take_batch(&found, &turns) {
+                // Sending fails if the caller has stopped.
                 let _ = results.send(taken.into_iter().filter_map(&*work).map(Ok).collect());
             }
         });
     }
-    let of_turn = |turn: Receiver<Vec<_>>| turn.recv().unwrap_or_else(|_| vec![Err(crashed())]);
-    let end = iter::once_with(move || finder.join().unwrap_or_else(|_| Err(crashed())));
+    let of_turn = |turn: Receiver<Vec<_>>| turn.recv().unwrap_or_else(|_| vec![Err(panic_error())]);
+    let end = iter::once_with(move || finder.join().unwrap_or_else(|_| Err(panic_error())));
     let failure = end.filter_map(Result::err).map(Err);
     turns.into_iter().flat_map(of_turn).chain(failure)
 }
 
-/// Finds records up to the end of the input, or until the workers have ended.
-fn find_all(mut records: Records, workers: &SyncSender<(Found, Room)>) -> Result<(), Error> {
-    let memory = Arc::new(Semaphore::new(BYTES_MAX));
+/// Splits the input into records, until it ends or the workers have ended.
+fn split_records(
+    mut records: Records,
+    workers: &SyncSender<(UnparsedRecord, MemoryPermit)>,
+) -> Result<(), Error> {
+    let memory = Arc::new(Semaphore::new(MEMORY_BYTES_MAX));
     while let Some(found) = records.find_next()? {
         let room = memory
             .clone()
-            .acquire_many_owned((found.bytes() + RECORD_BYTES) as u32);
+            .acquire_many_owned((found.bytes() + RECORD_OVERHEAD_BYTES) as u32);
         let room = futures::executor::block_on(room).expect("the semaphore is never closed");
         if workers.send((found, room)).is_err() {
             break;
@@ -74,9 +79,9 @@ fn find_all(mut records: Records, workers: &SyncSender<(Found, Room)>) -> Result
     Ok(())
 }
 
-/// Takes the next records, and the next turn for their results. `None`: there are no more records,
-/// or the caller has stopped.
-fn take<F, R>(
+/// Takes the next batch of records, and reserves the next slot in the ordered results. `None`:
+/// there are no more records, or the caller has stopped.
+fn take_batch<F, R>(
     found: &Mutex<Receiver<F>>,
     turns: &SyncSender<Receiver<R>>,
 ) -> Option<(Vec<F>, SyncSender<R>)> {
@@ -84,15 +89,15 @@ fn take<F, R>(
     let first = found.recv().ok()?;
     let taken = iter::once(first)
         .chain(found.try_iter())
-        .take(TAKEN_MAX)
+        .take(BATCH_RECORDS_MAX)
         .collect();
     let (results, turn) = sync_channel(1);
     turns.send(turn).ok()?;
     Some((taken, results))
 }
 
-/// A thread that has panicked must not look like the end of the input.
-fn crashed() -> Error {
+/// The error for a thread that has panicked, which must not look like the end of the input.
+fn panic_error() -> Error {
     Error::internal("reading the input failed because of a bug in Holdfast")
 }
 
@@ -114,8 +119,8 @@ mod tests {
 
     #[test]
     fn records_keep_their_order() {
-        let count = 20 * TAKEN_MAX as u64;
-        let found = read(records(count), |record, _| {
+        let count = 20 * BATCH_RECORDS_MAX as u64;
+        let found = convert_records(records(count), |record, _| {
             (record.line, record.account.unwrap().account_id)
         });
         let expected = (0..count).map(|number| (2 * number + 1, format!("a{number}")));
@@ -124,7 +129,7 @@ mod tests {
 
     #[test]
     fn a_panic_is_a_failure_and_not_the_end() {
-        let found = read(records(10), |record, _| assert_ne!(record.line, 19));
+        let found = convert_records(records(10), |record, _| assert_ne!(record.line, 19));
         assert_eq!(found.last().unwrap().unwrap_err().kind, ErrorKind::Internal);
     }
 }

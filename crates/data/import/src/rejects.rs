@@ -19,7 +19,7 @@ use super::source::is_special;
 /// Maximum size of an entry, in bytes. Larger than any record, even if each character is escaped.
 const ENTRY_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
-/// The list, open for writing.
+/// The list of rejected records, open for writing.
 pub struct Rejects {
     file: File,
     /// Whether this is a regular file, which can be read and synced.
@@ -28,7 +28,7 @@ pub struct Rejects {
 
 /// The fields of an entry that a resumed import reads.
 #[derive(Deserialize)]
-struct Entry {
+struct RejectEntry {
     line: u64,
     item: Option<u64>,
     #[serde(default)]
@@ -62,7 +62,7 @@ pub fn refuse_other_content(path: &Path) -> Result<(), Error> {
 /// Whether this is an entry of a list, or its beginning. If an import is killed while it writes,
 /// the last entry has no end.
 fn is_entry(line: &[u8]) -> bool {
-    match serde_json::from_slice::<Entry>(line) {
+    match serde_json::from_slice::<RejectEntry>(line) {
         Ok(entry) => !entry.reason.is_empty(),
         Err(_) => !line.ends_with(b"\n") && line.starts_with(b"{\"code\":\""),
     }
@@ -87,7 +87,7 @@ impl Rejects {
             let mut entries = BufReader::new(&file);
             let mut line = Vec::new();
             while entries.read_until(b'\n', &mut line)? > 0 {
-                let entry = serde_json::from_slice::<Entry>(&line)
+                let entry = serde_json::from_slice::<RejectEntry>(&line)
                     .ok()
                     .filter(|_| line.ends_with(b"\n"));
                 let Some(entry) = entry.filter(|entry| entry.item.unwrap_or(entry.line) <= after) else {

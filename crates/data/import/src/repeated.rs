@@ -1,6 +1,6 @@
 //! Finds users who have several rows, as after a join with a table of bans or second factors.
 //!
-//! Only a patch adds the rows up. Every other mode keeps one of them, and could lose the
+//! Only `--mode patch` merges the rows. Every other mode keeps one of them, and could lose the
 //! restrictions or credentials of the others.
 
 use std::collections::hash_map::Entry;
@@ -14,14 +14,14 @@ use prost::Message;
 #[derive(Default)]
 pub(super) struct FirstRows {
     hasher: RandomState,
-    /// By account id: the line, and the number of its protections.
+    /// By hash of the account id: the row's line, and its number of restrictions and credentials.
     rows: HashMap<u64, (u64, usize)>,
-    /// The restrictions and credentials of those rows, each together with its account id.
+    /// The hashes of those restrictions and credentials, each combined with its account id.
     protections: HashSet<u64>,
 }
 
 impl FirstRows {
-    /// Adds the item in `line`. Returns what to tell the user if a protection is lost because an
+    /// Adds the item in `line`. Returns a message if a restriction or credential is lost because an
     /// earlier row has the same id. `replaces`: a later row replaces the account.
     pub(super) fn add(&mut self, line: u64, item: &v1::ImportItem, replaces: bool) -> Option<String> {
         let account = item.account.as_ref().filter(|_| !item.account_id.is_empty())?;
@@ -32,7 +32,8 @@ impl FirstRows {
         };
         let restrictions = account.restrictions.iter();
         let own: HashSet<u64> = if replaces {
-            // The last row decides about the end of a restriction, and credentials stay.
+            // Compare only the codes: the last row sets a restriction's expiry, and credentials
+            // stay.
             restrictions
                 .map(|one| self.hasher.hash_one((id, &one.code)))
                 .collect()

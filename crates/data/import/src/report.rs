@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use holdfast_client::v1;
 use holdfast_formats::Error;
-use holdfast_formats::providers::{ColumnMeanings, Remark, Tally};
+use holdfast_formats::providers::{ColumnMeanings, Remark, RemarkTally};
 use holdfast_types::{FieldViolation, RequestId, thousands};
 use holdfast_wire::convert::import::rejected;
 use holdfast_wire::status::{Problem, code_name};
@@ -25,17 +25,17 @@ pub use self::summary::Summary;
 use super::Mode;
 use super::edits::Losses;
 use super::rejects::Rejects;
-use super::saved_progress::{Point, SavedProgress};
+use super::saved_progress::{Checkpoint, SavedProgress};
 
 /// Reason for rejecting a line that cannot be parsed.
-const MALFORMED: &str = "MALFORMED_LINE";
-/// Reason for rejecting a line whose identifier another one has.
-const TAKEN: &str = "IDENTIFIER_UNAVAILABLE";
+const MALFORMED_REASON: &str = "MALFORMED_LINE";
+/// Reason for rejecting a line whose identifier belongs to another account.
+const IDENTIFIER_TAKEN_REASON: &str = "IDENTIFIER_UNAVAILABLE";
 
 /// Maximum number of rejected lines printed if there is no `--rejects` file.
-const PRINTED_MAX: u64 = 20;
+const PRINTED_REJECTS_MAX: u64 = 20;
 
-/// What a rejection says about a barred account.
+/// The note in the rejection of a line that a mirror could not read.
 pub const BARRED: &str =
     "If the account exists, it is restricted and has no credentials until a valid line follows";
 
@@ -57,7 +57,7 @@ pub trait Screen: Send {
     fn finish(&self) {}
 }
 
-/// A record without a result.
+/// A record that waits for its import result.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Pending {
     /// The record's index in the import.
@@ -72,9 +72,10 @@ pub struct Pending {
     pub text: Vec<u8>,
     /// The error if the record could not be parsed.
     pub(super) wrong: Option<String>,
-    /// The error if a mirror is told that the record is unreadable.
+    /// The error, if the record is sent to a mirror as unreadable.
     pub(super) unreadable: Option<String>,
-    /// Which other record has one of its identifiers, for the message if it is rejected for that.
+    /// Names another record that has one of its identifiers, to explain a rejection for that
+    /// reason.
     pub(super) shared: Option<String>,
     /// What is lost if the record is rejected because an earlier one has its id.
     pub(super) repeated: Option<String>,
@@ -90,7 +91,7 @@ pub struct Pending {
     pub(super) lost_credentials: Vec<FieldViolation>,
     /// The values in the record that were left out or changed.
     pub(super) remarks: Vec<Remark>,
-    /// The record's share of the memory limit for records without a result.
+    /// The record's permit from the memory budget for records without a result.
     #[serde(skip)]
     pub(super) _room: Option<OwnedSemaphorePermit>,
 }
@@ -101,8 +102,8 @@ impl Pending {
         self.wrong.is_some()
     }
 
-    /// The record's name in messages: `line 5` or `item 2 (line 5)`.
-    fn place(&self) -> String {
+    /// The record's position in messages: `line 5` or `item 2 (line 5)`.
+    fn position_label(&self) -> String {
         if self.is_item {
             format!("item {} (line {})", self.index, self.line)
         } else {
@@ -134,7 +135,7 @@ pub struct Report {
     /// Records rejected by earlier runs of this import, by reason.
     rejected_earlier: BTreeMap<String, u64>,
     /// The values that were left out or changed, in all records of the input.
-    remarks: Tally,
+    remarks: RemarkTally,
     /// Number of new accounts without an identifier. Their owners cannot log in.
     without_identifier: u64,
     /// Whether nothing is sent to the cluster.
@@ -146,7 +147,7 @@ pub struct Report {
     incomplete: u64,
     /// The columns that became attributes only because their meaning is not known.
     plain_columns: Vec<String>,
-    /// Number of rejected records that are not in a file.
+    /// Number of rejected records that were not written to a `--rejects` file.
     unlisted: u64,
     /// Whether the user has been told that the progress cannot be stored.
     unnoted: bool,
@@ -180,7 +181,7 @@ impl Report {
             credentials: 0,
             rejected: BTreeMap::new(),
             rejected_earlier: BTreeMap::new(),
-            remarks: Tally::default(),
+            remarks: RemarkTally::default(),
             without_identifier: 0,
             dry_run: false,
             mode: Mode::Create,
@@ -240,18 +241,18 @@ impl Report {
             listed = earlier;
         }
         self.rejected_earlier = self.saved.resume(after).unwrap_or(listed);
-        self.note(after);
+        self.save_progress(after);
         Ok(())
     }
 
-    /// Stores that the report is complete up to this record.
-    fn note(&mut self, index: u64) {
+    /// Saves that the report is complete up to this record.
+    fn save_progress(&mut self, index: u64) {
         let synced = self.rejects.as_mut().map_or(Ok(()), Rejects::sync);
         let mut rejected = self.rejected_earlier.clone();
         for (reason, count) in &self.rejected {
             *rejected.entry(reason.clone()).or_default() += count;
         }
-        let noted = synced.and_then(|()| self.saved.note(Point { index, rejected }));
+        let noted = synced.and_then(|()| self.saved.store(Checkpoint { index, rejected }));
         if let Err(error) = noted
             && !std::mem::replace(&mut self.unnoted, true)
         {
@@ -263,7 +264,7 @@ impl Report {
     }
 
     /// Skips a record that an earlier run has completed.
-    pub(super) fn passed_over(&mut self, pending: &Pending) {
+    pub(super) fn skip_completed(&mut self, pending: &Pending) {
         self.last_index = pending.index;
         self.remarks.add(&pending.remarks);
         self.progress.resume_at(pending.end);
@@ -274,11 +275,11 @@ impl Report {
         self.last_index = pending.index;
         self.remarks.add(&std::mem::take(&mut pending.remarks));
         self.pending.push_back(pending);
-        self.settle_unsent();
+        self.reject_unparsed();
     }
 
     /// Stores the error that ended reading.
-    pub(super) fn failed(&mut self, failure: Error) {
+    pub(super) fn set_failure(&mut self, failure: Error) {
         self.failure = Some(failure);
     }
 
@@ -301,7 +302,7 @@ impl Report {
         self.failure.take()
     }
 
-    /// Names the records that are skipped, because nothing shows that the earlier run read the same
+    /// Warns that records are skipped although nothing shows that the earlier run read the same
     /// input.
     pub fn doubt_input(&self) {
         let (unit, after) = (self.unit, thousands(self.resumed_after));
@@ -327,19 +328,25 @@ impl Report {
                 result.index
             )));
         };
-        if result.reason() == v1::Reason::RequestIdExpired && self.saved.is_missing() {
+        if result.reason() == v1::Reason::RequestIdExpired && self.saved.has_no_path() {
             // An earlier run completed the record, and the cluster has forgotten the result.
             self.resumed_after = pending.index;
             self.progress.resume_at(pending.end);
-            self.settle_unsent();
+            self.reject_unparsed();
             return Ok(());
         }
-        self.losses.note(pending.line, pending.revision, &result);
-        let result = self.with_credentials(result, &pending);
+        self.losses.record_result(pending.line, pending.revision, &result);
+        let result = self.reject_lost_credentials(result, &pending);
         let action = result.action();
         if let Some(why) = pending.unreadable.as_ref().filter(|_| result.code == 0) {
             let message = format!("{why}. {BARRED}");
-            self.reject(&pending, "INVALID_ARGUMENT", MALFORMED, &message, Vec::new());
+            self.reject(
+                &pending,
+                "INVALID_ARGUMENT",
+                MALFORMED_REASON,
+                &message,
+                Vec::new(),
+            );
         } else if result.code == 0 {
             match action {
                 v1::ImportAction::Updated => self.updated += 1,
@@ -365,22 +372,25 @@ impl Report {
                 .iter()
                 .map(|violation| json!({ "field": violation.field, "description": violation.description }))
                 .collect();
-            let message = self.explained(&result, reason, &pending);
+            let message = self.rejection_message(&result, reason, &pending);
             self.reject(&pending, code, reason, &message, violations);
         }
         self.progress
             .settled(result.code == 0 && pending.unreadable.is_none(), pending.end);
-        self.settled_through(pending.index);
-        self.settle_unsent();
+        self.save_progress_if_due(pending.index);
+        self.reject_unparsed();
         match self.failure.take() {
             Some(failure) => Err(failure),
             None => Ok(()),
         }
     }
 
-    /// The cluster's message for a rejected record, with what only this command knows.
-    fn explained(&self, result: &v1::ImportItemResult, reason: &str, pending: &Pending) -> String {
-        let shared = pending.shared.as_ref().filter(|_| reason == TAKEN);
+    /// The cluster's message for a rejected record, plus details that only the importer knows.
+    fn rejection_message(&self, result: &v1::ImportItemResult, reason: &str, pending: &Pending) -> String {
+        let shared = pending
+            .shared
+            .as_ref()
+            .filter(|_| reason == IDENTIFIER_TAKEN_REASON);
         match shared.or(pending.repeated.as_ref()) {
             Some(more) => format!("{}; {more}", result.message),
             None if result.reason() == v1::Reason::AccountDiffers => {
@@ -389,13 +399,13 @@ impl Report {
                     holdfast_wire::status::differing_paths(result)
                 )
             }
-            None if reason == TAKEN && self.mode == Mode::Mirror => {
+            None if reason == IDENTIFIER_TAKEN_REASON && self.mode == Mode::Mirror => {
                 format!(
                     "{}; all else is stored. Send the line again after that of the other account",
                     result.message
                 )
             }
-            None if reason == TAKEN && pending.is_foreign => {
+            None if reason == IDENTIFIER_TAKEN_REASON && pending.is_foreign => {
                 format!(
                     "{}; `holdfast account lookup` finds the account that has it",
                     result.message
@@ -405,9 +415,13 @@ impl Report {
         }
     }
 
-    /// The result of a record with regard to its credentials. If some were lost, the account was
-    /// imported without them, but the record counts as rejected.
-    fn with_credentials(&mut self, result: v1::ImportItemResult, pending: &Pending) -> v1::ImportItemResult {
+    /// Turns a success into a rejection if credentials were lost. The account was imported without
+    /// them, but the record counts as rejected.
+    fn reject_lost_credentials(
+        &mut self,
+        result: v1::ImportItemResult,
+        pending: &Pending,
+    ) -> v1::ImportItemResult {
         let is_skipped =
             result.action() == v1::ImportAction::Skipped && self.mode != Mode::Patch && !self.mode.mirrors();
         if pending.lost_credentials.is_empty()
@@ -436,7 +450,7 @@ impl Report {
     }
 
     /// Rejects the records at the front of the queue that could not be parsed.
-    fn settle_unsent(&mut self) {
+    fn reject_unparsed(&mut self) {
         while self
             .pending
             .front()
@@ -447,20 +461,20 @@ impl Report {
             };
             let why = pending.wrong.clone().unwrap_or_default();
             let (code, reason) = match pending.shared == pending.wrong {
-                true => ("ALREADY_EXISTS", TAKEN),
-                false => ("INVALID_ARGUMENT", MALFORMED),
+                true => ("ALREADY_EXISTS", IDENTIFIER_TAKEN_REASON),
+                false => ("INVALID_ARGUMENT", MALFORMED_REASON),
             };
             self.reject(&pending, code, reason, &why, Vec::new());
             self.progress.settled(false, pending.end);
-            self.settled_through(pending.index);
+            self.save_progress_if_due(pending.index);
         }
     }
 
-    /// Stores the progress, about once a second. After a failure, the list may lack a rejected
-    /// record, so the next run has to receive its result again.
-    fn settled_through(&mut self, index: u64) {
+    /// Saves the progress, about once a second. Nothing is saved after a failure: the rejects file
+    /// may lack a record, so the next run has to receive its result again.
+    fn save_progress_if_due(&mut self, index: u64) {
         if self.failure.is_none() && self.saved.is_due() {
-            self.note(index);
+            self.save_progress(index);
         }
     }
 
@@ -468,9 +482,9 @@ impl Report {
         *self.rejected.entry(reason.to_owned()).or_default() += 1;
         let Some(rejects) = &mut self.rejects else {
             self.unlisted += 1;
-            if self.unlisted <= PRINTED_MAX {
+            if self.unlisted <= PRINTED_REJECTS_MAX {
                 self.progress
-                    .say(&format!("{}: {reason}: {message}", pending.place()));
+                    .say(&format!("{}: {reason}: {message}", pending.position_label()));
             }
             return;
         };
@@ -491,8 +505,11 @@ impl Report {
     }
 
     /// The number of rejected lines that were neither printed nor stored, if any.
-    fn more_unlisted(&self) -> Option<String> {
-        let more = self.unlisted.checked_sub(PRINTED_MAX).filter(|more| *more > 0)?;
+    fn unlisted_note(&self) -> Option<String> {
+        let more = self
+            .unlisted
+            .checked_sub(PRINTED_REJECTS_MAX)
+            .filter(|more| *more > 0)?;
         Some(format!(
             "… and {} more; use --rejects FILE to list all of them",
             thousands(more)
@@ -502,7 +519,7 @@ impl Report {
     /// Removes the progress bar and prints how many rejected lines were not shown.
     pub fn stop(&mut self) {
         self.progress.finish();
-        if let Some(more) = self.more_unlisted() {
+        if let Some(more) = self.unlisted_note() {
             self.progress.say(&more);
         }
     }

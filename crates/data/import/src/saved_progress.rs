@@ -21,14 +21,14 @@ use holdfast_types::RequestId;
 use rustix::fs::{Access, access};
 use serde::{Deserialize, Serialize};
 
-/// Time between two points.
-const EVERY: Duration = Duration::from_secs(1);
-/// Number of points that are kept.
-const POINTS_MAX: usize = 16;
+/// The interval between two progress checkpoints.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of progress checkpoints that are kept.
+const CHECKPOINTS_MAX: usize = 16;
 
-/// A point up to which the report is complete.
+/// A progress checkpoint: the record up to which the report is complete.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct Point {
+pub(super) struct Checkpoint {
     /// Index of the last reported record.
     pub(super) index: u64,
     /// Number of records rejected up to that record, by reason.
@@ -36,9 +36,9 @@ pub(super) struct Point {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct ProgressFile {
     import_id: String,
-    reported: VecDeque<Point>,
+    reported: VecDeque<Checkpoint>,
 }
 
 /// The stored progress of one import.
@@ -46,9 +46,9 @@ pub struct SavedProgress {
     import_id: RequestId,
     /// Possible paths of the file, in order of preference.
     places: Vec<PathBuf>,
-    /// Points of this import, or `None` if no file was found.
-    points: Option<VecDeque<Point>>,
-    /// When the last point was stored.
+    /// The checkpoints of this import, or `None` if no file was found.
+    points: Option<VecDeque<Checkpoint>>,
+    /// When the last checkpoint was stored.
     pub(super) noted: Instant,
 }
 
@@ -59,8 +59,8 @@ impl SavedProgress {
             .iter()
             .map(|file| files::beside(file, ".import-progress"))
             .collect();
-        let read = |place: &PathBuf| -> Option<VecDeque<Point>> {
-            let stored: Stored = serde_json::from_slice(&std::fs::read(place).ok()?).ok()?;
+        let read = |place: &PathBuf| -> Option<VecDeque<Checkpoint>> {
+            let stored: ProgressFile = serde_json::from_slice(&std::fs::read(place).ok()?).ok()?;
             (stored.import_id == import_id.to_string()).then_some(stored.reported)
         };
         let points = places.iter().find_map(read);
@@ -81,12 +81,12 @@ impl SavedProgress {
     pub fn indexes(&self) -> Option<Vec<u64>> {
         match &self.points {
             Some(points) => Some(points.iter().map(|point| point.index).collect()),
-            None => self.is_missing().then(Vec::new),
+            None => self.has_no_path().then(Vec::new),
         }
     }
 
-    /// Whether there is no place to store the progress.
-    pub(super) fn is_missing(&self) -> bool {
+    /// Whether there is no writable path for the progress file.
+    pub(super) fn has_no_path(&self) -> bool {
         self.places.is_empty()
     }
 
@@ -96,29 +96,29 @@ impl SavedProgress {
         let known = self.points.take();
         let point = known.into_iter().flatten().find(|point| point.index == after);
         let rejected = point.as_ref().map(|point| point.rejected.clone());
-        self.points = Some(VecDeque::from([point.unwrap_or(Point {
+        self.points = Some(VecDeque::from([point.unwrap_or(Checkpoint {
             index: after,
             rejected: BTreeMap::new(),
         })]));
         rejected
     }
 
-    /// Whether it is time to store another point.
+    /// Whether it is time to store another checkpoint.
     pub(super) fn is_due(&self) -> bool {
-        !self.is_missing() && self.noted.elapsed() >= EVERY
+        !self.has_no_path() && self.noted.elapsed() >= CHECKPOINT_INTERVAL
     }
 
-    /// Stores a point. The report must be complete and synced up to it.
-    pub(super) fn note(&mut self, point: Point) -> std::io::Result<()> {
+    /// Stores a checkpoint. The report must be complete and synced up to it.
+    pub(super) fn store(&mut self, point: Checkpoint) -> std::io::Result<()> {
         self.noted = Instant::now();
         let points = self.points.get_or_insert_default();
         if points.back().is_none_or(|last| last.index < point.index) {
             points.push_back(point);
         }
-        while points.len() > POINTS_MAX {
+        while points.len() > CHECKPOINTS_MAX {
             points.pop_front();
         }
-        let stored = Stored {
+        let stored = ProgressFile {
             import_id: self.import_id.to_string(),
             reported: points.clone(),
         };
@@ -133,8 +133,8 @@ impl SavedProgress {
         result
     }
 
-    /// Removes the file.
-    pub(super) fn forget(&self) {
+    /// Removes the progress file.
+    pub(super) fn remove_file(&self) {
         for place in &self.places {
             let _ = std::fs::remove_file(place);
         }
@@ -151,8 +151,8 @@ fn is_writable(path: &Path) -> bool {
 mod tests {
     use super::*;
 
-    fn point(index: u64, rejected: u64) -> Point {
-        Point {
+    fn checkpoint(index: u64, rejected: u64) -> Checkpoint {
+        Checkpoint {
             index,
             rejected: BTreeMap::from([("TAKEN".to_owned(), rejected)]),
         }
@@ -177,14 +177,14 @@ mod tests {
         assert_eq!(saved.indexes(), None);
         assert_eq!(saved.resume(0), None);
         for index in 1..=20 {
-            saved.note(point(index * 100, index)).unwrap();
+            saved.store(checkpoint(index * 100, index)).unwrap();
         }
 
         let mut again = SavedProgress::open(import, &[&directory.path().join("absent/other"), &file]);
         let indexes = again.indexes().unwrap();
         assert_eq!((indexes.len(), indexes[0], indexes[15]), (16, 500, 2_000));
-        assert_eq!(again.resume(700), Some(point(700, 7).rejected));
-        again.note(point(710, 8)).unwrap();
+        assert_eq!(again.resume(700), Some(checkpoint(700, 7).rejected));
+        again.store(checkpoint(710, 8)).unwrap();
         assert_eq!(
             SavedProgress::open(import, &[&file]).indexes(),
             Some(vec![700, 710])

@@ -11,7 +11,7 @@ use holdfast_formats::text::quoted;
 pub enum Source {
     /// A regular file, which can be read again.
     File {
-        /// Its size.
+        /// The file's size.
         bytes: u64,
     },
     /// Standard input, another open file, or a pipe, such as `<(gunzip -c accounts.gz)`.
@@ -70,9 +70,9 @@ pub fn refuse_same_file(input: &Path, rejects: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Gives the command in a hint such as `gunzip -c FILE | holdfast import -` the options of this
-/// one. `command` is this one, which names the input as `file`.
-pub(super) fn with_own_options(
+/// Adds the user's options to a hint such as `gunzip -c FILE | holdfast import -`. `command` is the
+/// current command line, in which `file` is replaced by `-`.
+pub(super) fn add_options_to_hint(
     mut failure: Error,
     file: &Path,
     command: impl Iterator<Item = OsString>,
@@ -133,7 +133,7 @@ mod tests {
             "email=E Mail",
         ];
         let failure = Error::invalid("compressed").hint("gunzip -c a.gz | holdfast import -");
-        let failure = with_own_options(
+        let failure = add_options_to_hint(
             failure,
             Path::new("a.gz"),
             command.into_iter().map(OsString::from),

@@ -13,17 +13,17 @@ use clap::ValueEnum;
 use holdfast_formats::Error;
 use holdfast_formats::files;
 use holdfast_formats::json::{AccountJson, AttributeForm};
-use holdfast_formats::providers::{Census, Doubt, Mapping, Rest};
+use holdfast_formats::providers::{AmbiguousField, Census, ExtraData, Mapping};
 use holdfast_formats::read::{Record, Records};
 
 use crate::{Reading, parallel};
 
-/// Maximum number of doubtful fields that the message names.
-const DOUBTS_MAX: usize = 30;
+/// Maximum number of ambiguous fields that the error names.
+const LISTED_FIELDS_MAX: usize = 30;
 
 /// What to do with a user whose identifier goes to another user of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
-pub(super) enum Shared {
+pub(super) enum SharedIdentifiers {
     /// Reject the line.
     #[default]
     Reject,
@@ -31,28 +31,29 @@ pub(super) enum Shared {
     Attribute,
 }
 
-/// What a file says about its records.
+/// The results of scanning a whole file before its import.
 #[derive(Default)]
 pub(super) struct Survey {
     /// Whether another program wrote the input.
     pub(super) is_foreign: bool,
-    shared: Shared,
+    shared: SharedIdentifiers,
     /// Only hashes of identifiers and ids are kept, because the file may be very large.
     hasher: RandomState,
-    /// For each identifier that several accounts have.
-    holders: HashMap<u64, Holder>,
+    /// The winning record for each identifier that several accounts have, by the identifier's hash.
+    holders: HashMap<u64, IdentifierHolder>,
 }
 
-/// The record with the best right to an identifier.
+/// The record that gets an identifier which several records have.
 #[derive(Clone, Copy)]
-struct Holder {
+struct IdentifierHolder {
     index: u64,
     line: u64,
     account: u64,
     is_verified: bool,
 }
 
-/// A record's claim to an identifier. Sorting brings those to one identifier together, best first.
+/// A record's claim to an identifier: its hash, the rank, index, line and account. Sorting groups
+/// the claims by identifier, with the winner first.
 pub type Claim = [u64; 5];
 
 /// Sorts the claims of a whole file.
@@ -77,21 +78,22 @@ impl Sort for Vec<Claim> {
     }
 }
 
-/// The bits of a claim's rank. A user who logs in at another provider does not need the identifier.
-const UNVERIFIED: u64 = 2;
-const NOT_NEEDED: u64 = 1;
+/// The bits of a claim's rank, where lower wins. A user who logs in at another provider does not
+/// need the identifier.
+const RANK_UNVERIFIED: u64 = 2;
+const RANK_HAS_PROVIDER: u64 = 1;
 
-/// An identifier of a record that goes to another one.
-pub(super) struct Taken {
+/// An identifier of this record that another record gets.
+pub(super) struct IdentifierConflict {
     pub(super) message: String,
-    /// Whether the other record comes later. The cluster would then give the identifier to this
+    /// Whether the winning record comes later. The cluster would then give the identifier to this
     /// one.
     pub(super) is_ahead: bool,
 }
 
 impl Survey {
     /// Reads all records, and writes the mapping file if that is asked for.
-    pub(super) fn of(
+    pub(super) fn scan(
         records: Records,
         mapping: &Mapping,
         reading: &Reading,
@@ -107,7 +109,7 @@ impl Survey {
         };
         let (mut doubts, mut census, mut is_empty) = (BTreeMap::new(), records.census(), true);
         let mut bytes_read = 0;
-        for read in parallel::read(records, |record, room| (record, room)) {
+        for read in parallel::convert_records(records, |record, room| (record, room)) {
             let (mut record, _room) = read?;
             is_empty = false;
             if record.end > bytes_read {
@@ -123,15 +125,16 @@ impl Survey {
                 );
             }
             for doubt in std::mem::take(&mut record.rest.doubts) {
-                if doubts.len() <= DOUBTS_MAX {
+                if doubts.len() <= LISTED_FIELDS_MAX {
                     doubts
                         .entry(doubt.field.clone())
                         .or_insert((Some(record.line), doubt));
                 }
             }
-            // A mirror gets each line, because the account must not keep its old rights.
-            if !reading.mode.mirrors() || shared == Shared::Attribute {
-                survey.add(&record, &mut claims)?;
+            // A mirror rejects no line for a shared identifier, because the account must not keep
+            // its old rights.
+            if !reading.mode.mirrors() || shared == SharedIdentifiers::Attribute {
+                survey.add_claims(&record, &mut claims)?;
             }
         }
         if !is_empty {
@@ -143,7 +146,7 @@ impl Survey {
         let of_all = census.iter().flat_map(Census::doubts).map(|doubt| (None, doubt));
         let doubts: Vec<_> = doubts.into_values().chain(of_all).collect();
         if !doubts.is_empty() {
-            return Err(stopped(&reading.file, doubts).hint(match census {
+            return Err(ambiguity_error(&reading.file, doubts).hint(match census {
                 _ if mapping.is_confirmed() => "complete the mapping file",
                 Some(_) => {
                     "settle each field with such an option, or all in a file: `holdfast import --dry-run --write-mapping FILE`"
@@ -151,35 +154,35 @@ impl Survey {
                 None => "run the command again with such an option for each field",
             }));
         }
-        survey.keep_shared(claims)?;
+        survey.find_shared_identifiers(claims)?;
         Ok(survey)
     }
 
-    /// Tells accounts apart. Each record without an id is an account of its own.
-    fn account(&self, index: u64, account: &AccountJson) -> u64 {
+    /// A hash that identifies the record's account. Each record without an id is its own account.
+    fn account_hash(&self, index: u64, account: &AccountJson) -> u64 {
         match account.account_id.as_str() {
             "" => self.hasher.hash_one(index),
             id => self.hasher.hash_one(id.to_lowercase()),
         }
     }
 
-    fn add(&self, record: &Record, all: &mut impl Sort) -> Result<(), Error> {
+    fn add_claims(&self, record: &Record, all: &mut impl Sort) -> Result<(), Error> {
         let Ok(account) = &record.account else {
             return Ok(());
         };
         let has_provider = account.identifiers.iter().any(|one| one.kind == "external");
-        let own = self.account(record.index, account);
+        let own = self.account_hash(record.index, account);
         let claims = account.identifiers.iter().zip(&record.rest.claims);
         for (identifier, claim) in claims.filter(|(_, claim)| !claim.is_empty()) {
-            let rank = UNVERIFIED * u64::from(identifier.verification.is_none())
-                + NOT_NEEDED * u64::from(has_provider);
+            let rank = RANK_UNVERIFIED * u64::from(identifier.verification.is_none())
+                + RANK_HAS_PROVIDER * u64::from(has_provider);
             all.add([self.hasher.hash_one(claim), rank, record.index, record.line, own])?;
         }
         Ok(())
     }
 
-    fn keep_shared(&mut self, all: impl Sort) -> Result<(), Error> {
-        let mut best: Option<(u64, Holder)> = None;
+    fn find_shared_identifiers(&mut self, all: impl Sort) -> Result<(), Error> {
+        let mut best: Option<(u64, IdentifierHolder)> = None;
         all.visit(|[identifier, rank, index, line, account]| match best {
             Some((held, holder)) if held == identifier => {
                 if holder.account != account {
@@ -187,8 +190,8 @@ impl Survey {
                 }
             }
             _ => {
-                let is_verified = rank & UNVERIFIED == 0;
-                let holder = Holder {
+                let is_verified = rank & RANK_UNVERIFIED == 0;
+                let holder = IdentifierHolder {
                     index,
                     line,
                     account,
@@ -199,19 +202,25 @@ impl Survey {
         })
     }
 
-    /// Deals with the identifiers of a record that go to other records. Returns one that it still
-    /// has.
-    pub(super) fn settle(&self, index: u64, account: &mut AccountJson, rest: &mut Rest) -> Option<Taken> {
+    /// Handles the identifiers of a record that other records get: moves them into an attribute, or
+    /// returns the conflict.
+    pub(super) fn resolve_shared(
+        &self,
+        index: u64,
+        account: &mut AccountJson,
+        rest: &mut ExtraData,
+    ) -> Option<IdentifierConflict> {
         if self.holders.is_empty() {
             return None;
         }
-        let own = self.account(index, account);
+        let own = self.account_hash(index, account);
         let holder =
             |(at, claim): (usize, &Vec<u8>)| Some((at, self.holders.get(&self.hasher.hash_one(claim))?));
         let held = rest.claims.iter().enumerate().filter_map(holder);
-        let taken: Vec<(usize, &Holder)> = held.filter(|(_, holder)| holder.account != own).collect();
+        let taken: Vec<(usize, &IdentifierHolder)> =
+            held.filter(|(_, holder)| holder.account != own).collect();
         let (at, holder) = *taken.iter().max_by_key(|(_, holder)| holder.index)?;
-        if self.shared == Shared::Attribute {
+        if self.shared == SharedIdentifiers::Attribute {
             let removed = taken
                 .iter()
                 .rev()
@@ -236,7 +245,7 @@ impl Survey {
             true => String::new(),
             false => format!(" (item {})", holder.index),
         };
-        Some(Taken {
+        Some(IdentifierConflict {
             message: format!(
                 "the user in line {}{item} has the same {} identifier{why}. To import this user without it, add \
                  --shared-identifiers attribute",
@@ -247,7 +256,8 @@ impl Survey {
     }
 }
 
-/// Fails if an assigned field was in no record. A mistyped bar would let its people in.
+/// Fails if a mapped field occurred in no record. A mistyped name of a field that blocks accounts
+/// would let blocked users log in.
 pub fn check_met(mapping: &Mapping) -> Result<(), Error> {
     let unmet = mapping.unmet();
     if unmet.is_empty() {
@@ -277,23 +287,23 @@ fn write_mapping(census: Option<&Census>, path: &Path, say: &dyn Fn(&str)) -> Re
     }
 }
 
-/// The failure for doubts, each with the first line that has it.
-fn stopped(file: &Path, mut doubts: Vec<(Option<u64>, Doubt)>) -> Error {
+/// The error that lists the ambiguous fields, each with the first line that has it.
+fn ambiguity_error(file: &Path, mut doubts: Vec<(Option<u64>, AmbiguousField)>) -> Error {
     doubts.sort_by_key(|(line, _)| *line);
     let mut what = format!(
         "{} has fields whose meaning is not certain; nothing was imported",
         file.display()
     );
-    // Doubts of one kind have the same options, so only the first lists them.
+    // Ambiguities of one kind have the same options, so only the first message lists them.
     let mut explained = HashSet::new();
-    for (line, doubt) in doubts.iter().take(DOUBTS_MAX) {
+    for (line, doubt) in doubts.iter().take(LISTED_FIELDS_MAX) {
         let place = line.map(|line| format!("line {line}: ")).unwrap_or_default();
         what.push_str(&match explained.insert(&doubt.what) {
             true => format!("\n  {place}{}", doubt.message),
             false => format!("\n  {place}`{}` {}", doubt.field, doubt.what),
         });
     }
-    if doubts.len() > DOUBTS_MAX {
+    if doubts.len() > LISTED_FIELDS_MAX {
         what.push_str("\n  … and more, which the next run names");
     }
     Error::invalid(what)

@@ -20,15 +20,15 @@ use crate::{Error, Result};
 pub(crate) const BLOCK_BYTES: usize = 32 << 10;
 
 /// Appends a pair to a block.
-pub(crate) fn push(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
+pub(crate) fn push_pair(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     for part in [key, value] {
         encode_varint(part.len() as u64, block);
         block.extend_from_slice(part);
     }
 }
 
-/// Reads the next key or value that [`push`] wrote, and advances `block`.
-pub(crate) fn take<'b>(block: &mut &'b [u8]) -> &'b [u8] {
+/// Reads the next key or value that [`push_pair`] wrote, and advances `block`.
+pub(crate) fn take_field<'b>(block: &mut &'b [u8]) -> &'b [u8] {
     let length = decode_varint(block).expect("a block has whole pairs");
     let (part, rest) = block.split_at(length as usize);
     *block = rest;
@@ -47,21 +47,21 @@ pub(crate) fn decode<'b, T: Deserialize<'b>>(bytes: &'b [u8]) -> Result<(T, &'b 
 }
 
 /// An open temporary file.
-pub(crate) struct Blocks {
+pub(crate) struct BlockFile {
     file: File,
     number: u64,
     ring: Keyring,
 }
 
-impl Blocks {
+impl BlockFile {
     /// `number` must be unique among the files that are encrypted with `key`.
     pub(crate) fn new(file: File, number: u64, key: [u8; 32]) -> Self {
         let ring = Keyring::default();
         ring.insert(0, key.into());
-        Blocks { file, number, ring }
+        BlockFile { file, number, ring }
     }
 
-    fn place(&self, offset: u64) -> [u8; 16] {
+    fn associated_data(&self, offset: u64) -> [u8; 16] {
         (u128::from(self.number) << 64 | u128::from(offset)).to_be_bytes()
     }
 
@@ -69,7 +69,7 @@ impl Blocks {
     pub(crate) fn append(&self, end: &mut u64, block: &mut Vec<u8>) -> Result<()> {
         let sealed = self
             .ring
-            .seal(0, &self.place(*end), block)
+            .seal(0, &self.associated_data(*end), block)
             .expect("the ring has its key");
         let framed = [&(sealed.len() as u32).to_be_bytes(), &sealed[..]].concat();
         self.file.write_all_at(&framed, *end)?;
@@ -80,7 +80,7 @@ impl Blocks {
     }
 
     /// Reads and decrypts the first block in the byte range `part`, and advances the range.
-    fn first_of(&self, part: &mut Range<u64>) -> Result<Bytes> {
+    fn read_block(&self, part: &mut Range<u64>) -> Result<Bytes> {
         let damaged = || Error::damaged(format!("the temporary file {} has changed", self.number));
         let mut head = [0; 4];
         self.file.read_exact_at(&mut head, part.start)?;
@@ -93,7 +93,7 @@ impl Blocks {
         self.file.read_exact_at(&mut sealed, start)?;
         let block = self
             .ring
-            .open(0, &self.place(part.start), &sealed)
+            .open(0, &self.associated_data(part.start), &sealed)
             .map_err(|_| damaged())?;
         part.start = end;
         Ok(block.into())
@@ -107,13 +107,16 @@ impl Blocks {
                 if part.is_empty() {
                     return None;
                 }
-                match self.first_of(&mut part) {
+                match self.read_block(&mut part) {
                     Ok(next) => (block, at) = (next, 0),
                     Err(error) => return Some(Err(error)),
                 }
             }
             let mut rest = &block[at..];
-            let pair = (block.slice_ref(take(&mut rest)), block.slice_ref(take(&mut rest)));
+            let pair = (
+                block.slice_ref(take_field(&mut rest)),
+                block.slice_ref(take_field(&mut rest)),
+            );
             at = block.len() - rest.len();
             Some(Ok(pair))
         })

@@ -9,15 +9,15 @@ use bytes::Buf;
 
 use crate::load::Load;
 use crate::sorter::Sorter;
-use crate::workers::in_order;
+use crate::workers::map_in_order;
 use crate::{Result, Stage};
 
 /// A bitmap with one bit per input line.
-pub(crate) struct Lines(Vec<AtomicU64>);
+pub(crate) struct LineBitmap(Vec<AtomicU64>);
 
-impl Lines {
+impl LineBitmap {
     fn up_to(index: u64) -> Self {
-        Lines((0..=index / 64).map(|_| AtomicU64::new(0)).collect())
+        LineBitmap((0..=index / 64).map(|_| AtomicU64::new(0)).collect())
     }
 
     fn add(&self, index: u64) {
@@ -30,22 +30,22 @@ impl Lines {
 }
 
 pub(crate) struct Collisions {
-    /// The lines that share a touch with an earlier line.
-    pub(crate) deferred: Lines,
-    /// For each shared touch, the first line that has it.
-    pub(crate) first: Lines,
+    /// The lines that access an account or claim that an earlier line accesses too.
+    pub(crate) deferred: LineBitmap,
+    /// For each account or claim that several lines access, the first of those lines.
+    pub(crate) first: LineBitmap,
 }
 
 impl Load<'_> {
-    pub(crate) fn compare(&self) -> Result<Collisions> {
+    pub(crate) fn find_collisions(&self) -> Result<Collisions> {
         let (order, files, last) = (
             self.order,
-            self.layout.touches(),
+            self.layout.touch_files(),
             self.checkpoint.lock().read.index,
         );
         let found = Collisions {
-            deferred: Lines::up_to(last),
-            first: Lines::up_to(last),
+            deferred: LineBitmap::up_to(last),
+            first: LineBitmap::up_to(last),
         };
         order
             .observer
@@ -70,7 +70,13 @@ impl Load<'_> {
             order.observer.advance(1);
             Ok(())
         };
-        in_order(order.limits.sorters(), files.len(), files.map(Ok), compare, Ok)?;
+        map_in_order(
+            order.limits.sort_threads(),
+            files.len(),
+            files.map(Ok),
+            compare,
+            Ok,
+        )?;
         Ok(found)
     }
 }

@@ -7,15 +7,15 @@ use std::time::SystemTime;
 use bytes::Buf;
 use holdfast_client::v1;
 use holdfast_formats::providers::{ColumnMeanings, Mapping};
-use holdfast_formats::read::{Found, Records};
+use holdfast_formats::read::{Records, UnparsedRecord};
 use holdfast_import::lines::Wanted;
 use holdfast_import::survey::{self, Claim};
 use holdfast_import::{Input, Pending, Reading, Report, SavedProgress, Screen, Summary, saved_id};
 use holdfast_wire::convert::realms;
 use parking_lot::Mutex;
 
-use self::digest::{Checked, Digest, Seen};
-use crate::load::{Directory, Facts, Load};
+use self::digest::{Digest, InputPrefix, VerifyingReader};
+use crate::load::{Directory, Load, ResumeParameters};
 use crate::reading::{Batch, Line};
 use crate::sorter::Sorter;
 use crate::{Error, Order, Result, Stage, blocks};
@@ -43,10 +43,10 @@ pub fn from_file(
         restore: reading.restore,
         ..v1::ImportOptions::default()
     };
-    let written = last_write(reading, &input);
-    let load = directory.begin(facts(reading, &input)?, options, input.source.bytes())?;
+    let written = size_and_mtime(reading, &input);
+    let load = directory.begin(resume_parameters(reading, &input)?, options, input.source.bytes())?;
     load.finish(|| {
-        let import_id = load.judge.options.import_id;
+        let import_id = load.evaluator.options.import_id;
         let saved = SavedProgress::open(import_id, &[]);
         let mut report = Report::new(import_id, input.unit(), reading.rejects.clone(), saved, screen)
             .of_mode(reading.mode);
@@ -67,11 +67,11 @@ pub fn from_file(
         let observer = &order.observer;
         input.survey(claims, &|text| observer.say(text), &|bytes| observer.advance(bytes))?;
         let wanted = input.wanted(None);
-        read(&load, &input, &wanted, |meanings| {
+        read_file(&load, &input, &wanted, |meanings| {
             report.columns(meanings, shows_columns)
         })?;
         // The file may have been written to during the load, for example by an unfinished copy.
-        if last_write(reading, &input) != written {
+        if size_and_mtime(reading, &input) != written {
             let why = format!(
                 "{} was changed or removed during the load, so no cluster was made",
                 reading.file.display()
@@ -83,18 +83,18 @@ pub fn from_file(
         if let Some(mapping) = input.origin.mapping() {
             require_fields(&load, mapping)?;
         }
-        settle(&load, &wanted, &mut report)?;
+        report_lines(&load, &wanted, &mut report)?;
         report.finish(false, |_, _| Ok(()))
     })
 }
 
 /// The size and modification time of the file. `None` for a stream, or if the file is gone.
-fn last_write(reading: &Reading, input: &Input) -> Option<(u64, SystemTime)> {
+fn size_and_mtime(reading: &Reading, input: &Input) -> Option<(u64, SystemTime)> {
     let metadata = input.source.bytes().and(reading.file.metadata().ok())?;
     Some((metadata.len(), metadata.modified().ok()?))
 }
 
-fn facts(reading: &Reading, input: &Input) -> Result<Facts> {
+fn resume_parameters(reading: &Reading, input: &Input) -> Result<ResumeParameters> {
     let content = input
         .source
         .bytes()
@@ -118,17 +118,23 @@ fn facts(reading: &Reading, input: &Input) -> Result<Facts> {
     Ok(facts.map(|(name, fact)| (name.to_owned(), fact)).into())
 }
 
-fn read(load: &Load<'_>, input: &Input, wanted: &Wanted, show: impl FnOnce(ColumnMeanings)) -> Result<()> {
+fn read_file(
+    load: &Load<'_>,
+    input: &Input,
+    wanted: &Wanted,
+    show: impl FnOnce(ColumnMeanings),
+) -> Result<()> {
     let bookmark = load.checkpoint.lock().read.bookmark.clone();
-    let earlier = bookmark.map(|bookmark| blocks::decode::<(u64, Seen)>(&bookmark).map(|(read, _)| read));
+    let earlier =
+        bookmark.map(|bookmark| blocks::decode::<(u64, InputPrefix)>(&bookmark).map(|(read, _)| read));
     let (found, seen) = earlier.transpose()?.unzip();
     let (mut found, digest) = (found.unwrap_or(0), Digest::new(seen));
     let read_rest = || {
-        let mut records = input.read_through(|bytes| Box::new(Checked(bytes, digest.clone())))?;
+        let mut records = input.read_through(|bytes| Box::new(VerifyingReader(bytes, digest.clone())))?;
         if let Some(meanings) = records.meanings() {
             show(meanings);
         }
-        pass_over(&mut records, found, input.origin.mapping())?;
+        skip_records(&mut records, found, input.origin.mapping())?;
         let (parser, are_items, lines) = (
             records.parser(),
             records.are_items(),
@@ -157,7 +163,7 @@ fn read(load: &Load<'_>, input: &Input, wanted: &Wanted, show: impl FnOnce(Colum
 
 /// Skips the records that an earlier run has read. They are still parsed until every mapped field
 /// has been seen.
-fn pass_over(records: &mut Records, count: u64, mut mapping: Option<&Mapping>) -> Result<()> {
+fn skip_records(records: &mut Records, count: u64, mut mapping: Option<&Mapping>) -> Result<()> {
     for _ in 0..count {
         let found = records
             .find_next()?
@@ -175,7 +181,7 @@ fn next_batch(
     lines_max: usize,
     found: &mut u64,
     digest: &Mutex<Digest>,
-) -> Result<Option<Batch<Vec<Found>>>> {
+) -> Result<Option<Batch<Vec<UnparsedRecord>>>> {
     let (mut lines, mut bytes) = (Vec::with_capacity(lines_max), 0);
     while lines.len() < lines_max
         && bytes < BATCH_BYTES
@@ -185,7 +191,7 @@ fn next_batch(
         lines.push(next);
     }
     *found += lines.len() as u64;
-    let bookmark = blocks::encode(&(*found, digest.lock().seen()));
+    let bookmark = blocks::encode(&(*found, digest.lock().prefix()));
     Ok((!lines.is_empty()).then(|| Batch {
         lines,
         units: records.bytes_read(),
@@ -197,10 +203,10 @@ fn next_batch(
 /// Fails if a mapped field never occurred, which a stream reveals only at its end. A mistyped name
 /// of a field that blocks accounts would let blocked users log in.
 fn require_fields(load: &Load<'_>, mapping: &Mapping) -> Result<()> {
-    survey::check_met(mapping).or_else(|error| load.give_up().and(Err(error.into())))
+    survey::check_met(mapping).or_else(|error| load.discard_progress().and(Err(error.into())))
 }
 
-fn settle(load: &Load<'_>, wanted: &Wanted, report: &mut Report) -> Result<()> {
+fn report_lines(load: &Load<'_>, wanted: &Wanted, report: &mut Report) -> Result<()> {
     let mut repeats = wanted.repeats();
     load.settle(|settling, line| {
         let (mut pending, text) = blocks::decode::<Pending>(&line.note)?;
@@ -211,7 +217,7 @@ fn settle(load: &Load<'_>, wanted: &Wanted, report: &mut Report) -> Result<()> {
         let result = if pending.is_wrong() {
             None
         } else {
-            settling.result(line)?
+            settling.line_result(line)?
         };
         report.read(pending);
         Ok(match result {

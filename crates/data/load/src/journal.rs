@@ -6,11 +6,11 @@ use holdfast_client::v1;
 use holdfast_types::Usage;
 use prost::Message;
 
-use crate::judge::Verdict;
+use crate::evaluator::Verdict;
 use crate::{Error, Result};
 
-/// A fast level suffices, because most of the gain comes from the overlap of a line's text and its
-/// item.
+/// The journal's compression level. A fast one suffices, because most of the gain comes from the
+/// overlap of a line's text and its item.
 const ZSTD_LEVEL: i32 = -1;
 
 /// A [line](crate::reading::Line), and the result of evaluating it on the empty state.
@@ -43,7 +43,7 @@ struct Entries {
 }
 
 impl Entry {
-    pub(crate) fn keep(&mut self, verdict: Verdict) {
+    pub(crate) fn set_verdict(&mut self, verdict: Verdict) {
         Usage {
             accounts: self.accounts,
             held_accounts: self.held_accounts,
@@ -71,7 +71,7 @@ impl Entry {
     }
 }
 
-pub(crate) fn pack(all: Vec<Entry>) -> Vec<u8> {
+pub(crate) fn compress_entries(all: Vec<Entry>) -> Vec<u8> {
     let plain = Entries { all }.encode_to_vec();
     let mut packed = vec![0; zstd_safe::compress_bound(plain.len())];
     let length = zstd_safe::compress(&mut packed[..], &plain, ZSTD_LEVEL);
@@ -79,7 +79,7 @@ pub(crate) fn pack(all: Vec<Entry>) -> Vec<u8> {
     packed
 }
 
-pub(crate) fn unpack(packed: &[u8]) -> Result<Vec<Entry>> {
+pub(crate) fn decompress_entries(packed: &[u8]) -> Result<Vec<Entry>> {
     let length = zstd_safe::get_frame_content_size(packed).map_err(Error::damaged)?;
     let mut plain = vec![0; length.unwrap_or_default() as usize];
     zstd_safe::decompress(&mut plain[..], packed)

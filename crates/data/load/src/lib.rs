@@ -26,10 +26,10 @@
 mod blocks;
 mod comparing;
 mod error;
+mod evaluator;
 mod file;
-mod founding;
+mod initial_state;
 mod journal;
-mod judge;
 mod load;
 mod order;
 mod reading;

@@ -4,35 +4,35 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_client::{new_request_id, v1};
-use holdfast_consensus::Unfounded;
+use holdfast_consensus::LoadTarget;
 use holdfast_import::Summary;
 use holdfast_machine::{FEATURE_LEVEL, State, Write};
 use holdfast_storage::engine::Batch;
-use holdfast_storage::schema::founding;
+use holdfast_storage::schema::bootstrap;
 use holdfast_types::Stamp;
 use holdfast_wire::convert::{accounts, import};
 use holdfast_wire::status::Problem;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::founding::Founding;
-use crate::judge::{Judge, SHARD, now, state_at};
-use crate::spill::{Layout, Spill};
+use crate::evaluator::{Evaluator, SHARD, now, state_at};
+use crate::initial_state::InitialState;
+use crate::spill::{Spill, SpillLayout};
 use crate::{Error, Order, Result, blocks};
 
 /// The settings and inputs that must not change when a load resumes, keyed by their names in error
 /// messages.
-pub(crate) type Facts = BTreeMap<String, String>;
+pub(crate) type ResumeParameters = BTreeMap<String, String>;
 
 /// The durable progress of a load. Only the release that wrote it can resume from it.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Checkpoint {
-    facts: Facts,
+    facts: ResumeParameters,
     pub(crate) import_id: String,
-    pub(crate) founding: Founding,
+    pub(crate) initial_state: InitialState,
     /// The key of the temporary files, sealed with the data key if there is one.
     key: Vec<u8>,
-    pub(crate) layout: Layout,
+    pub(crate) layout: SpillLayout,
     /// The durable length of each temporary file.
     pub(crate) lengths: Vec<u64>,
     pub(crate) read: Position,
@@ -58,27 +58,27 @@ pub(crate) struct Position {
 /// A data directory that a load may fill.
 pub(crate) struct Directory<'o> {
     order: &'o Order,
-    unfounded: Unfounded,
+    unfounded: LoadTarget,
     earlier: Option<Checkpoint>,
 }
 
 /// A load in progress.
 pub(crate) struct Load<'o> {
     pub(crate) order: &'o Order,
-    unfounded: Unfounded,
+    unfounded: LoadTarget,
     pub(crate) checkpoint: Mutex<Checkpoint>,
-    pub(crate) judge: Judge,
+    pub(crate) evaluator: Evaluator,
     pub(crate) spill: Spill,
-    pub(crate) layout: Layout,
+    pub(crate) layout: SpillLayout,
 }
 
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
-/// The name that the encrypted key of the temporary files is bound to.
-const KEY_NAME: &[u8] = b"load";
+/// The associated data with which the key of the temporary files is encrypted.
+const KEY_ASSOCIATED_DATA: &[u8] = b"load";
 
 impl<'o> Directory<'o> {
     pub(crate) fn open(order: &'o Order) -> Result<Self> {
-        let (unfounded, noted) = Unfounded::open(order.engine.clone(), SHARD)?;
+        let (unfounded, noted) = LoadTarget::open(order.engine.clone(), SHARD)?;
         let decode = |noted: Vec<u8>| match blocks::decode::<&str>(&noted)? {
             (RELEASE, rest) => Ok(blocks::decode::<Checkpoint>(rest)?.0),
             (other, _) => Err(Error::Changed(format!("the release (it was {other})"))),
@@ -99,7 +99,7 @@ impl<'o> Directory<'o> {
     /// Begins the load, or resumes it. `options` has the mode of the import.
     pub(crate) fn begin(
         self,
-        mut facts: Facts,
+        mut facts: ResumeParameters,
         options: v1::ImportOptions,
         input_bytes: Option<u64>,
     ) -> Result<Load<'o>> {
@@ -123,13 +123,15 @@ impl<'o> Directory<'o> {
         {
             return Err(Error::Changed(name));
         }
-        let (ring, key_id) = checkpoint.founding.open_keys(order)?;
+        let (ring, key_id) = checkpoint.initial_state.open_keys(order)?;
         let mut key = checkpoint.key.clone();
         match key_id {
             Some(id) if is_new => {
-                checkpoint.key = ring.seal(id, KEY_NAME, &key).expect("the data key is open")
+                checkpoint.key = ring
+                    .seal(id, KEY_ASSOCIATED_DATA, &key)
+                    .expect("the data key is open")
             }
-            Some(id) => key = ring.open(id, KEY_NAME, &key).map_err(Error::damaged)?,
+            Some(id) => key = ring.open(id, KEY_ASSOCIATED_DATA, &key).map_err(Error::damaged)?,
             None => {}
         }
         let key = key[..].try_into().map_err(Error::damaged)?;
@@ -149,9 +151,9 @@ impl<'o> Directory<'o> {
         Ok(Load {
             order,
             unfounded,
-            judge: Judge {
+            evaluator: Evaluator {
                 options,
-                state: state_at(checkpoint.founding.stamp),
+                state: state_at(checkpoint.initial_state.stamp),
                 ring: Arc::new(ring),
                 key_id,
             },
@@ -163,15 +165,15 @@ impl<'o> Directory<'o> {
 }
 
 impl Checkpoint {
-    fn new(order: &Order, facts: Facts, input_bytes: Option<u64>) -> Result<Self> {
-        let layout = Layout::new(input_bytes, order.limits.range_bytes);
+    fn new(order: &Order, facts: ResumeParameters, input_bytes: Option<u64>) -> Result<Self> {
+        let layout = SpillLayout::new(input_bytes, order.limits.range_bytes);
         Ok(Checkpoint {
             facts,
             import_id: new_request_id().to_string(),
-            founding: Founding::new(order, Stamp::first_of(now()))?,
+            initial_state: InitialState::new(order, Stamp::first_of(now()))?,
             key: rand::random::<[u8; 32]>().to_vec(),
             layout,
-            lengths: vec![0; layout.rows().end],
+            lengths: vec![0; layout.row_files().end],
             read: Position::default(),
             is_read: false,
             sorted_rows: 0,
@@ -179,7 +181,7 @@ impl Checkpoint {
         })
     }
 
-    fn store(&self, order: &Order, unfounded: &Unfounded) -> Result<()> {
+    fn store(&self, order: &Order, unfounded: &LoadTarget) -> Result<()> {
         Ok(order
             .runtime
             .block_on(unfounded.note(blocks::encode(&(RELEASE, self))))?)
@@ -188,7 +190,7 @@ impl Checkpoint {
 
 impl Load<'_> {
     /// Changes the checkpoint durably.
-    pub(crate) fn note(&self, change: impl FnOnce(&mut Checkpoint)) -> Result<()> {
+    pub(crate) fn update_checkpoint(&self, change: impl FnOnce(&mut Checkpoint)) -> Result<()> {
         let mut checkpoint = self.checkpoint.lock();
         change(&mut checkpoint);
         checkpoint.store(self.order, &self.unfounded)
@@ -208,8 +210,8 @@ impl Load<'_> {
     }
 
     /// Discards the progress, so that the next load starts from the beginning.
-    pub(crate) fn give_up(&self) -> Result<()> {
-        self.note(|checkpoint| checkpoint.read = Position::default())?;
+    pub(crate) fn discard_progress(&self) -> Result<()> {
+        self.update_checkpoint(|checkpoint| checkpoint.read = Position::default())?;
         remove_temporary_files(self.order)
     }
 
@@ -221,21 +223,24 @@ impl Load<'_> {
             Some(summary) => serde_json::from_str(&summary).map_err(Error::damaged)?,
             None => store()?,
         };
-        self.note(|checkpoint| {
+        self.update_checkpoint(|checkpoint| {
             checkpoint.summary = Some(serde_json::json!(summary).to_string());
             checkpoint.lengths.fill(0);
         })?;
         remove_temporary_files(self.order)?;
-        let stamp = self.judge.stamp(self.checkpoint.lock().read.index).next(now());
+        let stamp = self
+            .evaluator
+            .stamp(self.checkpoint.lock().read.index)
+            .next(now());
         // The stamp of this row marks the time from which the change log is complete.
-        self.write(stamp, &[founding::write(FEATURE_LEVEL)])?;
+        self.write(stamp, &[bootstrap::write(FEATURE_LEVEL)])?;
         let state = State {
             digest: rand::random(),
             ..state_at(stamp)
         };
         self.order
             .runtime
-            .block_on(self.unfounded.found(state, &self.order.cluster))?;
+            .block_on(self.unfounded.bootstrap(state, &self.order.cluster))?;
         Ok(summary)
     }
 }

@@ -44,17 +44,17 @@ pub struct Limits {
     pub range_bytes: u64,
     /// The maximum number of lines that a thread takes at once.
     pub batch_lines: usize,
-    /// The shortest time between two checkpoints.
+    /// The minimum interval between two checkpoints.
     pub round: Duration,
 }
 
 impl Limits {
     /// More sorting threads would each have too little memory, and would write too many small
     /// tables.
-    const SORTERS_MAX: usize = 8;
+    const SORT_THREADS_MAX: usize = 8;
 
-    pub(crate) fn sorters(&self) -> usize {
-        self.threads.min(Self::SORTERS_MAX)
+    pub(crate) fn sort_threads(&self) -> usize {
+        self.threads.min(Self::SORT_THREADS_MAX)
     }
 }
 
@@ -63,7 +63,7 @@ impl Default for Limits {
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         Limits {
             threads,
-            sort_bytes: (448 << 20) / threads.clamp(4, Self::SORTERS_MAX),
+            sort_bytes: (448 << 20) / threads.clamp(4, Self::SORT_THREADS_MAX),
             range_bytes: 32 << 20,
             batch_lines: 256,
             round: Duration::from_secs(1),

@@ -18,15 +18,15 @@ use parking_lot::Mutex;
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::founding::Founding;
+use crate::initial_state::InitialState;
 use crate::journal::{self, Entry};
 use crate::load::{Load, Position};
-use crate::spill::JOURNAL;
-use crate::workers::in_order;
+use crate::spill::JOURNAL_FILE;
+use crate::workers::map_in_order;
 use crate::{Error, Result, Stage};
 
-/// The maximum duration of a round. A crash loses up to two rounds of work.
-const ROUND_MAX: Duration = Duration::from_secs(30);
+/// The maximum duration of a round, the work between two checkpoints. A crash loses up to two.
+const ROUND_DURATION_MAX: Duration = Duration::from_secs(30);
 
 /// A line of the input.
 pub(crate) struct Line {
@@ -51,12 +51,12 @@ pub(crate) struct Batch<T> {
 
 /// A view of the empty state that records which claims are read. Every claim that a line writes is
 /// read first.
-struct Touched {
-    state: Arc<Founding>,
+struct ClaimTrackingView {
+    state: Arc<InitialState>,
     hashes: Mutex<Vec<u64>>,
 }
 
-impl View for Touched {
+impl View for ClaimTrackingView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         if family == Family::Claim {
             self.hashes.lock().push(xxh3_64(key));
@@ -75,15 +75,15 @@ impl View for Touched {
     }
 }
 
-/// The touch for all rows of an account. An account without a given ID needs none, because derived
-/// IDs are unique.
-fn touch_of(id: &str) -> Option<u64> {
+/// The hash that stands for all rows of an account when collisions are detected. An account without
+/// a given ID needs none, because derived IDs are unique.
+fn account_hash(id: &str) -> Option<u64> {
     (!id.is_empty()).then(|| {
         uuid::Uuid::try_parse(id).map_or_else(|_| xxh3_64(id.as_bytes()), |uuid| xxh3_64(uuid.as_bytes()))
     })
 }
 
-pub(crate) fn realm_in(
+pub(crate) fn read_realm(
     view: &dyn View,
     number: RealmNumber,
     known: Option<&Arc<Versioned<Realm>>>,
@@ -103,7 +103,7 @@ impl Load<'_> {
         let (state, mut read, mut is_read) = {
             let checkpoint = self.checkpoint.lock();
             (
-                Arc::new(checkpoint.founding.clone()),
+                Arc::new(checkpoint.initial_state.clone()),
                 checkpoint.read.clone(),
                 checkpoint.is_read,
             )
@@ -122,11 +122,11 @@ impl Load<'_> {
                 units: batch.units,
                 bookmark: Some(batch.bookmark),
             };
-            Ok((read, journal::pack(entries)))
+            Ok((read, journal::compress_entries(entries)))
         };
         let (began, mut unsynced) = (Instant::now(), None);
         while !is_read {
-            let end = Instant::now() + (began.elapsed() / 4).min(ROUND_MAX).max(limits.round);
+            let end = Instant::now() + (began.elapsed() / 4).min(ROUND_DURATION_MAX).max(limits.round);
             let (is_first, is_synced, mut is_over) = (unsynced.is_none(), AtomicBool::new(false), false);
             let round = std::iter::from_fn(|| {
                 let next = (!is_over).then(|| batches.next())?;
@@ -142,7 +142,7 @@ impl Load<'_> {
                     is_synced.store(true, Ordering::Relaxed);
                     synced
                 });
-                let done = in_order(
+                let done = map_in_order(
                     limits.threads,
                     4 * limits.threads,
                     round,
@@ -153,13 +153,13 @@ impl Load<'_> {
                             index: next.index.max(read.index),
                             ..next
                         };
-                        self.spill.add(JOURNAL, b"", &packed)
+                        self.spill.add(JOURNAL_FILE, b"", &packed)
                     },
                 );
                 syncing.join().expect("syncing does not panic").and(done)
             })?;
             let lengths = self.spill.flush()?;
-            self.require_room(
+            self.check_disk_space(
                 &lengths,
                 &read,
                 if is_read { Some(read.units) } else { total },
@@ -172,18 +172,29 @@ impl Load<'_> {
 
     fn sync(&self, round: (Vec<u64>, Position, bool)) -> Result<()> {
         self.spill.sync()?;
-        self.note(|checkpoint| (checkpoint.lengths, checkpoint.read, checkpoint.is_read) = round)
+        self.update_checkpoint(|checkpoint| (checkpoint.lengths, checkpoint.read, checkpoint.is_read) = round)
     }
 
     /// Estimates the disk space for the whole input from the lines so far, and fails if too little
     /// is free.
-    fn require_room(&self, lengths: &[u64], read: &Position, total: Option<u64>, tells: bool) -> Result<()> {
+    fn check_disk_space(
+        &self,
+        lengths: &[u64],
+        read: &Position,
+        total: Option<u64>,
+        tells: bool,
+    ) -> Result<()> {
         // Tables replace the row files. While a file is sorted, its runs and its tables need space
         // too.
-        let mut rows = lengths[self.layout.rows()].to_vec();
+        let mut rows = lengths[self.layout.row_files()].to_vec();
         rows.sort_unstable();
         let spilled: u64 = lengths.iter().sum();
-        let peak = spilled + 2 * rows.iter().rev().take(self.order.limits.sorters()).sum::<u64>();
+        let peak = spilled
+            + 2 * rows
+                .iter()
+                .rev()
+                .take(self.order.limits.sort_threads())
+                .sum::<u64>();
         let scaled =
             |to: u64, from: u64| (u128::from(peak) * u128::from(to) / u128::from(from.max(1))) as u64;
         let needed = total.map_or(0, |total| scaled(total, read.units)).max(peak);
@@ -207,9 +218,9 @@ impl Load<'_> {
         }
     }
 
-    fn evaluate_all(&self, state: &Arc<Founding>, lines: Vec<Line>) -> Result<Vec<Entry>> {
-        let realm = realm_in(&**state, state.realm, None)?;
-        let view = Arc::new(Touched {
+    fn evaluate_all(&self, state: &Arc<InitialState>, lines: Vec<Line>) -> Result<Vec<Entry>> {
+        let realm = read_realm(&**state, state.realm, None)?;
+        let view = Arc::new(ClaimTrackingView {
             state: state.clone(),
             hashes: Mutex::default(),
         });
@@ -219,7 +230,12 @@ impl Load<'_> {
             .collect()
     }
 
-    fn evaluate(&self, view: &Arc<Touched>, realm: &Arc<Versioned<Realm>>, line: Line) -> Result<Entry> {
+    fn evaluate(
+        &self,
+        view: &Arc<ClaimTrackingView>,
+        realm: &Arc<Versioned<Realm>>,
+        line: Line,
+    ) -> Result<Entry> {
         let Line { index, item, note } = line;
         let mut entry = Entry {
             index,
@@ -228,12 +244,12 @@ impl Load<'_> {
         };
         let Some(item) = item else { return Ok(entry) };
         entry.item = Some(item.encode_to_vec().into());
-        view.hashes.lock().extend(touch_of(&item.account_id));
-        let verdict = self.judge.decide(view.clone(), realm, item)?;
+        view.hashes.lock().extend(account_hash(&item.account_id));
+        let verdict = self.evaluator.evaluate_item(view.clone(), realm, item)?;
         for hash in view.hashes.lock().drain(..) {
             let touch = u128::from(hash) << 64 | u128::from(index);
             self.spill
-                .add(self.layout.of_touch(hash), &touch.to_be_bytes(), b"")?;
+                .add(self.layout.file_for_touch(hash), &touch.to_be_bytes(), b"")?;
         }
         // `Meta` rows, such as the erasure ledger's last number, are shared by all lines. So a line
         // that writes one is deferred.
@@ -242,15 +258,15 @@ impl Load<'_> {
         }
         for write in &verdict.writes {
             let (family, key) = write.row();
-            if let Some(value) = write.value(self.judge.stamp(index)) {
+            if let Some(value) = write.value(self.evaluator.stamp(index)) {
                 self.spill.add(
-                    self.layout.of_row(family, key),
+                    self.layout.file_for_row(family, key),
                     &[&[family as u8], &key[..]].concat(),
                     &value,
                 )?;
             }
         }
-        entry.keep(verdict);
+        entry.set_verdict(verdict);
         Ok(entry)
     }
 }

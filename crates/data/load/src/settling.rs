@@ -11,12 +11,12 @@ use holdfast_types::{Family, Payer, Realm, Usage};
 use crate::comparing::Collisions;
 use crate::journal::{self, Entry};
 use crate::load::Load;
-use crate::reading::realm_in;
-use crate::spill::JOURNAL;
-use crate::workers::in_order;
+use crate::reading::read_realm;
+use crate::spill::JOURNAL_FILE;
+use crate::workers::map_in_order;
 use crate::{Error, Result, Stage};
 
-/// The state after the lines so far.
+/// The state of the last stage, which reports each line's result in input order.
 pub(crate) struct Settling<'l> {
     load: &'l Load<'l>,
     collisions: Collisions,
@@ -29,32 +29,32 @@ impl Load<'_> {
     /// Runs the stages after `reading`. `each` must ask for the [result](Settling::result) of every
     /// line, but may skip a line that duplicates the account of an earlier one.
     pub(crate) fn settle(&self, mut each: impl FnMut(&mut Settling<'_>, Entry) -> Result<()>) -> Result<()> {
-        let collisions = self.compare()?;
+        let collisions = self.find_collisions()?;
         let tables = self.sort(&collisions.deferred)?;
         let (order, staging) = (self.order, self.order.engine.staging());
         order
             .observer
-            .begin(Stage::Settling, 0, Some(self.spill.bytes(JOURNAL)));
+            .begin(Stage::Settling, 0, Some(self.spill.bytes(JOURNAL_FILE)));
         // Discard whatever an interrupted run wrote in this stage.
         for family in Family::STATE {
             order.runtime.block_on(staging.clear(family))?;
         }
         order.runtime.block_on(staging.ingest(&tables))?;
-        let founding = self.checkpoint.lock().founding.clone();
-        order.engine.write(founding.batch())?;
+        let initial_state = self.checkpoint.lock().initial_state.clone();
+        order.engine.write(initial_state.batch())?;
         let mut settling = Settling {
             load: self,
             collisions,
-            realm: realm_in(&founding, founding.realm, None)?,
+            realm: read_realm(&initial_state, initial_state.realm, None)?,
             usage: Usage::default(),
             has_account: !tables.is_empty(),
         };
-        let threads = order.limits.sorters();
-        in_order(
+        let threads = order.limits.sort_threads();
+        map_in_order(
             threads,
             4 * threads,
-            self.spill.pairs(JOURNAL)?,
-            |(_, packed)| Ok((packed.len(), journal::unpack(&packed)?)),
+            self.spill.pairs(JOURNAL_FILE)?,
+            |(_, packed)| Ok((packed.len(), journal::decompress_entries(&packed)?)),
             |(bytes, entries)| {
                 order.observer.advance(bytes as u64);
                 entries
@@ -62,19 +62,19 @@ impl Load<'_> {
                     .try_for_each(|entry| each(&mut settling, entry))
             },
         )?;
-        settling.end()
+        settling.write_realm_usage()
     }
 }
 
 impl Settling<'_> {
-    /// Whether another line has touched the same account or claim.
+    /// Whether another line accesses the same account or claim.
     pub(crate) fn collides(&self, line: &Entry) -> bool {
         self.collisions.deferred.has(line.index) || self.collisions.first.has(line.index)
     }
 
     /// The result of a line. A deferred line is evaluated and written now. `None`: the line has no
     /// item.
-    pub(crate) fn result(&mut self, line: Entry) -> Result<Option<v1::ImportItemResult>> {
+    pub(crate) fn line_result(&mut self, line: Entry) -> Result<Option<v1::ImportItemResult>> {
         if line.result.is_some() && !self.collisions.deferred.has(line.index) {
             self.usage = self.usage + line.growth();
             return Ok(line.result);
@@ -85,31 +85,31 @@ impl Settling<'_> {
         let view: Arc<dyn View> = self.load.order.engine.view().into();
         // Reread the realm, because an identifier in an older canonical form changes the realm's
         // row.
-        self.realm = realm_in(&*view, self.realm.value.number, Some(&self.realm))?;
-        let verdict = self.load.judge.decide(view, &self.realm, item)?;
+        self.realm = read_realm(&*view, self.realm.value.number, Some(&self.realm))?;
+        let verdict = self.load.evaluator.evaluate_item(view, &self.realm, item)?;
         self.usage = self.usage + verdict.growth;
         if !verdict.writes.is_empty() {
             self.has_account = true;
             self.load
-                .write(self.load.judge.stamp(line.index), &verdict.writes)?;
+                .write(self.load.evaluator.stamp(line.index), &verdict.writes)?;
         }
         Ok(Some(verdict.result))
     }
 
-    fn end(self) -> Result<()> {
+    fn write_realm_usage(self) -> Result<()> {
         // Refuse to create an empty cluster, in which anyone could register the existing users'
         // addresses.
         if !self.has_account {
-            return self.load.give_up().and(Err(Error::NoAccount));
+            return self.load.discard_progress().and(Err(Error::NoAccount));
         }
         let (realm, bytes) = (&self.realm.value, self.usage.bytes().unsigned_abs());
         if (1..bytes).contains(&realm.config.share.stored_bytes_max) {
             self.load.order.observer.say(&format!(
-                "warning: the realm has {bytes} bytes, which is more than its share, so it refuses new data"
+                "warning: the realm has {bytes} bytes, which is more than its quota, so it refuses new data"
             ));
         }
         self.load.write(
-            self.load.judge.stamp(0),
+            self.load.evaluator.stamp(0),
             &[
                 inhabited::write(realm.number),
                 usage::write(realm.number, &Payer::Realm, self.usage),

@@ -13,17 +13,17 @@ use bytes::Bytes;
 use holdfast_storage::engine::Row;
 
 use crate::Result;
-use crate::blocks::{self, BLOCK_BYTES, Blocks};
+use crate::blocks::{self, BLOCK_BYTES, BlockFile};
 
 /// A key's first 16 bytes, which decide most comparisons, and the offset of its pair.
-type Entry = ([u64; 2], usize);
+type SortEntry = ([u64; 2], usize);
 
 pub(crate) struct Sorter {
     folder: PathBuf,
     bytes_max: usize,
     pairs: Vec<u8>,
-    entries: Vec<Entry>,
-    file: Option<Arc<Blocks>>,
+    entries: Vec<SortEntry>,
+    file: Option<Arc<BlockFile>>,
     runs: Vec<Range<u64>>,
 }
 
@@ -43,7 +43,7 @@ impl Sorter {
 
     pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         // Also count a `Row` per pair, because the caller may keep each sorted pair as one.
-        let beside = (self.entries.len() + 1) * (size_of::<Entry>() + size_of::<Row>());
+        let beside = (self.entries.len() + 1) * (size_of::<SortEntry>() + size_of::<Row>());
         if self.pairs.len() + key.len() + value.len() + beside > self.bytes_max {
             self.write_run()?;
         }
@@ -52,12 +52,12 @@ impl Sorter {
         let first = u128::from_be_bytes(first);
         self.entries
             .push(([(first >> 64) as u64, first as u64], self.pairs.len()));
-        blocks::push(&mut self.pairs, key, value);
+        blocks::push_pair(&mut self.pairs, key, value);
         Ok(())
     }
 
     fn sort(&mut self) {
-        let key = |at: usize| blocks::take(&mut &self.pairs[at..]);
+        let key = |at: usize| blocks::take_field(&mut &self.pairs[at..]);
         self.entries
             .sort_unstable_by(|one, other| one.0.cmp(&other.0).then_with(|| key(one.1).cmp(key(other.1))));
     }
@@ -66,7 +66,7 @@ impl Sorter {
         self.sort();
         let file = match &mut self.file {
             Some(file) => file,
-            none => none.insert(Arc::new(Blocks::new(
+            none => none.insert(Arc::new(BlockFile::new(
                 tempfile::tempfile_in(&self.folder)?,
                 0,
                 rand::random(),
@@ -76,7 +76,7 @@ impl Sorter {
         let (mut end, mut block) = (start, Vec::new());
         for (_, at) in self.entries.drain(..) {
             let pair = &mut &self.pairs[at..];
-            blocks::push(&mut block, blocks::take(pair), blocks::take(pair));
+            blocks::push_pair(&mut block, blocks::take_field(pair), blocks::take_field(pair));
             if block.len() >= BLOCK_BYTES {
                 file.append(&mut end, &mut block)?;
             }
@@ -95,8 +95,8 @@ impl Sorter {
             return self.entries.into_iter().try_for_each(|(_, at)| {
                 let pair = &mut &pairs[at..];
                 each((
-                    pairs.slice_ref(blocks::take(pair)),
-                    pairs.slice_ref(blocks::take(pair)),
+                    pairs.slice_ref(blocks::take_field(pair)),
+                    pairs.slice_ref(blocks::take_field(pair)),
                 ))
             });
         };

@@ -13,15 +13,15 @@ use holdfast_storage::staging::StagedTable;
 use holdfast_types::Family;
 use serde::{Deserialize, Serialize};
 
-use crate::comparing::Lines;
+use crate::comparing::LineBitmap;
 use crate::load::Load;
 use crate::sorter::Sorter;
-use crate::workers::in_order;
+use crate::workers::map_in_order;
 use crate::{Error, Result, Stage, blocks};
 
 /// The metadata stored with a staged table.
 #[derive(Serialize, Deserialize)]
-struct Note {
+struct TableMetadata {
     file: usize,
     rows: u64,
     /// The number of the file's rows up to the end of this table.
@@ -30,14 +30,14 @@ struct Note {
 
 impl Load<'_> {
     /// The staged tables, and the number of their rows by file.
-    fn staged(&self) -> Result<(Vec<StagedTable>, BTreeMap<usize, u64>)> {
+    fn staged_tables(&self) -> Result<(Vec<StagedTable>, BTreeMap<usize, u64>)> {
         let tables = self
             .order
             .runtime
             .block_on(self.order.engine.staging().staged())?;
         let mut counts = BTreeMap::new();
         for table in &tables {
-            let (note, _) = blocks::decode::<Note>(&table.note)?;
+            let (note, _) = blocks::decode::<TableMetadata>(&table.note)?;
             let count: &mut u64 = counts.entry(note.file).or_default();
             *count += note.rows;
             if *count != note.through {
@@ -48,12 +48,12 @@ impl Load<'_> {
     }
 
     /// Returns the tables with the rows of all lines that are not deferred.
-    pub(crate) fn sort(&self, deferred: &Lines) -> Result<Vec<StagedTable>> {
-        let (order, (tables, earlier)) = (self.order, self.staged()?);
+    pub(crate) fn sort(&self, deferred: &LineBitmap) -> Result<Vec<StagedTable>> {
+        let (order, (tables, earlier)) = (self.order, self.staged_tables()?);
         let next = tables.last().map_or(0, |last| last.number + 1);
         order.runtime.block_on(order.engine.staging().discard(next))?;
         let next = AtomicU64::new(next);
-        let files = self.layout.rows().filter(|file| self.spill.bytes(*file) > 0);
+        let files = self.layout.row_files().filter(|file| self.spill.bytes(*file) > 0);
         order.observer.begin(
             Stage::Sorting,
             0,
@@ -61,21 +61,21 @@ impl Load<'_> {
         );
         let sort = |file: usize| {
             let rows = self.sort_file(file, earlier.get(&file).copied().unwrap_or(0), deferred, &next)?;
-            self.note(|checkpoint| {
+            self.update_checkpoint(|checkpoint| {
                 checkpoint.lengths[file] = 0;
                 checkpoint.sorted_rows += rows;
             })?;
             order.observer.advance(self.spill.bytes(file));
             self.spill.remove(file)
         };
-        in_order(
-            order.limits.sorters(),
-            self.layout.rows().len(),
+        map_in_order(
+            order.limits.sort_threads(),
+            self.layout.row_files().len(),
             files.map(Ok),
             sort,
             Ok,
         )?;
-        let (tables, counts) = self.staged()?;
+        let (tables, counts) = self.staged_tables()?;
         let (found, sorted) = (counts.values().sum::<u64>(), self.checkpoint.lock().sorted_rows);
         if found != sorted {
             return Err(Error::damaged(format!(
@@ -87,13 +87,13 @@ impl Load<'_> {
 
     /// Stages the rows of a file, skipping the first `done`. Returns the file's total number of
     /// rows.
-    fn sort_file(&self, file: usize, done: u64, deferred: &Lines, next: &AtomicU64) -> Result<u64> {
+    fn sort_file(&self, file: usize, done: u64, deferred: &LineBitmap, next: &AtomicU64) -> Result<u64> {
         let order = self.order;
         let mut sorter = Sorter::new(&order.folder, order.limits.sort_bytes);
         for pair in self.spill.pairs(file)? {
             let (key, value) = pair?;
             let stamp = envelope::decode(&value).map_err(Error::damaged)?.stamp;
-            if !deferred.has(self.judge.index(stamp)) {
+            if !deferred.has(self.evaluator.line_index(stamp)) {
                 sorter.add(&key, &value)?;
             }
         }
@@ -102,7 +102,7 @@ impl Load<'_> {
                 return Ok(());
             }
             let family = Family::from_u8(last[0]).ok_or_else(|| Error::damaged("a row has no family"))?;
-            let note = blocks::encode(&Note {
+            let note = blocks::encode(&TableMetadata {
                 file,
                 rows: rows.len() as u64,
                 through,

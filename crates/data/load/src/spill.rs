@@ -12,41 +12,41 @@ use holdfast_storage::engine::Row;
 use holdfast_types::Family;
 use parking_lot::Mutex;
 
-use crate::blocks::{self, BLOCK_BYTES, Blocks};
+use crate::blocks::{self, BLOCK_BYTES, BlockFile};
 use crate::{Error, Result};
 
-pub(crate) const JOURNAL: usize = 0;
+pub(crate) const JOURNAL_FILE: usize = 0;
 
 /// The file numbering for this many slot ranges.
 #[derive(Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
-pub(crate) struct Layout(usize);
+pub(crate) struct SpillLayout(usize);
 
-impl Layout {
+impl SpillLayout {
     /// The maximum number of ranges. Each range buffers one block in memory.
     const RANGES_MAX: u64 = 1024;
 
     pub(crate) fn new(input_bytes: Option<u64>, range_bytes: u64) -> Self {
         let ranges = input_bytes.map_or(Self::RANGES_MAX / 4, |bytes| bytes.div_ceil(range_bytes));
-        Layout(ranges.clamp(1, Self::RANGES_MAX) as usize)
+        SpillLayout(ranges.clamp(1, Self::RANGES_MAX) as usize)
     }
 
-    pub(crate) fn touches(self) -> Range<usize> {
+    pub(crate) fn touch_files(self) -> Range<usize> {
         1..1 + self.0.div_ceil(2)
     }
 
     /// The numbers of the files of rows. The first file has the families whose keys do not begin
     /// with a slot.
-    pub(crate) fn rows(self) -> Range<usize> {
-        self.touches().end..self.touches().end + 1 + self.0
+    pub(crate) fn row_files(self) -> Range<usize> {
+        self.touch_files().end..self.touch_files().end + 1 + self.0
     }
 
-    pub(crate) fn of_touch(self, hash: u64) -> usize {
-        self.touches().start + hash as usize % self.touches().len()
+    pub(crate) fn file_for_touch(self, hash: u64) -> usize {
+        self.touch_files().start + hash as usize % self.touch_files().len()
     }
 
-    pub(crate) fn of_row(self, family: Family, key: &[u8]) -> usize {
+    pub(crate) fn file_for_row(self, family: Family, key: &[u8]) -> usize {
         use Family::{Account, Activity, Claim, Credential};
-        self.rows().start
+        self.row_files().start
             + match (family, key) {
                 (Account | Credential | Activity | Claim, [_, _, high, low, ..]) => {
                     1 + ((usize::from(u16::from_be_bytes([*high, *low])) * self.0) >> 16)
@@ -96,16 +96,16 @@ impl Spill {
         self.folder.join(number.to_string())
     }
 
-    fn blocks(&self, number: usize) -> Result<Blocks> {
+    fn open_file(&self, number: usize) -> Result<BlockFile> {
         let file = File::options().read(true).write(true).open(self.path(number))?;
-        Ok(Blocks::new(file, number as u64, self.key))
+        Ok(BlockFile::new(file, number as u64, self.key))
     }
 
     pub(crate) fn add(&self, number: usize, key: &[u8], value: &[u8]) -> Result<()> {
         let (end, block) = &mut *self.ends[number].lock();
-        blocks::push(block, key, value);
+        blocks::push_pair(block, key, value);
         if block.len() >= BLOCK_BYTES {
-            self.blocks(number)?.append(end, block)?;
+            self.open_file(number)?.append(end, block)?;
         }
         Ok(())
     }
@@ -115,7 +115,7 @@ impl Spill {
         let flush = |number: usize| {
             let (end, block) = &mut *self.ends[number].lock();
             if !block.is_empty() {
-                self.blocks(number)?.append(end, &mut std::mem::take(block))?;
+                self.open_file(number)?.append(end, &mut std::mem::take(block))?;
             }
             Ok(*end)
         };
@@ -134,7 +134,7 @@ impl Spill {
     }
 
     pub(crate) fn pairs(&self, number: usize) -> Result<impl Iterator<Item = Result<Row>> + use<>> {
-        Ok(Arc::new(self.blocks(number)?).pairs(0..self.bytes(number)))
+        Ok(Arc::new(self.open_file(number)?).pairs(0..self.bytes(number)))
     }
 
     pub(crate) fn remove(&self, number: usize) -> Result<()> {

@@ -11,24 +11,24 @@ use std::time::Duration;
 
 use holdfast_consensus::{NewCluster, PeerAddresses, Restoration, RestoreError};
 use holdfast_import::{Reading, Screen, Summary};
-use holdfast_storage::faulty::FaultyDisk;
-use holdfast_storage::schema::{account, founding, realm, usage};
+use holdfast_storage::schema::{account, bootstrap, realm, usage};
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::{ClusterId, Family, RealmId, ShardId, SplitMix64};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::{Error, Limits, Observer, Order, Result, Stage, from_file};
 
-/// Cuts the power after so many steps of a stage.
-struct Cutter {
+/// An observer that simulates a power failure after a given number of steps of a stage.
+struct PowerCutObserver {
     disk: FaultyDisk,
     stage: Mutex<Stage>,
     cut: Mutex<Option<(Stage, u64)>>,
-    /// The input, if it is emptied while it is read.
+    /// The input file, if the test empties it during the load.
     shortened: Option<PathBuf>,
 }
 
-impl Observer for Cutter {
+impl Observer for PowerCutObserver {
     fn begin(&self, stage: Stage, _done: u64, _total: Option<u64>) {
         *self.stage.lock() = stage;
     }
@@ -51,9 +51,9 @@ impl Observer for Cutter {
     }
 }
 
-struct Dark;
+struct SilentScreen;
 
-impl Screen for Dark {
+impl Screen for SilentScreen {
     fn say(&self, _text: &str) {}
 
     fn table(&self, _head: &[&str], _rows: Vec<Vec<String>>) -> String {
@@ -61,8 +61,8 @@ impl Screen for Dark {
     }
 }
 
-/// A file with chains of collisions, and what becomes of it if the first line always wins.
-struct Case {
+/// An input file with chains of collisions, and the expected result if the first line always wins.
+struct LoadFixture {
     disk: FaultyDisk,
     home: tempfile::TempDir,
     runtime: tokio::runtime::Runtime,
@@ -71,7 +71,7 @@ struct Case {
     shortens: bool,
 }
 
-impl Case {
+impl LoadFixture {
     fn new(seed: u64) -> Self {
         let (mut random, mut text) = (SplitMix64::new(seed), String::new());
         let (mut accounts, mut rejected) = (BTreeMap::<_, BTreeSet<_>>::new(), Vec::new());
@@ -90,7 +90,7 @@ impl Case {
         }
         let home = tempfile::tempdir().unwrap();
         fs::write(home.path().join("input"), text).unwrap();
-        Case {
+        LoadFixture {
             disk: FaultyDisk::new(seed),
             home,
             runtime: tokio::runtime::Runtime::new().unwrap(),
@@ -116,7 +116,7 @@ impl Case {
                 },
             },
             root: None,
-            realm: founding::fresh_realm(RealmId::default_realm()).unwrap(),
+            realm: bootstrap::fresh_realm(RealmId::default_realm()).unwrap(),
             context: None,
             limits: Limits {
                 threads: 3,
@@ -125,7 +125,7 @@ impl Case {
                 batch_lines: 7,
                 round: Duration::ZERO,
             },
-            observer: Arc::new(Cutter {
+            observer: Arc::new(PowerCutObserver {
                 disk: self.disk.clone(),
                 stage: Mutex::new(Stage::Reading),
                 cut: Mutex::new(cut),
@@ -138,16 +138,16 @@ impl Case {
             rejects: Some(self.home.path().join("rejects")),
             ..Reading::default()
         };
-        from_file(&order, &reading, Box::new(Dark), false)
+        from_file(&order, &reading, Box::new(SilentScreen), false)
     }
 
-    fn interrupt(&self, stage: Stage, steps: u64) {
+    fn interrupt_load(&self, stage: Stage, steps: u64) {
         let error = self.load(Some((stage, steps))).unwrap_err();
         assert!(
             matches!(error, Error::Directory(RestoreError::Engine(_))),
             "{stage:?}: {error}"
         );
-        // What was not synced may be anything.
+        // Append garbage, because data that was not synced may be anything after a power failure.
         for entry in fs::read_dir(self.home.path().join("load")).unwrap() {
             let mut file = fs::File::options()
                 .append(true)
@@ -157,10 +157,10 @@ impl Case {
         }
     }
 
-    fn complete(&self) {
+    fn finish_and_verify(&self) {
         assert_eq!(self.load(None).unwrap().document["created"], self.accounts.len());
         let view = self.disk.durable();
-        let realm = realm::read(&*view, founding::DEFAULT).unwrap().unwrap().value;
+        let realm = realm::read(&*view, bootstrap::DEFAULT).unwrap().unwrap().value;
         let stored = account::accounts_after(&*view, &realm, None).map(|row| {
             let account = row.unwrap().value;
             (
@@ -191,7 +191,7 @@ impl Case {
 #[test]
 fn the_first_line_wins_whenever_the_power_is_cut() {
     for seed in 0..12 {
-        let (case, mut random) = (Case::new(seed), SplitMix64::new(seed));
+        let (case, mut random) = (LoadFixture::new(seed), SplitMix64::new(seed));
         for (stage, steps) in [
             (Stage::Reading, 80),
             (Stage::Comparing, 2),
@@ -200,10 +200,10 @@ fn the_first_line_wins_whenever_the_power_is_cut() {
             (Stage::Settling, 80),
         ] {
             if random.below(4) > 0 {
-                case.interrupt(stage, 1 + random.below(steps));
+                case.interrupt_load(stage, 1 + random.below(steps));
             }
         }
-        case.complete();
+        case.finish_and_verify();
         assert!(matches!(
             case.load(None),
             Err(Error::Directory(RestoreError::InUse { .. }))
@@ -213,8 +213,8 @@ fn the_first_line_wins_whenever_the_power_is_cut() {
 
 #[test]
 fn a_changed_input_and_a_damaged_file_are_refused() {
-    let case = Case::new(1);
-    case.interrupt(Stage::Comparing, 1);
+    let case = LoadFixture::new(1);
+    case.interrupt_load(Stage::Comparing, 1);
     for (name, cause) in [
         ("input", "the input has changed"),
         ("load/1", "damaged"),
@@ -232,21 +232,21 @@ fn a_changed_input_and_a_damaged_file_are_refused() {
         }
         fs::write(&path, whole).unwrap();
     }
-    case.complete();
+    case.finish_and_verify();
 }
 
 #[test]
 fn a_small_disk_is_refused_and_a_larger_one_completes_the_load() {
-    let case = Case::new(2);
+    let case = LoadFixture::new(2);
     case.disk.configure(|faults| faults.capacity_bytes = Some(2_000));
     assert!(matches!(case.load(None), Err(Error::NoRoom { .. })));
     case.disk.configure(|faults| faults.capacity_bytes = None);
-    case.complete();
+    case.finish_and_verify();
 }
 
 #[test]
 fn a_load_and_a_restore_leave_each_other_alone() {
-    let restore = |case: &Case| {
+    let restore = |case: &LoadFixture| {
         case.runtime
             .block_on(Restoration::begin(
                 Arc::new(case.disk.open().unwrap()),
@@ -256,10 +256,10 @@ fn a_load_and_a_restore_leave_each_other_alone() {
             ))
             .map(drop)
     };
-    let (loaded, restored) = (Case::new(3), Case::new(4));
-    loaded.interrupt(Stage::Sorting, 1);
+    let (loaded, restored) = (LoadFixture::new(3), LoadFixture::new(4));
+    loaded.interrupt_load(Stage::Sorting, 1);
     assert!(matches!(restore(&loaded), Err(RestoreError::Unfinished("load"))));
-    loaded.complete();
+    loaded.finish_and_verify();
     restore(&restored).unwrap();
     assert!(matches!(
         restored.load(None),
@@ -269,9 +269,9 @@ fn a_load_and_a_restore_leave_each_other_alone() {
 
 #[test]
 fn a_file_that_changes_while_it_is_read_makes_no_cluster() {
-    let case = Case {
+    let case = LoadFixture {
         shortens: true,
-        ..Case::new(5)
+        ..LoadFixture::new(5)
     };
     let error = case.load(None).unwrap_err().to_string();
     assert!(error.contains("during the load"), "{error}");

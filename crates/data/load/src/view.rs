@@ -8,7 +8,7 @@ use holdfast_types::{Mirror, thousands};
 use holdfast_wire::convert::realms;
 use serde_json::json;
 
-use crate::judge::CALLER;
+use crate::evaluator::CALLER;
 use crate::load::{Directory, Load};
 use crate::reading::{Batch, Line};
 use crate::{Order, Result, blocks};
@@ -16,7 +16,7 @@ use crate::{Order, Result, blocks};
 /// The approximate size of one user in an input file.
 const USER_BYTES: u64 = 700;
 /// The batch size for queuing users that could not be loaded cleanly.
-const QUEUED_TOGETHER: usize = 2_000;
+const QUEUE_BATCH_USERS: usize = 2_000;
 
 /// Loads the database view of a move, or resumes its load. `confirm` is the realm's ID, or empty.
 /// The ID allows the load to take the move over from another cluster.
@@ -37,14 +37,14 @@ pub fn from_view(mut order: Order, moving: &Move, confirm: &str) -> Result<Summa
     };
     let load =
         Directory::open(&order)?.begin(loader.facts.clone(), options, Some(loader.estimate * USER_BYTES))?;
-    let id = load.judge.options.import_id.to_string();
+    let id = load.evaluator.options.import_id.to_string();
     match load.checkpoint.lock().read.bookmark {
         None => runtime.block_on(loader.begin(&id, confirm))?,
         Some(_) => runtime.block_on(loader.require_own(&id))?,
     }
     load.finish(|| {
-        read(&load, &loader)?;
-        let (users, queued) = settle(&load, &loader)?;
+        read_view(&load, &loader)?;
+        let (users, queued) = queue_failed_users(&load, &loader)?;
         runtime.block_on(loader.end(&id, users))?;
         Ok(Summary {
             document: json!({ "users": users, "queued": queued }),
@@ -58,7 +58,7 @@ pub fn from_view(mut order: Order, moving: &Move, confirm: &str) -> Result<Summa
     })
 }
 
-fn read(load: &Load<'_>, loader: &Loader<'_>) -> Result<()> {
+fn read_view(load: &Load<'_>, loader: &Loader<'_>) -> Result<()> {
     let read = load.checkpoint.lock().read.clone();
     // The paging position: `None` is the end of the view, and `Some(None)` its beginning.
     let mut after: Option<Option<String>> = match &read.bookmark {
@@ -92,17 +92,17 @@ fn read(load: &Load<'_>, loader: &Loader<'_>) -> Result<()> {
 }
 
 /// Returns the total number of users, and the number that were queued because of a problem.
-fn settle(load: &Load<'_>, loader: &Loader<'_>) -> Result<(u64, u64)> {
+fn queue_failed_users(load: &Load<'_>, loader: &Loader<'_>) -> Result<(u64, u64)> {
     let queue = |ids: Vec<String>| load.order.runtime.block_on(loader.queue(&ids));
     let (mut users, mut queued, mut waiting) = (0, 0, Vec::new());
     load.settle(|settling, line| {
         let ((id, has_problem), _) = blocks::decode::<(String, bool)>(&line.note)?;
         users += 1;
-        if settling.result(line)?.is_none_or(|result| result.code != 0) || has_problem {
+        if settling.line_result(line)?.is_none_or(|result| result.code != 0) || has_problem {
             queued += 1;
             waiting.push(id);
         }
-        if waiting.len() >= QUEUED_TOGETHER {
+        if waiting.len() >= QUEUE_BATCH_USERS {
             queue(std::mem::take(&mut waiting))?;
         }
         Ok(())

@@ -9,7 +9,7 @@ use crate::Result;
 
 /// Calls `work` for each job on a worker thread, and `take` for each result, in order, on this
 /// thread. The workers run at most `ahead` jobs ahead, and have all ended when this returns.
-pub(crate) fn in_order<J, T: Send>(
+pub(crate) fn map_in_order<J, T: Send>(
     threads: usize,
     ahead: usize,
     jobs: impl Iterator<Item = Result<J>> + Send,

@@ -1,7 +1,7 @@
-//! Tells the cluster how far the destination has stored the changes, for receipts of erasures.
+//! Tells the cluster how far the destination has stored the changes, for erasure receipts.
 //!
-//! An acknowledgement is a write. So only the newest cursor is sent, every few seconds, and beside
-//! the stream, which never waits for it. One that fails is made up for by the next.
+//! An acknowledgement is a write. So only the newest cursor is sent, every few seconds, in the
+//! background. The stream never waits for it, and the next acknowledgement replaces a failed one.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -13,11 +13,11 @@ use crate::sink::Notify;
 use crate::{Error, ErrorKind};
 
 /// The time between two acknowledgements.
-const INTERVAL: Duration = Duration::from_secs(3);
-/// The time limit of one. The last one delays the end of the command.
-const DEADLINE: Duration = Duration::from_secs(5);
+const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_secs(3);
+/// The timeout of one acknowledgement. The last acknowledgement delays the end of the command.
+const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Acknowledges for one consumer.
+/// Sends the acknowledgements of one change feed consumer.
 pub struct Acknowledger {
     client: Client,
     realm: String,
@@ -27,7 +27,7 @@ pub struct Acknowledger {
     unsent: RefCell<Option<Vec<u8>>>,
     /// Whether the last attempt failed, and the user was told.
     is_failing: Cell<bool>,
-    /// What the user was last told about a missed purge.
+    /// The last warning shown about a purge that the consumer has missed.
     gap: RefCell<String>,
 }
 
@@ -56,11 +56,11 @@ impl Acknowledger {
         };
         let known = match acknowledger.send(Vec::new(), call).await {
             Ok(response) => response.consumer,
-            Err(error) if is_too_old(&error) => {
-                acknowledger.report(&error);
+            Err(error) if is_cluster_too_old(&error) => {
+                acknowledger.warn_once(&error);
                 None
             }
-            Err(error) => return Err(refused(error)),
+            Err(error) => return Err(cluster_error(error)),
         };
         Ok((acknowledger, known))
     }
@@ -70,25 +70,28 @@ impl Acknowledger {
         self.unsent.replace(Some(cursor));
     }
 
-    /// Acknowledges regularly, until a person must act.
+    /// Sends acknowledgements periodically. Returns only with an error that a retry cannot fix.
     pub async fn run(&self) -> Error {
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(ACKNOWLEDGE_INTERVAL).await;
             if let Err(error) = self.flush().await {
                 return error;
             }
         }
     }
 
-    /// Acknowledges what is committed now. Call it when the stream has ended.
+    /// Acknowledges the newest committed cursor. Call it when the stream has ended.
     ///
     /// # Errors
-    /// Only if a person must act. Other failures are reported through [`Notify`].
+    /// Only if a retry cannot help. Other failures are reported through [`Notify`].
     pub async fn flush(&self) -> Result<(), Error> {
         let Some(cursor) = self.unsent.borrow().clone() else {
             return Ok(());
         };
-        match self.send(cursor.clone(), &CallOptions::deadline(DEADLINE)).await {
+        match self
+            .send(cursor.clone(), &CallOptions::deadline(ACKNOWLEDGE_TIMEOUT))
+            .await
+        {
             Ok(v1::AcknowledgeChangesResponse { gap, .. }) => {
                 if self.gap.replace(gap.clone()) != gap && !gap.is_empty() {
                     (self.notify)(&format!("warning: {gap}"));
@@ -98,10 +101,14 @@ impl Acknowledger {
                     (self.notify)("the cluster takes acknowledgements now");
                 }
             }
-            Err(error) if is_too_old(&error) || error.is_retryable() || error.outcome == Outcome::Unknown => {
-                self.report(&error);
+            Err(error)
+                if is_cluster_too_old(&error)
+                    || error.is_retryable()
+                    || error.outcome == Outcome::Unknown =>
+            {
+                self.warn_once(&error);
             }
-            Err(error) => return Err(refused(error)),
+            Err(error) => return Err(cluster_error(error)),
         }
         Ok(())
     }
@@ -119,22 +126,22 @@ impl Acknowledger {
         self.client.acknowledge_changes(request, call).await
     }
 
-    fn report(&self, error: &ClientError) {
+    fn warn_once(&self, error: &ClientError) {
         if self.is_failing.replace(true) {
             return;
         }
-        (self.notify)(&match is_too_old(error) {
+        (self.notify)(&match is_cluster_too_old(error) {
             true => "warning: the cluster takes no acknowledgements until it is upgraded".to_owned(),
             false => format!("warning: the cluster has not taken an acknowledgement: {error}"),
         });
     }
 }
 
-fn is_too_old(error: &ClientError) -> bool {
+fn is_cluster_too_old(error: &ClientError) -> bool {
     error.code == Code::Unimplemented || error.reason == "UPGRADE_UNFINISHED"
 }
 
-fn refused(error: ClientError) -> Error {
+fn cluster_error(error: ClientError) -> Error {
     let message = error.to_string();
     Error::new(ErrorKind::Cluster(Box::new(error)), message)
 }

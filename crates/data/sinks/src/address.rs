@@ -1,6 +1,6 @@
 //! The URL of a destination.
 //!
-//! The URL may contain a password. So messages repeat only its hosts and its path, and a URL that
+//! The URL may contain a password. So messages contain only its hosts and its path, and a URL that
 //! could be split in the wrong place is refused.
 
 use std::path::Path;
@@ -13,9 +13,9 @@ use crate::Error;
 pub(crate) struct Address {
     /// Such as `postgres`.
     pub(crate) scheme: String,
-    /// Decoded, or `None` if the URL has no user name.
+    /// The percent-decoded user name, if the URL has one.
     pub(crate) user: Option<String>,
-    /// Decoded, or `None` if the URL has no password.
+    /// The percent-decoded password, if the URL has one.
     pub(crate) password: Option<String>,
     /// One or more hosts, each with an optional port, separated by commas.
     pub(crate) hosts: String,
@@ -41,7 +41,7 @@ impl Address {
             ));
         }
         let (user, password) = match credentials.split_once(':') {
-            Some((user, password)) => (user, Some(decoded(password)?)),
+            Some((user, password)) => (user, Some(percent_decode(password)?)),
             None => (credentials, None),
         };
         let (hosts, path) = place.split_once('/').unwrap_or((place, ""));
@@ -52,7 +52,7 @@ impl Address {
         });
         Ok(Address {
             scheme: scheme.to_owned(),
-            user: Some(decoded(user)?).filter(|user| !user.is_empty()),
+            user: Some(percent_decode(user)?).filter(|user| !user.is_empty()),
             password,
             hosts: hosts.to_owned(),
             path: path.to_owned(),
@@ -69,26 +69,26 @@ impl Address {
 
     /// Removes an option and returns its value. If it is repeated, the last one counts, as for
     /// `psql`.
-    pub(crate) fn take(&mut self, name: &str) -> Result<Option<String>, Error> {
+    pub(crate) fn take_option(&mut self, name: &str) -> Result<Option<String>, Error> {
         let last = self.options.extract_if(.., |(found, _)| found == name).last();
-        last.map(|(_, value)| decoded(&value)).transpose()
+        last.map(|(_, value)| percent_decode(&value)).transpose()
     }
 
-    /// The options that were not taken, as in the URL.
+    /// The options that were not consumed, as a query string.
     pub(crate) fn other_options(&self) -> String {
         let pairs = self.options.iter().map(|(name, value)| format!("{name}={value}"));
         pairs.collect::<Vec<_>>().join("&")
     }
 }
 
-fn decoded(text: &str) -> Result<String, Error> {
+fn percent_decode(text: &str) -> Result<String, Error> {
     let text = percent_decode_str(text).decode_utf8();
     let text = text.map_err(|_| Error::invalid("--to has a part that is not UTF-8"))?;
     Ok(text.into_owned())
 }
 
 /// The first line of a file with a password.
-pub(crate) fn password_in(path: &Path) -> Result<String, Error> {
+pub(crate) fn read_password_file(path: &Path) -> Result<String, Error> {
     let text = std::fs::read_to_string(path).map_err(|error| Error::io(path.display(), &error))?;
     match text.lines().next() {
         Some(line) if !line.is_empty() => Ok(line.to_owned()),
@@ -115,8 +115,8 @@ mod tests {
             ("db1:5433,db2", "crm")
         );
         assert_eq!(address.name(), "postgres://db1:5433,db2/crm");
-        assert_eq!(address.take("table").unwrap().as_deref(), Some("a b"));
-        assert_eq!(address.take("table").unwrap(), None);
+        assert_eq!(address.take_option("table").unwrap().as_deref(), Some("a b"));
+        assert_eq!(address.take_option("table").unwrap(), None);
         assert_eq!(address.other_options(), "sslmode=require");
 
         let address = Address::parse("nats://localhost/accounts").unwrap();

@@ -13,10 +13,10 @@ use holdfast_formats::files::{self, beside, is_same_file};
 
 use crate::{Error, ErrorKind};
 
-/// How the line with the name of a snapshot begins.
-const SNAPSHOT: &str = "\nsnapshot ";
+/// The prefix of the cursor file's line with the name of a snapshot.
+const SNAPSHOT_PREFIX: &str = "\nsnapshot ";
 
-/// What a cursor file says.
+/// The content of a cursor file.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Position {
     /// The cluster's cursor.
@@ -35,7 +35,7 @@ pub struct CursorFile {
 impl CursorFile {
     /// Locks the file for a command that writes changes to `output`.
     pub fn open(path: &Path, output: Option<&Path>) -> Result<Self, Error> {
-        if output.is_some_and(|output| is_output(path, output)) {
+        if output.is_some_and(|output| is_output_file(path, output)) {
             let why = format!("{} cannot have both the changes and the cursor", path.display());
             return Err(Error::invalid(why).hint("name another file with --cursor-file"));
         }
@@ -54,11 +54,11 @@ impl CursorFile {
         let text = match std::fs::read_to_string(path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            // It is not text.
+            // The file is not UTF-8, so it is refused below as not a cursor file.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => String::new(),
             Err(error) => return Err(Error::io(path.display(), &error)),
         };
-        let (text, snapshot) = match text.split_once(SNAPSHOT) {
+        let (text, snapshot) = match text.split_once(SNAPSHOT_PREFIX) {
             Some((text, name)) => (text, Some(name.trim().to_owned())),
             None => (text.as_str(), None),
         };
@@ -74,7 +74,7 @@ impl CursorFile {
     pub(crate) fn store(&self, cursor: &[u8], snapshot: Option<&str>) -> Result<(), Error> {
         let cursor = STANDARD.encode(cursor);
         let text = match snapshot {
-            Some(name) => format!("{cursor}{SNAPSHOT}{name}\n"),
+            Some(name) => format!("{cursor}{SNAPSHOT_PREFIX}{name}\n"),
             None => format!("{cursor}\n"),
         };
         files::replace(&self.path, text.as_bytes()).map_err(|error| Error::io(self.path.display(), &error))
@@ -94,7 +94,7 @@ pub(crate) fn lock(file: &File, path: &Path) -> Result<(), Error> {
 }
 
 /// Whether the cursor and the changes would be in one file, which need not exist yet.
-fn is_output(path: &Path, output: &Path) -> bool {
+fn is_output_file(path: &Path, output: &Path) -> bool {
     let is_same_path = || Some(absolute(path).ok()? == absolute(output).ok()?);
     is_same_file(path, output) || is_same_path() == Some(true)
 }

@@ -6,21 +6,21 @@ use std::time::Duration;
 use holdfast_client::v1;
 
 use crate::Error;
-use crate::address::{Address, password_in};
+use crate::address::{Address, read_password_file};
 use crate::encoding::ChangeFormat;
 use crate::nats::Nats;
 use crate::postgres::Postgres;
 use crate::sink::{Notify, Sink};
 
-/// A server that takes changes. It is not connected yet.
+/// A NATS or PostgreSQL server that changes are written to. It is not connected yet.
 pub struct Destination {
-    server: Server,
+    server: ServerKind,
     address: Address,
     password: Option<String>,
 }
 
 #[derive(PartialEq, Eq)]
-enum Server {
+enum ServerKind {
     Nats,
     Postgres,
 }
@@ -36,8 +36,8 @@ pub struct Options<'a> {
     pub is_filtered: bool,
     /// Whether an earlier run has stored a cursor. It may have written the next changes already.
     pub is_continued: bool,
-    /// How long to try the first connection. Later, a sink waits until its server works again.
-    pub patience: Duration,
+    /// The timeout for the first connection. Later, a sink waits until its server works again.
+    pub connect_timeout: Duration,
     /// Gets the messages about outages.
     pub notify: Notify,
 }
@@ -48,7 +48,7 @@ impl Destination {
         let mut address = Address::parse(url)?;
         let password = match (address.password.take(), password_file) {
             (Some(password), None) => Some(password),
-            (None, Some(file)) => Some(password_in(file)?),
+            (None, Some(file)) => Some(read_password_file(file)?),
             (None, None) => None,
             (Some(_), Some(_)) => {
                 return Err(Error::invalid(
@@ -57,8 +57,8 @@ impl Destination {
             }
         };
         let server = match address.scheme.as_str() {
-            "postgres" | "postgresql" => Server::Postgres,
-            "nats" | "tls" => Server::Nats,
+            "postgres" | "postgresql" => ServerKind::Postgres,
+            "nats" | "tls" => ServerKind::Nats,
             _ => {
                 return Err(Error::invalid(
                     "--to needs a URL that begins with postgres://, nats:// or tls:// (NATS with TLS)",
@@ -74,7 +74,7 @@ impl Destination {
 
     /// Whether this is a table, which holds all accounts and its own position.
     pub fn is_table(&self) -> bool {
-        self.server == Server::Postgres
+        self.server == ServerKind::Postgres
     }
 
     /// Connects, and creates the table or stream if it does not exist.
@@ -85,8 +85,8 @@ impl Destination {
             password,
         } = self;
         Ok(match server {
-            Server::Nats => Box::new(Box::pin(Nats::open(address, password, options)).await?),
-            Server::Postgres => Box::new(Box::pin(Postgres::open(address, password, options)).await?),
+            ServerKind::Nats => Box::new(Box::pin(Nats::open(address, password, options)).await?),
+            ServerKind::Postgres => Box::new(Box::pin(Postgres::open(address, password, options)).await?),
         })
     }
 }

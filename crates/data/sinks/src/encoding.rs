@@ -18,19 +18,19 @@ pub enum ChangeFormat {
     CloudEvents,
 }
 
-/// What tells a change from others with the same account and revision.
+/// The cluster and snapshot that a change comes from. They distinguish changes with the same
+/// account and revision.
 #[derive(Debug, Clone, Default)]
 pub struct Origin {
     /// The cluster's id. Empty if the node has release 0.2.0.
     pub cluster_id: String,
-    /// A name for the snapshot with which the stream began. Each snapshot has another.
+    /// A unique name for the snapshot with which the stream began.
     pub snapshot: String,
 }
 
 impl Origin {
-    /// What follows the kind in the id of a change: the snapshot's name, if it is part of one.
-    /// Changes of items share their account's revision, so they have their request and their first
-    /// item.
+    /// The suffix that makes a change's id unique: the snapshot's name, if it is part of one. Item
+    /// changes share their account's revision, so they get their request ID and first item.
     pub(crate) fn id_suffix(&self, change: &v1::AccountChange) -> String {
         match change.kind() {
             v1::ChangeKind::Snapshot => format!("@{}", self.snapshot),
@@ -40,7 +40,7 @@ impl Origin {
                     .items
                     .first()
                     .map(|item| format!("{}/{}", item.collection, item.key));
-                // An id must not show a key, which may be personal.
+                // Hash the item's key, because it may be personal data.
                 let item = &blake3::hash(first.unwrap_or_default().as_bytes()).to_hex()[..16];
                 format!("@{}.{:09}@{}@{item}", time.seconds, time.nanos, change.request_id)
             }
@@ -49,22 +49,23 @@ impl Origin {
     }
 }
 
-/// A name that nothing else has.
+/// A new unique name, from a UUID.
 pub(crate) fn unique_name() -> String {
     uuid::Uuid::now_v7().simple().to_string()
 }
 
 /// A change to write.
 #[derive(Debug, Clone)]
-pub(crate) struct Item {
+pub(crate) struct OutgoingChange {
     pub(crate) change: v1::AccountChange,
-    /// Whether its account was removed, because the destination takes nothing so large.
+    /// Whether the account was removed from the change, because it is too large for the
+    /// destination.
     pub(crate) is_account_omitted: bool,
 }
 
-impl From<v1::AccountChange> for Item {
+impl From<v1::AccountChange> for OutgoingChange {
     fn from(change: v1::AccountChange) -> Self {
-        Item {
+        OutgoingChange {
             change,
             is_account_omitted: false,
         }
@@ -73,16 +74,25 @@ impl From<v1::AccountChange> for Item {
 
 impl ChangeFormat {
     /// Adds the change to `out`, without a line break.
-    pub(crate) fn encode(self, item: Item, origin: &Origin, out: &mut Vec<u8>) -> Result<(), Error> {
+    pub(crate) fn encode(
+        self,
+        item: OutgoingChange,
+        origin: &Origin,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Error> {
         let encoded = match self {
-            ChangeFormat::Json => serde_json::to_writer(out, &Data::from(item)),
+            ChangeFormat::Json => serde_json::to_writer(out, &ChangePayload::from(item)),
             ChangeFormat::CloudEvents => serde_json::to_writer(out, &CloudEvent::new(item, origin)),
         };
         encoded.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))
     }
 
-    /// Each change as a line.
-    pub(crate) fn lines(self, changes: Vec<v1::AccountChange>, origin: &Origin) -> Result<Vec<u8>, Error> {
+    /// Encodes the changes as JSON Lines.
+    pub(crate) fn encode_lines(
+        self,
+        changes: Vec<v1::AccountChange>,
+        origin: &Origin,
+    ) -> Result<Vec<u8>, Error> {
         let mut lines = Vec::new();
         for change in changes {
             self.encode(change.into(), origin, &mut lines)?;
@@ -94,16 +104,16 @@ impl ChangeFormat {
 
 /// A change as a JSON object.
 #[derive(Debug, Serialize)]
-struct Data {
+struct ChangePayload {
     #[serde(flatten)]
     change: ChangeJson,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     account_omitted: bool,
 }
 
-impl From<Item> for Data {
-    fn from(item: Item) -> Self {
-        Data {
+impl From<OutgoingChange> for ChangePayload {
+    fn from(item: OutgoingChange) -> Self {
+        ChangePayload {
             change: item.change.into(),
             account_omitted: item.is_account_omitted,
         }
@@ -124,18 +134,18 @@ struct CloudEvent {
     #[serde(skip_serializing_if = "Option::is_none")]
     time: Option<String>,
     datacontenttype: &'static str,
-    data: Data,
+    data: ChangePayload,
 }
 
 impl CloudEvent {
-    fn new(item: Item, origin: &Origin) -> Self {
+    fn new(item: OutgoingChange, origin: &Origin) -> Self {
         let realm = item.change.name.split("/accounts/").next().unwrap_or_default();
         let source = match origin.cluster_id.as_str() {
             "" => format!("//holdfast/{realm}"),
             cluster => format!("//holdfast/{realm}?cluster={cluster}"),
         };
         let suffix = origin.id_suffix(&item.change);
-        let data = Data::from(item);
+        let data = ChangePayload::from(item);
         let change = &data.change;
         let kind = change.kind.to_lowercase();
         CloudEvent {
@@ -196,7 +206,7 @@ mod tests {
     #[test]
     fn an_event_has_the_attributes_that_cloudevents_requires() {
         let line = ChangeFormat::CloudEvents
-            .lines(vec![change()], &origin("c1", "s1"))
+            .encode_lines(vec![change()], &origin("c1", "s1"))
             .unwrap();
         let event: serde_json::Value = serde_json::from_slice(&line).unwrap();
         let expected = serde_json::json!({
@@ -225,7 +235,7 @@ mod tests {
         {
             assert!(
                 format
-                    .lines(vec![change()], &origin("c1", "s1"))
+                    .encode_lines(vec![change()], &origin("c1", "s1"))
                     .unwrap()
                     .starts_with(start)
             );

@@ -4,19 +4,19 @@ use std::fmt::Display;
 
 use holdfast_client::ClientError;
 
-/// A problem that waiting does not solve.
+/// An error that a retry cannot fix.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
-    /// Whose fault it is.
+    /// The category of the error.
     pub kind: ErrorKind,
-    /// What is wrong, for people. It never contains a password.
+    /// The description that is shown to the user. It never contains a password.
     pub message: String,
     /// What the user can do about it, if known.
     pub hint: Option<String>,
 }
 
-/// Whose fault an [`Error`] is.
+/// The category of an [`Error`].
 #[derive(Debug, PartialEq)]
 pub enum ErrorKind {
     /// The URL, a file or a setting of the destination is wrong.
@@ -50,12 +50,12 @@ impl Error {
         Self::new(ErrorKind::Invalid, message)
     }
 
-    /// The failure of a file.
+    /// An I/O error, with the name of the file in its message.
     pub fn io(file: impl Display, error: &std::io::Error) -> Self {
         Self::new(ErrorKind::Io(error.kind()), format!("{file}: {error}"))
     }
 
-    /// Adds what the user can do.
+    /// Adds a hint on how to fix the error.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());

@@ -12,12 +12,12 @@ use crate::sink::{Batch, Notify};
 
 /// Maximum length of the queue, and of a batch, in messages of the cluster. Each has about 256 KiB
 /// at most.
-const MESSAGES_MAX: usize = 16;
+const QUEUED_MESSAGES_MAX: usize = 16;
 
-/// A stream that is being read.
+/// A change stream that a background task reads ahead.
 pub(crate) struct Feed {
     messages: mpsc::Receiver<v1::WatchAccountsResponse>,
-    /// Ends with the error that ended the stream.
+    /// The reading task. It returns the error that ended the stream.
     reader: JoinHandle<Option<ClientError>>,
     snapshot: String,
 }
@@ -25,10 +25,10 @@ pub(crate) struct Feed {
 impl Feed {
     /// Starts to read `stream`. `snapshot` names the snapshot that it may begin with.
     pub(crate) fn start(stream: Watch, snapshot: String, notify: Notify) -> Self {
-        let (sender, messages) = mpsc::channel(MESSAGES_MAX);
+        let (sender, messages) = mpsc::channel(QUEUED_MESSAGES_MAX);
         Feed {
             messages,
-            reader: tokio::spawn(read(stream, sender, notify)),
+            reader: tokio::spawn(read_stream(stream, sender, notify)),
             snapshot,
         }
     }
@@ -37,7 +37,7 @@ impl Feed {
     /// An error follows after all messages before it.
     pub(crate) async fn next(&mut self) -> Result<Batch, ClientError> {
         let mut messages = Vec::new();
-        if self.messages.recv_many(&mut messages, MESSAGES_MAX).await == 0 {
+        if self.messages.recv_many(&mut messages, QUEUED_MESSAGES_MAX).await == 0 {
             let ended = (&mut self.reader).await.ok().flatten();
             return Err(ended.unwrap_or_else(|| {
                 let why = "the stream of changes ended without a reason";
@@ -58,7 +58,7 @@ impl Feed {
 }
 
 /// Reads until an error that a retry cannot solve. `None`: the changes are no longer wanted.
-async fn read(
+async fn read_stream(
     mut stream: Watch,
     messages: mpsc::Sender<v1::WatchAccountsResponse>,
     notify: Notify,

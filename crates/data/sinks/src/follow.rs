@@ -28,7 +28,7 @@ pub async fn follow(
     acknowledger: Option<&Acknowledger>,
     notify: Notify,
 ) -> Result<(), Error> {
-    let copying = Box::pin(copy(
+    let copying = Box::pin(copy_changes(
         client,
         request,
         call,
@@ -47,7 +47,7 @@ pub async fn follow(
     }
 }
 
-async fn copy(
+async fn copy_changes(
     client: &Client,
     mut request: v1::WatchAccountsRequest,
     call: &CallOptions,
@@ -66,10 +66,10 @@ async fn copy(
     loop {
         request.start = sink.start().or(request.start);
         let opened = client.watch_accounts(request.clone(), call).await;
-        let stream = opened.map_err(|error| explained(error, sink))?;
+        let stream = opened.map_err(|error| with_cursor_hint(error, sink))?;
         let mut feed = Feed::start(stream, snapshot.clone(), notify);
         loop {
-            let batch = feed.next().await.map_err(|error| explained(error, sink))?;
+            let batch = feed.next().await.map_err(|error| with_cursor_hint(error, sink))?;
             let (cursor, is_in_snapshot) = (batch.cursor.clone(), batch.is_in_snapshot);
             match sink.write(batch).await? {
                 Written::Stored => {}
@@ -86,8 +86,8 @@ async fn copy(
     }
 }
 
-/// Adds what to do if the cluster refused the cursor.
-fn explained(error: ClientError, sink: &dyn Sink) -> Error {
+/// Converts a client error, and adds a hint if the cluster refused the cursor.
+fn with_cursor_hint(error: ClientError, sink: &dyn Sink) -> Error {
     let is_about_cursor = error.violations.iter().any(|wrong| wrong.field == "cursor");
     let refused = match error.reason.as_str() {
         "CURSOR_EXPIRED" => Some(RefusedCursor::Expired),
@@ -96,7 +96,7 @@ fn explained(error: ClientError, sink: &dyn Sink) -> Error {
     };
     let advice = |refused| {
         sink.advice(refused)
-            .unwrap_or_else(|| advice_for_file(refused, &error))
+            .unwrap_or_else(|| cursor_file_hint(refused, &error))
     };
     Error {
         message: error.to_string(),
@@ -105,12 +105,12 @@ fn explained(error: ClientError, sink: &dyn Sink) -> Error {
     }
 }
 
-/// What to do if the position does not come from the sink.
-fn advice_for_file(refused: RefusedCursor, error: &ClientError) -> String {
+/// The hint for a refused cursor that came from the cursor file, not from the sink.
+fn cursor_file_hint(refused: RefusedCursor, error: &ClientError) -> String {
     match refused {
         RefusedCursor::Expired => format!(
             "delete the cursor file, if there is one, and begin again with --snapshot{}",
-            kept_since(error)
+            oldest_time_hint(error)
         ),
         RefusedCursor::OtherStream => {
             "the cursor file belongs to another cluster, realm or set of filters; name another file, or \
@@ -120,8 +120,8 @@ fn advice_for_file(refused: RefusedCursor, error: &ClientError) -> String {
     }
 }
 
-/// The earliest time for `--since`, if the cluster has said it.
-fn kept_since(error: &ClientError) -> String {
+/// A hint with the earliest time for `--since`. Empty if the error does not state it.
+fn oldest_time_hint(error: &ClientError) -> String {
     let oldest = error
         .metadata
         .get("oldest_time_ms")

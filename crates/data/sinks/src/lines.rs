@@ -18,20 +18,20 @@ use crate::encoding::{ChangeFormat, LINE_STARTS};
 use crate::sink::{Batch, Notify, Sink, Written};
 use crate::{Error, ErrorKind};
 
-/// Enough of a line to recognize a change.
-const START_BYTES: u64 = 16;
+/// The number of bytes at the start of a line that identify it as a change.
+const LINE_PREFIX_BYTES: u64 = 16;
 
 /// A sink that writes each change as a line of JSON.
 pub struct Lines {
     path: PathBuf,
     file: Arc<File>,
-    kind: Kind,
+    kind: OutputKind,
     format: ChangeFormat,
     notify: Notify,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum OutputKind {
     /// A pipe, a terminal or a device.
     Stream,
     /// A regular file that was opened by its name.
@@ -56,16 +56,16 @@ impl Lines {
 
     /// Whether this is a regular file that was opened by its name. Such a file can be rotated.
     pub fn is_named_file(&self) -> bool {
-        self.kind == Kind::Named
+        self.kind == OutputKind::Named
     }
 
-    /// Whether written lines are synced to a disk. Those in a pipe are only handed on.
+    /// Whether written lines are synced to disk, which is not so for a pipe or a terminal.
     pub fn is_durable(&self) -> bool {
-        self.kind != Kind::Stream
+        self.kind != OutputKind::Stream
     }
 
-    /// Writes whole lines. When this returns, the next process or the disk has them. They are
-    /// unwanted if the reader has closed the pipe, as `| head` does.
+    /// Writes whole lines. When this returns, they are in the pipe or on disk. Returns `Unwanted`
+    /// if the reader has closed the pipe, as `| head` does.
     async fn write_lines(&mut self, lines: Vec<u8>) -> Result<Written, Error> {
         let lines = Arc::new(lines);
         self.reopen_if_gone()?;
@@ -80,16 +80,16 @@ impl Lines {
         }
     }
 
-    /// A reader that pauses blocks only a thread, so the connection to the cluster stays alive.
+    /// Appends on a blocking thread, so that a paused reader does not stall the cluster connection.
     async fn append(&self, lines: Arc<Vec<u8>>) -> io::Result<()> {
         let (file, kind) = (self.file.clone(), self.kind);
         let written = tokio::task::spawn_blocking(move || {
             // The file may have been emptied.
-            if kind == Kind::Named {
+            if kind == OutputKind::Named {
                 (&*file).seek(SeekFrom::End(0))?;
             }
             (&*file).write_all(&lines)?;
-            if kind == Kind::Stream {
+            if kind == OutputKind::Stream {
                 Ok(())
             } else {
                 file.sync_data()
@@ -98,20 +98,20 @@ impl Lines {
         written.await.unwrap_or_else(|ended| Err(io::Error::other(ended)))
     }
 
-    /// Opens the file again if its name leads to another one, or to none. Returns whether it did.
+    /// Reopens the file if it was moved, replaced or deleted. Returns whether it did.
     fn reopen_if_gone(&mut self) -> Result<bool, Error> {
         let path = self.path.display();
         let open = self.file.metadata().map_err(|error| Error::io(&path, &error))?;
         let is_open = |named: std::fs::Metadata| (named.dev(), named.ino()) == (open.dev(), open.ino());
         match self.kind {
-            Kind::Named if !std::fs::metadata(&self.path).is_ok_and(is_open) => {
+            OutputKind::Named if !std::fs::metadata(&self.path).is_ok_and(is_open) => {
                 (self.notify)(&format!(
                     "{path} was moved or deleted; a new file of that name gets the further changes"
                 ));
                 *self = Self::open(Some(&self.path), self.format, self.notify)?;
                 Ok(true)
             }
-            Kind::Inherited { had_name: true } if open.nlink() == 0 => {
+            OutputKind::Inherited { had_name: true } if open.nlink() == 0 => {
                 let why = format!("the file that {path} leads to was deleted");
                 let hint = "give the command the file's name; it then creates the file again";
                 Err(Error::new(ErrorKind::Conflict, why).hint(hint))
@@ -124,16 +124,16 @@ impl Lines {
 #[async_trait]
 impl Sink for Lines {
     async fn write(&mut self, batch: Batch) -> Result<Written, Error> {
-        let lines = self.format.lines(batch.changes, &batch.origin)?;
+        let lines = self.format.encode_lines(batch.changes, &batch.origin)?;
         self.write_lines(lines).await
     }
 }
 
 /// Opens the output with this name, so that lines can be appended.
-fn open(path: &Path) -> Result<(File, Kind), Error> {
+fn open(path: &Path) -> Result<(File, OutputKind), Error> {
     let failed = |error: io::Error| Error::io(path.display(), &error);
     if let Some(stream) = files::output_stream(path).map_err(failed)? {
-        return with_kind(stream).map_err(failed);
+        return detect_output_kind(stream).map_err(failed);
     }
     match std::fs::metadata(path) {
         Ok(found) if found.is_dir() => Err(Error::invalid(format!(
@@ -142,48 +142,48 @@ fn open(path: &Path) -> Result<(File, Kind), Error> {
         ))),
         Ok(found) if !found.is_file() => {
             let opened = OpenOptions::new().write(true).open(path);
-            opened.and_then(with_kind).map_err(failed)
+            opened.and_then(detect_output_kind).map_err(failed)
         }
         _ => {
             let mut file = files::open(path).map_err(failed)?;
             lock(&file, path)?;
-            end_last_line(&mut file).map_err(failed)?;
+            repair_last_line(&mut file).map_err(failed)?;
             // A new file must survive a power cut, as the cursor does. Not every directory can be
             // opened.
             let directory = std::fs::canonicalize(path).map_err(failed)?.with_file_name("");
             if let Ok(directory) = File::open(directory) {
                 directory.sync_all().map_err(failed)?;
             }
-            Ok((file, Kind::Named))
+            Ok((file, OutputKind::Named))
         }
     }
 }
 
 /// Finds the kind of a stream, or of a file that another program has opened.
-fn with_kind(file: File) -> io::Result<(File, Kind)> {
+fn detect_output_kind(file: File) -> io::Result<(File, OutputKind)> {
     let found = file.metadata()?;
     let had_name = found.nlink() > 0;
     let kind = if found.is_file() {
-        Kind::Inherited { had_name }
+        OutputKind::Inherited { had_name }
     } else {
-        Kind::Stream
+        OutputKind::Stream
     };
     Ok((file, kind))
 }
 
 /// Prepares a file for further lines. If an earlier run was killed while it wrote, the file ends
 /// with a part of a change, which is removed. Any other last line is kept, also a whole change.
-fn end_last_line(file: &mut File) -> io::Result<()> {
-    let last = last_line(file)?;
+fn repair_last_line(file: &mut File) -> io::Result<()> {
+    let last = last_line_offset(file)?;
     file.seek(SeekFrom::Start(last))?;
     let mut line_start = Vec::new();
-    let mut rest = (&*file).take(START_BYTES);
+    let mut rest = (&*file).take(LINE_PREFIX_BYTES);
     rest.read_to_end(&mut line_start)?;
     if line_start.is_empty() {
         return Ok(());
     }
     let is_change = |start: &&[u8]| start.starts_with(&line_start) || line_start.starts_with(start);
-    if LINE_STARTS.iter().any(is_change) && !is_whole(file, last)? {
+    if LINE_STARTS.iter().any(is_change) && !is_complete_json(file, last)? {
         file.set_len(last)?;
         file.seek(SeekFrom::End(0))?;
         return Ok(());
@@ -193,7 +193,7 @@ fn end_last_line(file: &mut File) -> io::Result<()> {
 }
 
 /// Whether the text from this position on is valid JSON. Many editors remove the last line break.
-fn is_whole(file: &mut File, start: u64) -> io::Result<bool> {
+fn is_complete_json(file: &mut File, start: u64) -> io::Result<bool> {
     file.seek(SeekFrom::Start(start))?;
     match serde_json::from_reader::<_, IgnoredAny>(BufReader::new(&*file)) {
         Ok(_) => Ok(true),
@@ -203,7 +203,7 @@ fn is_whole(file: &mut File, start: u64) -> io::Result<bool> {
 }
 
 /// The position after the last line break, or the start of the file.
-fn last_line(file: &mut File) -> io::Result<u64> {
+fn last_line_offset(file: &mut File) -> io::Result<u64> {
     let mut buffer = vec![0; 64 * 1024];
     let mut end = file.seek(SeekFrom::End(0))?;
     while end > 0 {
@@ -223,7 +223,7 @@ fn last_line(file: &mut File) -> io::Result<u64> {
 mod tests {
     use super::*;
 
-    fn opened(path: &Path) -> Result<Lines, Error> {
+    fn open_sink(path: &Path) -> Result<Lines, Error> {
         Lines::open(Some(path), ChangeFormat::Json, |_| {})
     }
 
@@ -236,7 +236,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (path, moved) = (directory.path().join("changes"), directory.path().join("moved"));
         let text = |path: &Path| std::fs::read_to_string(path).unwrap();
-        let mut sink = opened(&path).unwrap();
+        let mut sink = open_sink(&path).unwrap();
         write(&mut sink, "one\n").await;
         std::fs::rename(&path, &moved).unwrap();
         write(&mut sink, "two\n").await;
@@ -248,11 +248,11 @@ mod tests {
         write(&mut sink, "four\n").await;
         assert_eq!(text(&path), "four\n");
 
-        let (file, kind) = with_kind(File::create(&moved).unwrap()).unwrap();
+        let (file, kind) = detect_output_kind(File::create(&moved).unwrap()).unwrap();
         let mut redirected = Lines {
             file: Arc::new(file),
             kind,
-            ..opened(Path::new("-")).unwrap()
+            ..open_sink(Path::new("-")).unwrap()
         };
         std::fs::remove_file(&moved).unwrap();
         assert_eq!(
@@ -276,7 +276,7 @@ mod tests {
             ("notes", "notes\nnew\n"),
         ] {
             std::fs::write(&path, before).unwrap();
-            let mut sink = opened(&path).unwrap();
+            let mut sink = open_sink(&path).unwrap();
             write(&mut sink, "new\n").await;
             assert_eq!(std::fs::read_to_string(&path).unwrap(), expected);
         }
@@ -286,16 +286,16 @@ mod tests {
     fn two_commands_cannot_write_to_one_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("changes.jsonl");
-        let first = opened(&path).unwrap();
-        let refused = opened(&path).err().unwrap();
+        let first = open_sink(&path).unwrap();
+        let refused = open_sink(&path).err().unwrap();
         assert!(refused.message.contains("in use"), "{}", refused.message);
         drop(first);
-        opened(&path).unwrap();
+        open_sink(&path).unwrap();
     }
 
     #[test]
     fn a_hyphen_means_standard_output() {
-        opened(Path::new("-")).unwrap();
+        open_sink(Path::new("-")).unwrap();
         assert!(!Path::new("-").exists());
     }
 }

@@ -27,11 +27,11 @@ use async_trait::async_trait;
 use futures::future::join_all;
 use holdfast_client::v1;
 
-use self::connection::{begin, check};
+use self::connection::{check_subject, connect};
 use self::erase::Purge;
 use crate::address::Address;
 use crate::destination::Options;
-use crate::encoding::{ChangeFormat, Item, Origin, unique_name};
+use crate::encoding::{ChangeFormat, Origin, OutgoingChange, unique_name};
 use crate::outage::{self, Outage, Trouble};
 use crate::sink::{Batch, Notify, Sink, Written};
 use crate::{Error, ErrorKind};
@@ -41,9 +41,9 @@ const UNACKNOWLEDGED_MAX: usize = 256;
 
 /// The last error that the server sent, such as a missing permission. Without it, the publisher
 /// would only know that the server did not answer.
-type ServerReport = Arc<Mutex<Option<String>>>;
+type LastServerError = Arc<Mutex<Option<String>>>;
 
-/// A subject that a stream stores.
+/// A sink that publishes to a subject of NATS JetStream.
 pub(crate) struct Nats {
     /// The URL without user name, password and options, for messages.
     name: String,
@@ -52,7 +52,7 @@ pub(crate) struct Nats {
     erases: bool,
     format: ChangeFormat,
     context: Context,
-    report: ServerReport,
+    report: LastServerError,
     outage: Outage,
     notify: Notify,
     /// Whether an earlier run may have published the next changes before it was killed.
@@ -61,13 +61,12 @@ pub(crate) struct Nats {
     has_reported_duplicates: bool,
 }
 
-/// A change that is not stored yet.
-struct Unsent {
-    item: Item,
-    /// The end of its message id. It is empty unless the usual id belongs to a message that is
-    /// gone.
+/// A change that JetStream has not acknowledged yet.
+struct PendingChange {
+    item: OutgoingChange,
+    /// The suffix of the message id. Empty unless the usual id belongs to a deleted message.
     id_suffix: String,
-    /// Whether it may have been stored although no acknowledgement has come.
+    /// Whether the message may have been stored although no acknowledgement has come.
     may_be_stored: bool,
 }
 
@@ -78,11 +77,15 @@ impl Nats {
         password: Option<String>,
         options: Options<'_>,
     ) -> Result<Self, Error> {
-        let Options { patience, notify, .. } = options;
+        let Options {
+            connect_timeout,
+            notify,
+            ..
+        } = options;
         let (name, subject) = (address.name(), address.path.clone());
-        check(&subject)?;
-        let wanted = address.take("stream")?;
-        let erases = match address.take("erase")?.as_deref() {
+        check_subject(&subject)?;
+        let wanted = address.take_option("stream")?;
+        let erases = match address.take_option("erase")?.as_deref() {
             None | Some("false") => false,
             Some("true") if !options.is_filtered => true,
             Some("true") => {
@@ -96,8 +99,8 @@ impl Nats {
         } else {
             subject.clone()
         };
-        let report = ServerReport::default();
-        let login = connection::options(&mut address, password)?.event_callback({
+        let report = LastServerError::default();
+        let login = connection::connect_options(&mut address, password)?.event_callback({
             let report = report.clone();
             move |event| {
                 if let Event::ServerError(error) = event
@@ -110,8 +113,8 @@ impl Nats {
         });
         let hosts = address.hosts.split(',');
         let servers: Vec<String> = hosts.map(|host| format!("{}://{host}", address.scheme)).collect();
-        let context = outage::first(&name, patience, notify, || {
-            begin(login.clone(), &servers, &subjects, wanted.as_deref(), notify)
+        let context = outage::retry_first_connect(&name, connect_timeout, notify, || {
+            connect(login.clone(), &servers, &subjects, wanted.as_deref(), notify)
         })
         .await?;
         Ok(Nats {
@@ -128,10 +131,14 @@ impl Nats {
         })
     }
 
-    /// Sends each change once. Returns those that must be sent again, after a pause if the server
-    /// is in trouble.
-    async fn publish(&mut self, changes: Vec<Unsent>, origin: &Origin) -> Result<Vec<Unsent>, Error> {
-        let messages = changes.iter().map(|change| self.message(change, origin));
+    /// Sends each change once. Returns the changes that must be retried, after a backoff if the
+    /// server has failed.
+    async fn publish(
+        &mut self,
+        changes: Vec<PendingChange>,
+        origin: &Origin,
+    ) -> Result<Vec<PendingChange>, Error> {
+        let messages = changes.iter().map(|change| self.build_message(change, origin));
         let messages = messages.collect::<Result<Vec<_>, _>>()?;
         let sent = changes.iter().zip(messages);
         let ended = join_all(sent.map(|(change, message)| self.send(&change.item.change, message))).await;
@@ -139,7 +146,9 @@ impl Nats {
         let mut last_error = None;
         for (mut change, ended) in changes.into_iter().zip(ended) {
             match ended {
-                Ok(ack) if !ack.duplicate || change.may_be_stored || self.still_has(&ack).await => {
+                Ok(ack)
+                    if !ack.duplicate || change.may_be_stored || self.has_original_message(&ack).await =>
+                {
                     self.may_repeat &= ack.duplicate;
                     if self.erases && erase::is_purge(&change.item.change) {
                         self.erase(&change.item.change, &ack).await?;
@@ -148,7 +157,7 @@ impl Nats {
                 }
                 Ok(_) => change.id_suffix = format!("@{}", unique_name()),
                 Err(error) if is_too_large(&error) => self.omit_account(&mut change.item, &error)?,
-                Err(error) if is_lasting(&error) => {
+                Err(error) if is_permanent_error(&error) => {
                     let why = format!("{}: the stream refuses changes: {error}", self.name);
                     return Err(Error::invalid(why).hint("check the settings of the stream"));
                 }
@@ -160,13 +169,13 @@ impl Nats {
             unsent.push(change);
         }
         match last_error {
-            Some(error) => self.wait(&error.to_string()).await?,
+            Some(error) => self.wait_for_reconnect(&error.to_string()).await?,
             None => self.outage.over(),
         }
         Ok(unsent)
     }
 
-    /// Deletes the messages before a purge that the stream has stored.
+    /// Deletes the account's messages that precede its stored purge message.
     async fn erase(&mut self, change: &v1::AccountChange, ack: &PublishAck) -> Result<(), Error> {
         let purge = Purge {
             subject: self.subject_of(change),
@@ -176,10 +185,10 @@ impl Nats {
         let stream =
             stream.map_err(|error| Error::new(ErrorKind::Internal, format!("{}: {error}", self.name)))?;
         loop {
-            match erase::erase(&stream, &purge).await {
+            match erase::erase_history(&stream, &purge).await {
                 Ok(()) => return Ok(()),
-                Err(Trouble::Passing(why)) => self.wait(&why).await?,
-                Err(Trouble::Lasting(error)) => return Err(outage::of(&self.name, error)),
+                Err(Trouble::Passing(why)) => self.wait_for_reconnect(&why).await?,
+                Err(Trouble::Lasting(error)) => return Err(outage::with_destination(&self.name, error)),
             }
         }
     }
@@ -192,7 +201,7 @@ impl Nats {
     }
 
     /// Waits before the next attempt, and until there is a connection.
-    async fn wait(&mut self, error: &str) -> Result<(), Error> {
+    async fn wait_for_reconnect(&mut self, error: &str) -> Result<(), Error> {
         let report = self.report.lock().ok().and_then(|mut report| report.take());
         let report = report.map_or(String::new(), |report| format!(" ({report})"));
         let why = format!("{}: {error}{report}", self.name);
@@ -207,9 +216,9 @@ impl Nats {
         }
     }
 
-    /// Whether the stream has the message of which another one was a duplicate. In doubt it has
-    /// not, because a change may be stored twice but must be stored once.
-    async fn still_has(&mut self, ack: &PublishAck) -> bool {
+    /// Whether the stream still has the original of a duplicate message. False if that is unknown,
+    /// because delivery is at least once.
+    async fn has_original_message(&mut self, ack: &PublishAck) -> bool {
         let Ok(stream) = self.context.get_stream_no_info(&ack.stream).await else {
             return false;
         };
@@ -224,7 +233,7 @@ impl Nats {
     }
 
     /// Removes the account from a change that is too large for NATS, so later changes can follow.
-    fn omit_account(&self, item: &mut Item, error: &PublishError) -> Result<(), Error> {
+    fn omit_account(&self, item: &mut OutgoingChange, error: &PublishError) -> Result<(), Error> {
         let advice = "raise max_payload of the NATS server, or max_msg_size of the stream";
         let why = format!(
             "{}: a change of {} is too large: {error}",
@@ -240,7 +249,7 @@ impl Nats {
         Ok(())
     }
 
-    fn message(&self, unsent: &Unsent, origin: &Origin) -> Result<PublishMessage, Error> {
+    fn build_message(&self, unsent: &PendingChange, origin: &Origin) -> Result<PublishMessage, Error> {
         let change = &unsent.item.change;
         let id = message_id(&self.subject_of(change), self.format, change, origin) + &unsent.id_suffix;
         let kind = match self.format {
@@ -269,13 +278,13 @@ impl Nats {
 #[async_trait]
 impl Sink for Nats {
     async fn write(&mut self, batch: Batch) -> Result<Written, Error> {
-        for group in groups(batch.changes) {
-            let unsent = |change: v1::AccountChange| Unsent {
+        for group in split_into_groups(batch.changes) {
+            let unsent = |change: v1::AccountChange| PendingChange {
                 item: change.into(),
                 id_suffix: String::new(),
                 may_be_stored: self.may_repeat,
             };
-            let mut unsent: Vec<Unsent> = group.into_iter().map(unsent).collect();
+            let mut unsent: Vec<PendingChange> = group.into_iter().map(unsent).collect();
             while !unsent.is_empty() {
                 unsent = self.publish(unsent, &batch.origin).await?;
             }
@@ -284,28 +293,28 @@ impl Sink for Nats {
     }
 }
 
-/// The stream's answer, if it has refused the message.
-fn refusal(error: &PublishError) -> Option<&jetstream::Error> {
+/// JetStream's error, if it has refused the message.
+fn jetstream_error(error: &PublishError) -> Option<&jetstream::Error> {
     error.source()?.downcast_ref()
 }
 
 fn is_too_large(error: &PublishError) -> bool {
     error.kind() == PublishErrorKind::MaxPayloadExceeded
-        || refusal(error)
+        || jetstream_error(error)
             .is_some_and(|refusal| refusal.error_code() == ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM)
 }
 
-/// Whether the stream will always refuse the message. The codes are like those of HTTP. A full
-/// stream or account gets space when messages expire or are consumed.
-fn is_lasting(error: &PublishError) -> bool {
-    refusal(error).is_some_and(|refusal| {
+/// Whether JetStream will always refuse the message. Its codes are like those of HTTP. A full
+/// stream or account is not permanent: it gets space when messages expire or are consumed.
+fn is_permanent_error(error: &PublishError) -> bool {
+    jetstream_error(error).is_some_and(|refusal| {
         refusal.code() == 400 && refusal.error_code() != ErrorCode::ACCOUNT_RESOURCES_EXCEEDED
     })
 }
 
 /// Splits changes into groups, in the same order. No group has two changes of the same account. So
 /// an account's changes are stored in order, even if some messages of a group must be sent again.
-fn groups(changes: Vec<v1::AccountChange>) -> Vec<Vec<v1::AccountChange>> {
+fn split_into_groups(changes: Vec<v1::AccountChange>) -> Vec<Vec<v1::AccountChange>> {
     let mut groups: Vec<Vec<v1::AccountChange>> = Vec::new();
     let mut accounts = BTreeSet::new();
     for change in changes {
@@ -352,16 +361,16 @@ mod tests {
             ..v1::AccountChange::default()
         };
         let names = ["a", "b", "a", "a", "c", "b"];
-        let found: Vec<Vec<String>> = groups(names.map(change).into())
+        let found: Vec<Vec<String>> = split_into_groups(names.map(change).into())
             .into_iter()
             .map(|group| group.into_iter().map(|change| change.name).collect())
             .collect();
         assert_eq!(found, [vec!["a", "b"], vec!["a"], vec!["a", "c", "b"]]);
 
         let many = (0..600).map(|number| change(&number.to_string())).collect();
-        let sizes: Vec<usize> = groups(many).iter().map(Vec::len).collect();
+        let sizes: Vec<usize> = split_into_groups(many).iter().map(Vec::len).collect();
         assert_eq!(sizes, [256, 256, 88]);
-        assert!(groups(Vec::new()).is_empty());
+        assert!(split_into_groups(Vec::new()).is_empty());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Waiting for a destination that does not work at the moment.
+//! Retries with exponential backoff while a destination is unavailable.
 
 use std::future::Future;
 use std::time::{Duration, Instant};
@@ -8,17 +8,17 @@ use holdfast_client::ClientError;
 use crate::sink::Notify;
 use crate::{Error, ErrorKind};
 
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Time between two messages about the same outage.
-const REMINDER: Duration = Duration::from_secs(300);
+const REMINDER_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Why an attempt failed.
 #[derive(Debug)]
 pub enum Trouble {
-    /// A later attempt may succeed.
+    /// A transient failure: a retry may succeed.
     Passing(String),
-    /// Only a person can solve it.
+    /// A permanent failure, which an operator must fix.
     Lasting(Error),
 }
 
@@ -40,8 +40,7 @@ impl From<ClientError> for Trouble {
     }
 }
 
-/// The pauses between failed attempts. Each is twice as long as the one before, up to five
-/// seconds.
+/// The exponential backoff between failed attempts, up to five seconds.
 #[derive(Debug)]
 pub struct Outage {
     notify: Notify,
@@ -51,7 +50,7 @@ pub struct Outage {
 }
 
 impl Outage {
-    /// No attempt has failed yet.
+    /// The state before the first failure.
     pub fn new(notify: Notify) -> Self {
         Outage {
             notify,
@@ -64,12 +63,12 @@ impl Outage {
     pub async fn wait(&mut self, why: &str) {
         if self
             .reported
-            .is_none_or(|reported| reported.elapsed() >= REMINDER)
+            .is_none_or(|reported| reported.elapsed() >= REMINDER_INTERVAL)
         {
             (self.notify)(&format!("{why}; trying again"));
             self.reported = Some(Instant::now());
         }
-        self.pause = (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
+        self.pause = (self.pause * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
         tokio::time::sleep(self.pause).await;
     }
 
@@ -79,23 +78,23 @@ impl Outage {
     }
 }
 
-/// Repeats the first attempt to use a destination until it succeeds. After `patience`, a passing
-/// trouble is a failure too: the address may be wrong.
-pub(crate) async fn first<T, F>(
+/// Retries the first connection to a destination until it succeeds. After `connect_timeout`, a
+/// transient error is returned too, because the address may be wrong.
+pub(crate) async fn retry_first_connect<T, F>(
     name: &str,
-    patience: Duration,
+    connect_timeout: Duration,
     notify: Notify,
     attempt: impl Fn() -> F,
 ) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Trouble>>,
 {
-    let end = Instant::now() + patience;
+    let end = Instant::now() + connect_timeout;
     let mut outage = Outage::new(notify);
     loop {
         let why = match attempt().await {
             Ok(found) => return Ok(found),
-            Err(Trouble::Lasting(failure)) => return Err(of(name, failure)),
+            Err(Trouble::Lasting(failure)) => return Err(with_destination(name, failure)),
             Err(Trouble::Passing(why)) => format!("{name}: {why}"),
         };
         if Instant::now() >= end {
@@ -107,7 +106,7 @@ where
 }
 
 /// Adds the destination's name to the message of a failure.
-pub(crate) fn of(name: &str, mut failure: Error) -> Error {
+pub(crate) fn with_destination(name: &str, mut failure: Error) -> Error {
     failure.message = format!("{name}: {}", failure.message);
     failure
 }

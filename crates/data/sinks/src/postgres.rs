@@ -21,25 +21,25 @@ use holdfast_client::v1::watch_accounts_request::Start;
 use holdfast_wire::convert::changes;
 use tokio_postgres::Client;
 
-use self::rows::Rows;
+use self::rows::RowChanges;
 use self::server::Server;
-use self::table::{Moved, Table};
+use self::table::{CursorUpdate, Table};
 use crate::address::Address;
 use crate::destination::Options;
 use crate::outage::{self, Outage, Trouble};
 use crate::sink::{Batch, Notify, RefusedCursor, Sink, Written};
 use crate::{Error, ErrorKind};
 
-/// Maximum length of a transaction. It may wait for a lock.
-const TRANSACTION_MAX: Duration = Duration::from_secs(120);
+/// The timeout of a transaction, which may wait for a lock.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A table that follows the accounts.
+/// A sink that keeps a PostgreSQL table equal to the accounts.
 pub(crate) struct Postgres {
     server: Server,
     table: Table,
     /// Only accounts in these states have a row. Empty: all that are not purged.
     states: Vec<v1::AccountState>,
-    /// `None` after a failure.
+    /// The open connection. `None` after a failure.
     connection: Option<Client>,
     /// The position that is stored with the rows. Empty: nothing was written yet.
     cursor: Vec<u8>,
@@ -59,18 +59,24 @@ impl Postgres {
         password: Option<String>,
         options: Options<'_>,
     ) -> Result<Self, Error> {
-        let Options { patience, notify, .. } = options;
-        let table = address.take("table")?;
-        let table = Table::named(table.as_deref().unwrap_or("accounts"))?;
+        let Options {
+            connect_timeout,
+            notify,
+            ..
+        } = options;
+        let table = address.take_option("table")?;
+        let table = Table::parse(table.as_deref().unwrap_or("accounts"))?;
         let server = Server::in_environment(address, password)?;
-        let (connection, cursor) =
-            outage::first(&server.name, patience, notify, || begin(&server, &table)).await?;
+        let (connection, cursor) = outage::retry_first_connect(&server.name, connect_timeout, notify, || {
+            connect_and_prepare(&server, &table)
+        })
+        .await?;
         Ok(Postgres {
             server,
             table,
             states: options.states.to_vec(),
             connection: Some(connection),
-            // A table without rows has no position.
+            // The stored cursor is empty if the table has no rows.
             has_rows: !cursor.is_empty(),
             cursor,
             outage: Outage::new(notify),
@@ -79,14 +85,14 @@ impl Postgres {
     }
 
     /// Tries one transaction. If it fails, the next one uses a new connection.
-    async fn commit(&mut self, rows: &Rows, cursor: &[u8]) -> Result<Written, Trouble> {
+    async fn commit(&mut self, rows: &RowChanges, cursor: &[u8]) -> Result<Written, Trouble> {
         let mut client = match self.connection.take() {
             Some(client) if !client.is_closed() => client,
             _ => self.server.connect().await?,
         };
         let transaction = client.transaction().await?;
         let moved = self.table.move_cursor(&transaction, &self.cursor, cursor).await?;
-        if matches!(&moved, Moved::Elsewhere(Some(stored)) if self.is_earlier(stored)) {
+        if matches!(&moved, CursorUpdate::Elsewhere(Some(stored)) if self.is_earlier_cursor(stored)) {
             transaction.rollback().await?;
             self.cursor = self.table.prepare(&mut client).await?;
             self.has_rows = !self.cursor.is_empty();
@@ -97,16 +103,16 @@ impl Postgres {
             ));
             return Ok(Written::Behind);
         }
-        // New rows would make it look complete when the command starts again.
+        // Do not write to an emptied table: new rows would make it look complete to the next run.
         if self.has_rows && !self.table.has_rows(&transaction).await? {
             let why = format!("the table {} was emptied or replaced", self.table.name);
             let hint = "run the command again, which copies all accounts";
             return Err(Trouble::Lasting(Error::new(ErrorKind::Conflict, why).hint(hint)));
         }
         match moved {
-            Moved::Now => self.table.write(&transaction, rows).await?,
-            Moved::Before => {}
-            Moved::Elsewhere(_) => {
+            CursorUpdate::Now => self.table.write(&transaction, rows).await?,
+            CursorUpdate::Before => {}
+            CursorUpdate::Elsewhere(_) => {
                 let why = format!("another process has written to the table {}", self.table.name);
                 let hint = "only one `holdfast watch` at a time can follow the accounts in a table";
                 return Err(Trouble::Lasting(Error::new(ErrorKind::Conflict, why).hint(hint)));
@@ -122,7 +128,7 @@ impl Postgres {
 
     /// Whether a stored cursor may be before the last one that this process has written. Another
     /// process would have stored a later one.
-    fn is_earlier(&self, stored: &[u8]) -> bool {
+    fn is_earlier_cursor(&self, stored: &[u8]) -> bool {
         let position = |cursor: &[u8]| {
             let request = v1::WatchAccountsRequest {
                 // Only the filter is needed to read a cursor.
@@ -151,15 +157,17 @@ impl Sink for Postgres {
         if batch.changes.is_empty() && batch.cursor == self.cursor {
             return Ok(Written::Stored);
         }
-        let rows = Rows::new(batch.changes, &self.states)?;
+        let rows = RowChanges::new(batch.changes, &self.states)?;
         let written = loop {
             let commit = Box::pin(self.commit(&rows, &batch.cursor));
-            let ended = tokio::time::timeout(TRANSACTION_MAX, commit).await;
+            let ended = tokio::time::timeout(TRANSACTION_TIMEOUT, commit).await;
             let why = match ended {
                 Ok(Ok(written)) => break written,
-                Ok(Err(Trouble::Lasting(failure))) => return Err(outage::of(&self.server.name, failure)),
+                Ok(Err(Trouble::Lasting(failure))) => {
+                    return Err(outage::with_destination(&self.server.name, failure));
+                }
                 Ok(Err(Trouble::Passing(why))) => why,
-                Err(_) => format!("a transaction took more than {} s", TRANSACTION_MAX.as_secs()),
+                Err(_) => format!("a transaction took more than {} s", TRANSACTION_TIMEOUT.as_secs()),
             };
             self.outage.wait(&format!("{}: {why}", self.server.name)).await;
         };
@@ -193,7 +201,7 @@ impl Sink for Postgres {
 }
 
 /// Connects, prepares the table and reads its position.
-async fn begin(server: &Server, table: &Table) -> Result<(Client, Vec<u8>), Trouble> {
+async fn connect_and_prepare(server: &Server, table: &Table) -> Result<(Client, Vec<u8>), Trouble> {
     let mut client = server.connect().await?;
     let cursor = table.prepare(&mut client).await?;
     Ok((client, cursor))

@@ -1,5 +1,5 @@
-//! Selects changes by who made them, and ends at a time. The cluster knows nothing of this, so it
-//! works with nodes of any release.
+//! Filters changes by caller, actor or import, and stops at a given time. The filter runs in the
+//! client, so it works with nodes of any release.
 
 use async_trait::async_trait;
 use prost_types::Timestamp;
@@ -8,20 +8,20 @@ use crate::{Batch, Error, Lines, Sink, Written};
 
 /// Writes only the changes that meet all conditions that are set.
 pub struct Selection {
-    /// Where they go.
+    /// The sink for the selected changes.
     pub lines: Lines,
-    /// The caller that made them.
+    /// Only changes by this caller.
     pub caller: Option<String>,
-    /// The actor in their context.
+    /// Only changes with this actor in their request context.
     pub actor: Option<String>,
-    /// The import that made them.
+    /// Only changes by this import.
     pub import_id: Option<String>,
-    /// They happened before this time. The stream ends once it has passed it.
+    /// Only changes before this time. The stream ends once it has passed it.
     pub until: Option<Timestamp>,
 }
 
 impl Selection {
-    fn is_over(&self, time: Option<Timestamp>) -> bool {
+    fn is_past_end(&self, time: Option<Timestamp>) -> bool {
         time.zip(self.until)
             .is_some_and(|(time, until)| (time.seconds, time.nanos) >= (until.seconds, until.nanos))
     }
@@ -38,9 +38,9 @@ impl Sink for Selection {
                     change.context.as_ref().map_or("", |context| &context.actor),
                 )
                 && is(&self.import_id, &change.import_id)
-                && !self.is_over(change.change_time)
+                && !self.is_past_end(change.change_time)
         });
-        let is_last = self.is_over(batch.complete_time);
+        let is_last = self.is_past_end(batch.complete_time);
         let written = self.lines.write(batch).await?;
         Ok(if is_last { Written::Unwanted } else { written })
     }

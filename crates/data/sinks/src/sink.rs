@@ -52,10 +52,10 @@ pub struct Batch {
     pub origin: Origin,
 }
 
-/// What has become of a batch.
+/// The result of writing a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Written {
-    /// Its changes are safe, so its cursor can be stored.
+    /// The changes are stored, so the batch's cursor can be saved.
     Stored,
     /// No more changes are wanted, for example because the reader of a pipe has ended.
     Unwanted,
@@ -67,8 +67,8 @@ pub enum Written {
 /// Why the cluster does not continue at a cursor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RefusedCursor {
-    /// The changes after it are no longer kept.
+    /// The changes after the cursor are no longer kept.
     Expired,
-    /// It belongs to another cluster, realm or set of filters.
+    /// The cursor belongs to another cluster, realm or set of filters.
     OtherStream,
 }

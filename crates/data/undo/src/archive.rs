@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_backup::{
-    BackupError, Continuation, Head, Keys, Ledger, LogArchive, LogFile, Manifest, Place, Reader, Rows, search,
+    BackupError, Continuation, KeyPrefix, Keys, Ledger, LogArchive, LogFile, Manifest, Place, Reader, Rows,
+    search,
 };
 use holdfast_client::v1;
-use holdfast_consensus::{Moment, ReplayError, archived_command};
+use holdfast_consensus::{PointInTime, ReplayError, archived_command};
 use holdfast_keys::RootKeys;
 use holdfast_machine::{ApplyError, SequencedRow, State, Tables, apply, layout};
 use holdfast_storage::engine::{Row, View};
@@ -21,7 +22,7 @@ use tokio::time::{Instant, sleep};
 use crate::{Cluster, Error};
 
 /// How often the end of the archived log is polled.
-const PAUSE: Duration = Duration::from_millis(250);
+const LOG_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The backup location, and the keys that decrypt its contents.
 pub struct Backups {
@@ -54,8 +55,8 @@ impl Archive {
         backups: Backups,
         time: Option<Millis>,
     ) -> Result<Self, Error> {
-        let (id, present) = present(cluster).await?;
-        let manifest = choose(&backups, &id, time).await?;
+        let (id, present) = current_position(cluster).await?;
+        let manifest = choose_backup(&backups, &id, time).await?;
         let mut archive = Archive {
             reader: Reader::new(&backups.place, &manifest, &backups.keys)?,
             log: await_log(&backups, &manifest, present.index).await?,
@@ -67,7 +68,7 @@ impl Archive {
         };
         let mut meta = Rows::default();
         let take = |_, (key, value): &Row| meta.set(key, Some(value));
-        archive.search(&[(Family::Meta, [0; 4])], take).await?;
+        archive.scan_backup(&[(Family::Meta, [0; 4])], take).await?;
         Ok(Archive { meta, ..archive })
     }
 
@@ -80,9 +81,9 @@ impl Archive {
 
     /// Calls `take` for each row of the full backup whose family and key prefix are in `heads`,
     /// which must be sorted.
-    pub(crate) async fn search(
+    pub(crate) async fn scan_backup(
         &mut self,
-        heads: &[Head],
+        heads: &[KeyPrefix],
         take: impl FnMut(Family, &Row),
     ) -> Result<(), Error> {
         let files = self.manifest.shard()?.files.len();
@@ -104,7 +105,7 @@ impl Archive {
             State::decode(&bytes)
         });
         let (mut state, mut index) = (state.map_err(Error::damaged)?, shard.log_index);
-        let mut tables = Written {
+        let mut tables = WrittenRows {
             meta: self.meta.clone(),
             rows: Vec::new(),
         };
@@ -119,10 +120,12 @@ impl Archive {
                 }
                 index += 1;
                 let Some(command) = command else { continue };
-                apply(&mut state, &mut tables, index, &unchecked(command)).map_err(|error| match error {
-                    ApplyError::Tables(error) => error,
-                    other => Error::damaged(other),
-                })?;
+                apply(&mut state, &mut tables, index, &without_guards(command)).map_err(
+                    |error| match error {
+                        ApplyError::Tables(error) => error,
+                        other => Error::damaged(other),
+                    },
+                )?;
                 visit(index, &tables.rows, &tables.meta)?;
                 tables.rows.clear();
                 // Yield, so that open connections can answer keepalive pings.
@@ -136,7 +139,7 @@ impl Archive {
     }
 
     /// Fails if the cluster's nodes may ignore etags, or if the erasure ledger is incomplete.
-    pub(crate) async fn check(&self, meta: &Rows, state: &State) -> Result<(), Error> {
+    pub(crate) async fn check_preconditions(&self, meta: &Rows, state: &State) -> Result<(), Error> {
         if !state.has(Feature::Undo) {
             return Err(Error::NotCovered(
                 "the upgrade to release 0.4.0 must be final first".into(),
@@ -153,7 +156,7 @@ impl Archive {
 }
 
 /// Removes the guards that test builds add, because the replay lacks the rows that they check.
-fn unchecked(mut command: holdfast_machine::Command) -> holdfast_machine::Command {
+fn without_guards(mut command: holdfast_machine::Command) -> holdfast_machine::Command {
     if let holdfast_machine::Body::Sequenced(sequenced) = &mut command.body {
         sequenced.evaluated.clear();
     }
@@ -161,7 +164,7 @@ fn unchecked(mut command: holdfast_machine::Command) -> holdfast_machine::Comman
 }
 
 /// The cluster's ID, and a consistency token that covers every write acknowledged so far.
-async fn present(cluster: &Cluster) -> Result<(String, ConsistencyToken), Error> {
+async fn current_position(cluster: &Cluster) -> Result<(String, ConsistencyToken), Error> {
     let request = v1::BatchGetAccountsRequest {
         parent: cluster.realm.clone(),
         names: vec![cluster.name("any")],
@@ -178,7 +181,7 @@ async fn present(cluster: &Cluster) -> Result<(String, ConsistencyToken), Error>
     }
 }
 
-async fn choose(backups: &Backups, cluster: &str, time: Option<Millis>) -> Result<Manifest, Error> {
+async fn choose_backup(backups: &Backups, cluster: &str, time: Option<Millis>) -> Result<Manifest, Error> {
     let place = &backups.place;
     let listed = place
         .list()
@@ -209,10 +212,10 @@ async fn choose(backups: &Backups, cluster: &str, time: Option<Millis>) -> Resul
         oldest.shard()?.log_time
     );
     if !others.is_empty() {
-        why += "; the other backups in the place are of other clusters, and changes before a restore can only be \
-                taken back by another restore";
+        why += "; the other backups in this location are of other clusters, and changes before a restore can only be \
+                reverted by another restore";
     }
-    let mut moment = Moment::Time(time);
+    let mut moment = PointInTime::Time(time);
     if !own.iter().any(|one| one.is_until(moment)) {
         // A backup taken while the clock was wrong has a wrong time, so look the time up in the
         // log.
@@ -220,7 +223,7 @@ async fn choose(backups: &Backups, cluster: &str, time: Option<Millis>) -> Resul
             .moment_at(time, &backups.keys)
             .await
         {
-            Err(BackupError::LogEnds { index, .. }) => Moment::Index(index),
+            Err(BackupError::LogEnds { index, .. }) => PointInTime::Index(index),
             found => found?,
         };
     }
@@ -249,7 +252,7 @@ async fn await_log(backups: &Backups, manifest: &Manifest, index: u64) -> Result
                 "the archived log ends at entry {end}, but the cluster is at {index}"
             )));
         }
-        sleep(PAUSE).await;
+        sleep(LOG_POLL_INTERVAL).await;
         let more = match files.last() {
             Some(last) => archive.files_after(last).await?,
             None => archive.files().await?,
@@ -258,13 +261,13 @@ async fn await_log(backups: &Backups, manifest: &Manifest, index: u64) -> Result
     }
 }
 
-/// What the state machine writes for one entry.
-struct Written {
+/// Collects the rows that the state machine writes for one log entry.
+struct WrittenRows {
     meta: Rows,
     rows: Vec<SequencedRow>,
 }
 
-impl Written {
+impl WrittenRows {
     fn write(&mut self, family: Family, key: Bytes, value: Option<Bytes>) {
         if family == Family::Meta {
             self.meta.set(&key, value.as_deref());
@@ -273,7 +276,7 @@ impl Written {
     }
 }
 
-impl Tables for Written {
+impl Tables for WrittenRows {
     type Error = Error;
 
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {

@@ -15,15 +15,15 @@ use holdfast_accounts::{ChangeEvent, ChangeKind, SESSIONS_FIELD};
 use holdfast_client::v1::{self, AccountState};
 use holdfast_types::{Millis, Realm};
 
-use crate::field::{is_same, is_same_after_logins};
-use crate::sessions::Given;
-use crate::sets::Sets;
+use crate::field::{is_same_after_logins, is_same_value};
+use crate::sessions::AddedLogins;
+use crate::sets::DisjointSets;
 use crate::survey::{Event, Survey};
 use crate::ties::{Tie, Ties};
 use crate::timeline::{Entry, Timeline};
 use crate::{Change, Conflict, Edit, Error, Field, Job, Outcome, Value};
 
-const EXPIRED: Conflict = Conflict::NotAtomic("a transaction has used an expiry that has passed");
+const EXPIRED_CONFLICT: Conflict = Conflict::NotAtomic("a transaction has used an expiry that has passed");
 
 /// The changes that an undo plans for an account, and the archived state that they are based on.
 pub(crate) struct Plan {
@@ -36,17 +36,18 @@ pub(crate) struct Plan {
     pub(crate) is_new: bool,
     /// The time of the account's last archived event.
     pub(crate) last_event: Millis,
-    /// Indexed by [`Change::knot`] until the knots are built.
-    pub(crate) shares: Vec<Share>,
+    /// The account's tied changes. Indexed by [`Change::atomic_group`] until the atomic groups are
+    /// built.
+    pub(crate) tied_sets: Vec<TiedSet>,
 }
 
-/// The part of one log entry's changes to the account that must be reverted in a single request.
+/// The changes of one log entry to one account that must be reverted in a single request.
 #[derive(Default)]
-pub(crate) struct Share {
+pub(crate) struct TiedSet {
     pub(crate) index: u64,
     pub(crate) ties: Vec<Tie>,
     pub(crate) conflict: Option<Conflict>,
-    /// The changed fields. In a [`Plan`], only those whose step has been removed from its mark.
+    /// The changed fields. In a [`Plan`], only those that already have their previous value again.
     pub(crate) fields: Vec<Field>,
 }
 
@@ -54,31 +55,31 @@ pub(crate) struct Share {
 struct FieldStep {
     before: Option<Value>,
     index: u64,
-    /// The index of the step's [`Share`]. `None`: the step covers any number of untied changes.
-    share: Option<usize>,
+    /// The index of the step's [`TiedSet`]. `None`: the step covers any number of untied changes.
+    tied_set: Option<usize>,
 }
 
 #[derive(Default)]
-struct Mark {
-    /// Oldest first.
+struct FieldHistory {
+    /// The job's changes of the field, oldest first.
     steps: Vec<FieldStep>,
     conflict: Option<Conflict>,
 }
 
-/// What the entries so far have done to one account.
+/// Tracks which of one account's fields the job has changed, and which of those have conflicts.
 pub(crate) struct Blame<'b> {
     job: &'b Job,
     realm: &'b Realm,
     ties: &'b Ties,
     account: String,
     now: Millis,
-    marks: BTreeMap<Field, Mark>,
-    /// For each field whose mark was cleared: the job's value, which was reverted.
+    marks: BTreeMap<Field, FieldHistory>,
+    /// For each field that someone has reverted already: the value that the job had set.
     repaired: BTreeMap<Field, Option<Value>>,
-    pub(crate) shares: Vec<Share>,
-    /// The fields that belong to any [`Share`].
+    pub(crate) tied_sets: Vec<TiedSet>,
+    /// The fields that belong to any [`TiedSet`].
     tied: BTreeSet<Field>,
-    /// Items whose expiry prevents reverting a transaction. None of their other steps may be
+    /// Items whose expiry prevents reverting a transaction. None of their other changes may be
     /// reverted either.
     lapsed: BTreeSet<Field>,
     is_new: bool,
@@ -86,7 +87,7 @@ pub(crate) struct Blame<'b> {
     is_used: bool,
 }
 
-pub(crate) fn plan(
+pub(crate) fn plan_account(
     mut timeline: Timeline<'_>,
     job: &Job,
     survey: &Survey,
@@ -100,10 +101,10 @@ pub(crate) fn plan(
         now,
     );
     let (mut item_event, mut last_event) = (None, Millis(0));
-    let mut given = Given::default();
+    let mut given = AddedLogins::default();
     while let Some(entry) = timeline.next_entry()? {
-        blame.entry(&entry);
-        given.entry(job, &entry);
+        blame.add_entry(&entry);
+        given.add_entry(job, &entry);
         last_event = entry
             .events
             .last()
@@ -121,29 +122,29 @@ pub(crate) fn plan(
         account: timeline.id.to_string(),
         revision: account.revision,
         ends_sessions: given.is_end_owed,
-        has_later_way_in: given.has_later_way_in(&timeline.fields),
+        has_later_login_method: given.has_later_login_method(&timeline.fields),
         ..Edit::default()
     };
     let has_held = blame.marks.contains_key(&Field::Other("legal_holds".into()));
-    edit.changes = blame.changes(timeline.fields);
+    edit.changes = blame.revert_changes(timeline.fields);
     if blame.is_new && account.delete_time.is_none() {
         edit.changes
             .push(Change::planned(Field::Deletion, None, Some(Value::Pending)));
-        edit.leave(&Conflict::Used, |_| blame.is_used);
+        edit.skip_changes(&Conflict::Used, |_| blame.is_used);
     }
-    if let Some(conflict) = survey.ties.why_kept(&timeline.id) {
-        edit.leave(&conflict, |one| one.to == Some(Value::Pending));
+    if let Some(conflict) = survey.ties.deletion_conflict(&timeline.id) {
+        edit.skip_changes(&conflict, |one| one.to == Some(Value::Pending));
     }
     // A legal hold prevents the purge of the new account.
     if blame.is_new && has_held {
         edit.changes
-            .push(Change::left("legal_holds", Conflict::NotUndone));
+            .push(Change::skipped("legal_holds", Conflict::NotUndone));
     }
     if account.state() == AccountState::PendingDeletion
         && !edit.planned().any(|one| one.field == Field::Deletion)
     {
         // The owner may undelete the account at any time, so its restrictions are still reverted.
-        edit.leave(&Conflict::Deleted, |one| {
+        edit.skip_changes(&Conflict::Deleted, |one| {
             !matches!(one.field, Field::Restriction(_))
         });
     }
@@ -153,13 +154,13 @@ pub(crate) fn plan(
         item_event,
         is_new: blame.is_new,
         last_event,
-        shares: blame.shares,
+        tied_sets: blame.tied_sets,
     })
 }
 
 /// Whether an event belongs to the job and can be reverted. Merges cannot.
-pub(crate) fn is_own(job: &Job, event: &Event) -> bool {
-    job.has(event) && !is_merge(event)
+pub(crate) fn is_job_event(job: &Job, event: &Event) -> bool {
+    job.matches(event) && !is_merge(event)
 }
 
 fn is_merge(event: &Event) -> bool {
@@ -167,7 +168,7 @@ fn is_merge(event: &Event) -> bool {
 }
 
 /// Whether an event may have changed a field.
-pub(crate) fn names(event: &Event, field: &Field) -> bool {
+pub(crate) fn event_touches(event: &Event, field: &Field) -> bool {
     match field {
         Field::Item(place, _) => event.value.items.iter().any(|item| {
             item.place.collection == place.collection
@@ -178,7 +179,7 @@ pub(crate) fn names(event: &Event, field: &Field) -> bool {
 }
 
 /// The fields that an event reports as changed: single items if it lists them, else field groups.
-fn named(realm: &Realm, event: &ChangeEvent) -> BTreeSet<Field> {
+fn changed_fields(realm: &Realm, event: &ChangeEvent) -> BTreeSet<Field> {
     if event.items.is_empty() || event.items.iter().any(|item| item.place.key.is_empty()) {
         // An undo never restores sessions, so ending them is not a conflict.
         let fields = event.fields.iter().filter(|field| *field != SESSIONS_FIELD);
@@ -187,14 +188,14 @@ fn named(realm: &Realm, event: &ChangeEvent) -> BTreeSet<Field> {
     event
         .items
         .iter()
-        .map(|item| Field::of_item(realm, &item.place))
+        .map(|item| Field::for_item(realm, &item.place))
         .collect()
 }
 
 /// Whether an entry may have taken (read and deleted) this item. The realm's items are shared by
 /// unrelated users, so for them only requests whose events name the item count.
-fn may_take(entry: &Entry, field: &Field) -> bool {
-    let naming = || entry.events.iter().filter(|event| names(event, field));
+fn may_take_item(entry: &Entry, field: &Field) -> bool {
+    let naming = || entry.events.iter().filter(|event| event_touches(event, field));
     let is_shared = naming().any(|event| event.value.account.is_realm());
     entry
         .takes
@@ -204,7 +205,7 @@ fn may_take(entry: &Entry, field: &Field) -> bool {
 
 /// Splits the events of one entry into groups that can be reverted independently. Only events on
 /// the realm's own items are split: they belong together only if they touch the same item.
-fn independent<'e>(events: &[&'e Event]) -> Vec<Vec<&'e Event>> {
+fn split_independent<'e>(events: &[&'e Event]) -> Vec<Vec<&'e Event>> {
     let places = |event: &'e Event| event.value.items.iter().map(|item| &item.place);
     if events
         .iter()
@@ -212,7 +213,7 @@ fn independent<'e>(events: &[&'e Event]) -> Vec<Vec<&'e Event>> {
     {
         return vec![events.to_vec()];
     }
-    let (mut sets, mut first) = (Sets::default(), BTreeMap::new());
+    let (mut sets, mut first) = (DisjointSets::default(), BTreeMap::new());
     for (at, event) in (0..).zip(events) {
         places(event).for_each(|place| sets.join(*first.entry(place).or_insert(at), at));
     }
@@ -223,8 +224,8 @@ fn independent<'e>(events: &[&'e Event]) -> Vec<Vec<&'e Event>> {
     groups.into_values().collect()
 }
 
-fn any(events: &[&Event], field: &Field) -> bool {
-    events.iter().any(|event| names(event, field))
+fn any_touches(events: &[&Event], field: &Field) -> bool {
+    events.iter().any(|event| event_touches(event, field))
 }
 
 impl<'b> Blame<'b> {
@@ -237,7 +238,7 @@ impl<'b> Blame<'b> {
             now,
             marks: BTreeMap::new(),
             repaired: BTreeMap::new(),
-            shares: Vec::new(),
+            tied_sets: Vec::new(),
             tied: BTreeSet::new(),
             lapsed: BTreeSet::new(),
             is_new: false,
@@ -245,102 +246,120 @@ impl<'b> Blame<'b> {
         }
     }
 
-    /// Turns the marks into changes, one per step, newest first. `fields` holds the current values.
-    pub(crate) fn changes(&mut self, mut fields: BTreeMap<Field, Value>) -> Vec<Change> {
+    /// Returns the changes that revert the job, newest first. `fields` holds the current values.
+    pub(crate) fn revert_changes(&mut self, mut fields: BTreeMap<Field, Value>) -> Vec<Change> {
         let mut changes = Vec::new();
-        for (field, Mark { steps, conflict }) in std::mem::take(&mut self.marks) {
-            let conflict = conflict.or(self.lapsed.contains(&field).then_some(EXPIRED));
-            let has_ties = steps.iter().any(|step| step.share.is_some());
-            // A new account is deleted as a whole, so its untied fields need no change.
+        for (field, FieldHistory { steps, conflict }) in std::mem::take(&mut self.marks) {
+            let conflict = conflict.or(self.lapsed.contains(&field).then_some(EXPIRED_CONFLICT));
+            let has_ties = steps.iter().any(|step| step.tied_set.is_some());
+            // An account that the job created is deleted as a whole, so only its tied changes are
+            // reverted.
             if self.is_new && !has_ties {
                 continue;
             }
-            let mut from = fields.remove(&field).filter(|value| value.lasts(self.now));
-            for FieldStep { before, index, share } in steps.into_iter().rev() {
-                if let Some(share) = share {
-                    self.shares[share].fields.retain(|other| *other != field);
+            let mut from = fields.remove(&field).filter(|value| value.is_unexpired(self.now));
+            for FieldStep {
+                before,
+                index,
+                tied_set,
+            } in steps.into_iter().rev()
+            {
+                if let Some(tied_set) = tied_set {
+                    self.tied_sets[tied_set].fields.retain(|other| *other != field);
                 } else if has_ties {
-                    self.shares.push(Share {
+                    self.tied_sets.push(TiedSet {
                         index,
-                        ..Share::default()
+                        ..TiedSet::default()
                     });
                 }
                 let from = std::mem::replace(&mut from, before.clone());
                 let change = match conflict.clone() {
                     // After a merge, the values and item keys may be another person's, so hide
                     // them.
-                    Some(Conflict::Merged) => Change::left(field.group(), Conflict::Merged),
+                    Some(Conflict::Merged) => Change::skipped(field.group(), Conflict::Merged),
                     conflict => Change {
                         outcome: conflict.map_or(Outcome::Planned, Outcome::Left),
                         ..Change::planned(field.clone(), from, before)
                     },
                 };
-                let knot = has_ties.then(|| share.unwrap_or(self.shares.len() - 1) as u64);
-                changes.push(Change { knot, ..change });
+                let atomic_group = has_ties.then(|| tied_set.unwrap_or(self.tied_sets.len() - 1) as u64);
+                changes.push(Change {
+                    atomic_group,
+                    ..change
+                });
             }
         }
-        changes.dedup_by(|one, other| one.field == other.field && one.knot.or(other.knot).is_none());
+        changes.dedup_by(|one, other| {
+            one.field == other.field && one.atomic_group.or(other.atomic_group).is_none()
+        });
         changes
     }
 
-    /// Records the [`Share`] of the events `own` in an entry. Returns its index, or `None` if the
-    /// events have no ties.
-    fn share(&mut self, entry: &Entry, own: &[&Event], others: &[&Event]) -> Option<usize> {
-        let (mut share, mut tying, mut is_mixed) = (Share::default(), Vec::new(), false);
+    /// Records the [`TiedSet`] of the job's events `own` in an entry. Returns its index, or `None`
+    /// if the events are tied to no other change.
+    fn record_tied_set(&mut self, entry: &Entry, own: &[&Event], others: &[&Event]) -> Option<usize> {
+        let (mut tied_set, mut tying, mut is_mixed) = (TiedSet::default(), Vec::new(), false);
         for event in own {
-            let Some((tie, conflict)) = self.ties.of_event(event) else {
+            let Some((tie, conflict)) = self.ties.request_tie(event) else {
                 continue;
             };
-            share.ties.push(tie);
-            share.conflict = share.conflict.or(conflict.cloned());
-            is_mixed |= named(self.realm, &event.value)
+            tied_set.ties.push(tie);
+            tied_set.conflict = tied_set.conflict.or(conflict.cloned());
+            is_mixed |= changed_fields(self.realm, &event.value)
                 .iter()
-                .any(|field| any(others, field));
+                .any(|field| any_touches(others, field));
             tying.push(*event);
         }
-        for change in entry.changes.iter().filter(|change| any(own, &change.field)) {
-            let handovers = self.ties.of_change(self.realm, entry.index, change, self.now);
-            let [from, to] = self.lasting(change);
-            if (any(&tying, &change.field) || !handovers.is_empty()) && !is_same(from, to) {
-                match any(others, &change.field) {
+        for change in entry
+            .changes
+            .iter()
+            .filter(|change| any_touches(own, &change.field))
+        {
+            let handovers = self.ties.handover_ties(self.realm, entry.index, change, self.now);
+            let [from, to] = self.unexpired_values(change);
+            if (any_touches(&tying, &change.field) || !handovers.is_empty()) && !is_same_value(from, to) {
+                match any_touches(others, &change.field) {
                     true => is_mixed = true,
-                    false => share.fields.push(change.field.clone()),
+                    false => tied_set.fields.push(change.field.clone()),
                 }
             }
             // An expired item cannot be restored, and it may have been spent before it expired,
             // like a gift card.
             let mut values = change.from.iter().chain(&change.to);
-            if any(&tying, &change.field)
-                && values.any(|one| matches!(one, Value::Item(_)) && !one.lasts(self.now))
+            if any_touches(&tying, &change.field)
+                && values.any(|one| matches!(one, Value::Item(_)) && !one.is_unexpired(self.now))
             {
                 self.lapsed.insert(change.field.clone());
-                share.conflict.get_or_insert(EXPIRED);
+                tied_set.conflict.get_or_insert(EXPIRED_CONFLICT);
             }
-            share.ties.extend(handovers);
+            tied_set.ties.extend(handovers);
         }
-        if share.ties.is_empty() {
+        if tied_set.ties.is_empty() {
             return None;
         }
-        share.index = entry.index;
-        share.conflict = share
+        tied_set.index = entry.index;
+        tied_set.conflict = tied_set
             .conflict
             .or(is_mixed.then(|| Conflict::Tied(self.account.clone())));
-        self.tied.extend(share.fields.iter().cloned());
-        self.shares.push(share);
-        Some(self.shares.len() - 1)
+        self.tied.extend(tied_set.fields.iter().cloned());
+        self.tied_sets.push(tied_set);
+        Some(self.tied_sets.len() - 1)
     }
 
     /// The values before and after a change. A value that has expired counts as absent.
-    fn lasting<'c>(&self, change: &'c Change) -> [Option<&'c Value>; 2] {
-        [&change.from, &change.to].map(|value| value.as_ref().filter(|one| one.lasts(self.now)))
+    fn unexpired_values<'c>(&self, change: &'c Change) -> [Option<&'c Value>; 2] {
+        [&change.from, &change.to].map(|value| value.as_ref().filter(|one| one.is_unexpired(self.now)))
     }
 
-    pub(crate) fn entry(&mut self, entry: &Entry) {
-        let (own, others): (Vec<_>, Vec<_>) = entry.events.iter().partition(|event| is_own(self.job, event));
-        self.is_new |= own.iter().any(|event| event.value.kind == ChangeKind::Created);
-        let shares: Vec<usize> = independent(&own)
+    pub(crate) fn add_entry(&mut self, entry: &Entry) {
+        let (own, others): (Vec<_>, Vec<_>) = entry
+            .events
             .iter()
-            .filter_map(|own| self.share(entry, own, &others))
+            .partition(|event| is_job_event(self.job, event));
+        self.is_new |= own.iter().any(|event| event.value.kind == ChangeKind::Created);
+        let tied_sets: Vec<usize> = split_independent(&own)
+            .iter()
+            .filter_map(|own| self.record_tied_set(entry, own, &others))
             .collect();
         // Events without a request ID are expiries. They follow from the job's change, so they are
         // not conflicts.
@@ -356,63 +375,72 @@ impl<'b> Blame<'b> {
             .any(|item| item.deleted)
         {
             let changed: BTreeSet<_> = entry.changes.iter().map(|change| &change.field).collect();
-            self.contest(&Conflict::Changed, |field| {
-                matches!(field, Field::Item(..)) && any(&asked, field) && !changed.contains(field)
+            self.mark_conflicts(&Conflict::Changed, |field| {
+                matches!(field, Field::Item(..)) && any_touches(&asked, field) && !changed.contains(field)
             });
         }
         for event in entry.events.iter().filter(|event| is_merge(event)) {
-            self.merge(event);
+            self.add_merge(event);
         }
-        // Changes by which an interrupted undo reverted knots do not count as use of a new account.
+        // Changes by which an interrupted undo reverted atomic groups do not count as use of a new
+        // account.
         let mut unwound = 0;
         for change in &entry.changes {
-            let has_expired =
-                change.to.is_none() && change.from.as_ref().is_some_and(|one| !one.lasts(self.now));
-            match (any(&own, &change.field), any(&others, &change.field)) {
+            let has_expired = change.to.is_none()
+                && change
+                    .from
+                    .as_ref()
+                    .is_some_and(|one| !one.is_unexpired(self.now));
+            match (
+                any_touches(&own, &change.field),
+                any_touches(&others, &change.field),
+            ) {
                 (true, false) => {
-                    let share = shares
+                    let tied_set = tied_sets
                         .iter()
                         .copied()
-                        .find(|at| self.shares[*at].fields.contains(&change.field));
-                    self.by_job(change, entry, share);
+                        .find(|at| self.tied_sets[*at].fields.contains(&change.field));
+                    self.add_job_change(change, entry, tied_set);
                 }
-                (true, true) => self.give_up(change.field.clone(), Conflict::SameEntry),
+                (true, true) => self.force_conflict(change.field.clone(), Conflict::SameEntry),
                 (false, _)
-                    if has_expired && !may_take(entry, &change.field) && !any(&asked, &change.field) => {}
+                    if has_expired
+                        && !may_take_item(entry, &change.field)
+                        && !any_touches(&asked, &change.field) => {}
                 // The job created this item and someone spent it, like a gift card. It is absent as
                 // before the job, but the job's effect remains.
                 (false, _)
                     if change.to.is_none()
-                        && self.has_made(&change.field)
-                        && may_take(entry, &change.field) =>
+                        && self.job_created_item(&change.field)
+                        && may_take_item(entry, &change.field) =>
                 {
-                    self.give_up(change.field.clone(), Conflict::Taken)
+                    self.force_conflict(change.field.clone(), Conflict::Taken)
                 }
                 (false, _) => {
-                    unwound += usize::from(self.by_other(change) && self.tied.contains(&change.field))
+                    unwound += usize::from(self.add_other_change(change) && self.tied.contains(&change.field))
                 }
             }
         }
         let is_unwinding = unwound > 0 && unwound == entry.changes.len();
         self.is_used |= (!others.is_empty() && !is_unwinding) || (entry.has_use && own.is_empty());
-        self.give_up_unseen(&own, &others);
+        self.mark_unseen_conflicts(&own, &others);
         if entry.events.iter().any(is_merge) {
-            self.contest(&Conflict::Merged, may_move);
+            self.mark_conflicts(&Conflict::Merged, is_moved_by_merge);
         }
     }
 
     /// Records conflicts for the job's changes that appear in events but in no row of the timeline.
-    fn give_up_unseen(&mut self, own: &[&Event], others: &[&Event]) {
+    fn mark_unseen_conflicts(&mut self, own: &[&Event], others: &[&Event]) {
         for event in own.iter().map(|event| &event.value) {
             // Two changes may have cancelled each other, so that no row shows them.
-            for field in named(self.realm, event) {
-                if any(others, &field) {
+            for field in changed_fields(self.realm, event) {
+                if any_touches(others, &field) {
                     let name = field.to_string();
-                    self.contest(&Conflict::SameEntry, |marked| marked.group() == name);
+                    self.mark_conflicts(&Conflict::SameEntry, |marked| marked.group() == name);
                     self.marks.retain(|marked, _| marked.to_string() != name);
-                    self.give_up(field, Conflict::SameEntry);
+                    self.force_conflict(field, Conflict::SameEntry);
                 } else if matches!(&*field.group(), "consents" | "legal_holds") {
-                    self.give_up(field, Conflict::NotUndone);
+                    self.force_conflict(field, Conflict::NotUndone);
                 }
             }
             let name = match event.kind {
@@ -421,18 +449,18 @@ impl<'b> Blame<'b> {
                 ChangeKind::VerificationRequested => "verification_codes",
                 _ => continue,
             };
-            self.give_up(Field::Other(name.into()), Conflict::NotUndone);
+            self.force_conflict(Field::Other(name.into()), Conflict::NotUndone);
         }
     }
 
     /// Whether the job has created this item.
-    fn has_made(&self, field: &Field) -> bool {
+    fn job_created_item(&self, field: &Field) -> bool {
         let mark = self.marks.get(field).filter(|_| matches!(field, Field::Item(..)));
         mark.is_some_and(|mark| mark.steps.iter().any(|step| step.before.is_none()))
     }
 
-    fn by_job(&mut self, change: &Change, entry: &Entry, share: Option<usize>) {
-        let [from, to] = self.lasting(change);
+    fn add_job_change(&mut self, change: &Change, entry: &Entry, tied_set: Option<usize>) {
+        let [from, to] = self.unexpired_values(change);
         // The item's previous expiry has passed, so reverting would delete an item whose
         // transaction may not be revertible.
         if matches!(change.from, Some(Value::Item(_))) && from.is_none() && self.tied.contains(&change.field)
@@ -444,38 +472,40 @@ impl<'b> Blame<'b> {
             .get(&Field::Other(change.field.group()))
             .and_then(|mark| mark.conflict.clone());
         let mark = self.marks.entry(change.field.clone());
-        let mark = mark.or_insert_with(|| Mark {
+        let mark = mark.or_insert_with(|| FieldHistory {
             steps: Vec::new(),
             conflict,
         });
-        if share.is_some() || mark.steps.last().is_none_or(|last| last.share.is_some()) {
+        if tied_set.is_some() || mark.steps.last().is_none_or(|last| last.tied_set.is_some()) {
             mark.steps.push(FieldStep {
                 before: from.cloned(),
                 index: entry.index,
-                share,
+                tied_set,
             });
         }
-        let is_back = |last: &mut FieldStep| mark.conflict.is_none() && is_same(last.before.as_ref(), to);
+        let is_back =
+            |last: &mut FieldStep| mark.conflict.is_none() && is_same_value(last.before.as_ref(), to);
         if mark.steps.pop_if(is_back).is_some() {
             if mark.steps.is_empty() {
                 self.marks.remove(&change.field);
             }
-        } else if may_take(entry, &change.field) && matches!(change.field, Field::Item(..)) {
+        } else if may_take_item(entry, &change.field) && matches!(change.field, Field::Item(..)) {
             mark.conflict.get_or_insert(Conflict::Taken);
         }
     }
 
-    /// Records a change that the job did not make. Returns whether it reverted any steps.
-    fn by_other(&mut self, change: &Change) -> bool {
-        let [from, to] = self.lasting(change);
+    /// Records a change that the job did not make. Returns whether it reverted any of the job's
+    /// changes.
+    fn add_other_change(&mut self, change: &Change) -> bool {
+        let [from, to] = self.unexpired_values(change);
         let Some(mark) = self.marks.get_mut(&change.field) else {
             let taken_back = self.repaired.get(&change.field);
-            if taken_back.is_some_and(|value| is_same(value.as_ref(), to)) && !is_same(from, to) {
+            if taken_back.is_some_and(|value| is_same_value(value.as_ref(), to)) && !is_same_value(from, to) {
                 let step = FieldStep {
                     before: from.cloned(),
                     ..FieldStep::default()
                 };
-                let mark = Mark {
+                let mark = FieldHistory {
                     steps: vec![step],
                     conflict: Some(Conflict::Changed),
                 };
@@ -484,7 +514,7 @@ impl<'b> Blame<'b> {
             return false;
         };
         let is_login = is_same_after_logins(change.from.as_ref(), to);
-        let is_back = |step: &FieldStep| is_same(step.before.as_ref(), to);
+        let is_back = |step: &FieldStep| is_same_value(step.before.as_ref(), to);
         let kept = match mark.conflict {
             None => mark.steps.iter().rposition(is_back),
             Some(Conflict::Changed) => mark.steps.first().is_some_and(is_back).then_some(0),
@@ -504,20 +534,20 @@ impl<'b> Blame<'b> {
         kept.is_some()
     }
 
-    fn merge(&mut self, event: &Event) {
+    fn add_merge(&mut self, event: &Event) {
         let is_emptied = event.value.fields.iter().any(|name| name == "merged_into");
-        self.contest(&Conflict::Merged, |field| {
-            may_move(field) || (is_emptied && !matches!(field, Field::Other(_)))
+        self.mark_conflicts(&Conflict::Merged, |field| {
+            is_moved_by_merge(field) || (is_emptied && !matches!(field, Field::Other(_)))
         });
         let other = event.value.other_account.as_ref().map_or("", |id| id.as_str());
         let field = Field::Other(format!("merge.{other}"));
         // A merge and its undoing cancel each other.
-        if self.marks.remove(&field).is_none() && self.job.has(event) {
-            self.give_up(field, Conflict::NotUndone);
+        if self.marks.remove(&field).is_none() && self.job.matches(event) {
+            self.force_conflict(field, Conflict::NotUndone);
         }
     }
 
-    fn contest(&mut self, conflict: &Conflict, is_hit: impl Fn(&Field) -> bool) {
+    fn mark_conflicts(&mut self, conflict: &Conflict, is_hit: impl Fn(&Field) -> bool) {
         for (_, mark) in self.marks.iter_mut().filter(|(field, _)| is_hit(field)) {
             if mark.conflict.is_none() || *conflict == Conflict::Merged {
                 mark.conflict = Some(conflict.clone());
@@ -525,7 +555,7 @@ impl<'b> Blame<'b> {
         }
     }
 
-    fn give_up(&mut self, field: Field, conflict: Conflict) {
+    fn force_conflict(&mut self, field: Field, conflict: Conflict) {
         let mark = self.marks.entry(field).or_default();
         if mark.steps.is_empty() {
             mark.steps.push(FieldStep::default());
@@ -537,6 +567,6 @@ impl<'b> Blame<'b> {
 }
 
 /// Whether the survivor's value of this field affects what a merge moves into it.
-fn may_move(field: &Field) -> bool {
+fn is_moved_by_merge(field: &Field) -> bool {
     !matches!(field, Field::Text(_) | Field::Label(_) | Field::Other(_))
 }

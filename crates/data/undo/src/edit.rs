@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::field::end_of;
+use crate::field::restriction_end;
 use crate::{Field, Value};
 
 /// The changes of one account.
@@ -15,7 +15,7 @@ pub struct Edit {
     /// Whether an undo ends the account's sessions.
     pub ends_sessions: bool,
     /// Whether someone added an identifier or a credential after the job had added one.
-    pub(crate) has_later_way_in: bool,
+    pub(crate) has_later_login_method: bool,
     /// The revision that the account must have when the edit is written.
     pub(crate) revision: u64,
     /// The account's labels at that revision. A request can only replace the labels as a whole.
@@ -32,9 +32,9 @@ pub struct Change {
     pub to: Option<Value>,
     /// The result of the change.
     pub outcome: Outcome,
-    /// The number of the change's knot, if the field has ties. Until the knots are built, the index
-    /// of its share.
-    pub(crate) knot: Option<u64>,
+    /// The number of the atomic group that this change is reverted with, if any. Until those are
+    /// built, the index of its [`TiedSet`].
+    pub(crate) atomic_group: Option<u64>,
 }
 
 /// The result of a change.
@@ -127,25 +127,27 @@ impl Change {
             from,
             to,
             outcome: Outcome::Planned,
-            knot: None,
+            atomic_group: None,
         }
     }
 
     /// Whether the change removes or shortens a restriction.
-    pub(crate) fn lifts(&self) -> bool {
+    pub(crate) fn lifts_restriction(&self) -> bool {
         match (&self.from, &self.to) {
-            (Some(Value::Restriction(from)), Some(Value::Restriction(to))) => end_of(to) < end_of(from),
+            (Some(Value::Restriction(from)), Some(Value::Restriction(to))) => {
+                restriction_end(to) < restriction_end(from)
+            }
             (from, _) => matches!(from, Some(Value::Restriction(_))),
         }
     }
 
     /// Whether the change sets a restriction without shortening it.
-    pub(crate) fn bans(&self) -> bool {
-        matches!(self.to, Some(Value::Restriction(_))) && !self.lifts()
+    pub(crate) fn adds_restriction(&self) -> bool {
+        matches!(self.to, Some(Value::Restriction(_))) && !self.lifts_restriction()
     }
 
     /// Applies the change to `labels`, if its field is a label.
-    pub(crate) fn relabel(&self, labels: &mut BTreeMap<String, String>) {
+    pub(crate) fn apply_to_labels(&self, labels: &mut BTreeMap<String, String>) {
         match (&self.field, &self.to) {
             (Field::Label(name), Some(Value::Text(to))) => drop(labels.insert(name.clone(), to.clone())),
             (Field::Label(name), _) => drop(labels.remove(name)),
@@ -154,7 +156,7 @@ impl Change {
     }
 
     /// A skipped change that reports only a name and a conflict, without values.
-    pub(crate) fn left(name: impl Into<String>, conflict: Conflict) -> Self {
+    pub(crate) fn skipped(name: impl Into<String>, conflict: Conflict) -> Self {
         Change {
             outcome: Outcome::Left(conflict),
             ..Change::planned(Field::Other(name.into()), None, None)
@@ -173,18 +175,18 @@ impl Edit {
     pub(crate) fn note_written(&mut self, positions: &[usize]) {
         let written = || positions.iter().map(|at| &self.changes[*at]);
         self.revision += u64::from(written().any(|change| !matches!(change.field, Field::Item(..))));
-        written().for_each(|change| change.relabel(&mut self.labels));
+        written().for_each(|change| change.apply_to_labels(&mut self.labels));
     }
 
     /// Skips the planned changes that match `is_hit`, with `conflict` as the reason.
-    pub(crate) fn leave(&mut self, conflict: &Conflict, is_hit: impl Fn(&Change) -> bool) {
+    pub(crate) fn skip_changes(&mut self, conflict: &Conflict, is_hit: impl Fn(&Change) -> bool) {
         for change in self.planned().filter(|change| is_hit(change)) {
             change.outcome = Outcome::Left(conflict.clone());
         }
     }
 
     /// Skips the whole account. All values are dropped, because the person may have been erased.
-    pub(crate) fn leave_all(&mut self, conflict: Conflict) {
-        self.changes = vec![Change::left("account", conflict)];
+    pub(crate) fn skip_account(&mut self, conflict: Conflict) {
+        self.changes = vec![Change::skipped("account", conflict)];
     }
 }

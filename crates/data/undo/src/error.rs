@@ -1,4 +1,4 @@
-//! Why a run cannot begin, or cannot go on.
+//! The errors of an undo, a history read or a bulk update.
 
 use holdfast_backup::BackupError;
 use holdfast_client::ClientError;
@@ -6,7 +6,7 @@ use holdfast_keys::RootKeyError;
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::Damaged;
 
-/// Why a run cannot begin, or cannot go on.
+/// Why an undo, a history read or a bulk update cannot begin or continue.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The request is invalid.
@@ -48,7 +48,7 @@ impl Error {
     }
 
     pub(crate) fn other_history() -> Self {
-        Error::NotCovered("the place has the history of another cluster with the same id".into())
+        Error::NotCovered("the backup location has the history of another cluster with the same id".into())
     }
 }
 

@@ -33,7 +33,7 @@ pub enum Field {
     Other(String),
 }
 
-pub(crate) const TEXTS: [&str; 3] = ["display_name", "locale", "time_zone"];
+pub(crate) const TEXT_FIELDS: [&str; 3] = ["display_name", "locale", "time_zone"];
 
 /// The value of a field. It has no `Debug`, because it may be secret.
 #[derive(Clone, PartialEq)]
@@ -71,12 +71,12 @@ impl Field {
         matches!(self, Field::Credential(_) | Field::Item(_, Some(_)))
     }
 
-    pub(crate) fn of_item(realm: &Realm, place: &ItemPlace) -> Self {
+    pub(crate) fn for_item(realm: &Realm, place: &ItemPlace) -> Self {
         let rules = realm.config.collections.get(&place.collection);
         let is_secret = rules.is_none_or(|rules| rules.is_secret() || rules.may_have_tokens());
         Field::Item(
             place.clone(),
-            is_secret.then(|| alias(realm, place.key.as_bytes())),
+            is_secret.then(|| secret_alias(realm, place.key.as_bytes())),
         )
     }
 
@@ -131,8 +131,8 @@ impl fmt::Display for Field {
 }
 
 impl Value {
-    /// A copy without the parts that no request can set or that logins change.
-    fn essence(&self) -> Value {
+    /// A copy for comparisons, without the parts that no request can set or that logins change.
+    fn comparable(&self) -> Value {
         let mut value = self.clone();
         match &mut value {
             Value::Text(_) | Value::Pending => {}
@@ -158,11 +158,11 @@ impl Value {
     }
 
     /// Whether the value has not expired at `now`.
-    pub(crate) fn lasts(&self, now: Millis) -> bool {
+    pub(crate) fn is_unexpired(&self, now: Millis) -> bool {
         match self {
             Value::Restriction(one) => {
                 let now = time::timestamp(now);
-                end_of(one) > (now.seconds, now.nanos)
+                restriction_end(one) > (now.seconds, now.nanos)
             }
             Value::Item(item) => !item.has_expired(now),
             _ => true,
@@ -171,15 +171,15 @@ impl Value {
 }
 
 /// When a restriction ends, in a form that can be compared.
-pub(crate) fn end_of(restriction: &v1::Restriction) -> (i64, i32) {
+pub(crate) fn restriction_end(restriction: &v1::Restriction) -> (i64, i32) {
     restriction
         .expire_time
         .map_or((i64::MAX, 0), |end| (end.seconds, end.nanos))
 }
 
 /// Whether two values differ at most in times, revisions and ids.
-pub(crate) fn is_same(one: Option<&Value>, other: Option<&Value>) -> bool {
-    match (one.map(Value::essence), other.map(Value::essence)) {
+pub(crate) fn is_same_value(one: Option<&Value>, other: Option<&Value>) -> bool {
+    match (one.map(Value::comparable), other.map(Value::comparable)) {
         (Some(Value::Credential(a)), Some(Value::Credential(b))) => {
             (a.value, a.display_name) == (b.value, b.display_name)
         }
@@ -195,21 +195,21 @@ pub(crate) fn is_same_after_logins(one: Option<&Value>, other: Option<&Value>) -
         let mut all = all.to_vec();
         let proofs = all.iter_mut().filter_map(|one| one.verification.as_mut());
         proofs.for_each(|proof| (proof.method, proof.verify_time) = (String::new(), None));
-        Value::Identifiers(all).essence()
+        Value::Identifiers(all).comparable()
     };
     match (one, other) {
         (Some(Value::Identifiers(one)), Some(Value::Identifiers(other))) => {
             without_proofs(one) == without_proofs(other)
         }
-        (Some(Value::Credential(_)), _) => is_same(one, other),
+        (Some(Value::Credential(_)), _) => is_same_value(one, other),
         _ => false,
     }
 }
 
 /// The fields of an account's record. An empty string counts as absent.
-pub(crate) fn of_account(account: v1::Account) -> BTreeMap<Field, Value> {
+pub(crate) fn account_fields(account: v1::Account) -> BTreeMap<Field, Value> {
     let mut fields = BTreeMap::new();
-    let texts = TEXTS
+    let texts = TEXT_FIELDS
         .into_iter()
         .zip([account.display_name, account.locale, account.time_zone]);
     fields.extend(
@@ -236,13 +236,13 @@ pub(crate) fn of_account(account: v1::Account) -> BTreeMap<Field, Value> {
     fields
 }
 
-pub(crate) fn of_credentials(realm: &Realm, all: Vec<Credential>) -> BTreeMap<Field, Value> {
+pub(crate) fn credential_fields(realm: &Realm, all: Vec<Credential>) -> BTreeMap<Field, Value> {
     let mut fields = BTreeMap::new();
     for mut credential in all {
         let mut name = match &mut credential.value {
             CredentialValue::PasswordHash(_) => "password".to_owned(),
-            CredentialValue::Passkey(key) => format!("passkey{}", alias(realm, &key.raw_id)),
-            CredentialValue::Totp(totp) => format!("totp{}", alias(realm, &totp.secret.0)),
+            CredentialValue::Passkey(key) => format!("passkey{}", secret_alias(realm, &key.raw_id)),
+            CredentialValue::Totp(totp) => format!("totp{}", secret_alias(realm, &totp.secret.0)),
             CredentialValue::RecoveryCodes(codes) => {
                 codes.retain(|code| code.use_time.is_none());
                 "recovery_codes".to_owned()
@@ -258,7 +258,7 @@ pub(crate) fn of_credentials(realm: &Realm, all: Vec<Credential>) -> BTreeMap<Fi
 }
 
 /// A keyed hash that identifies a secret without revealing it.
-fn alias(realm: &Realm, secret: &[u8]) -> String {
+fn secret_alias(realm: &Realm, secret: &[u8]) -> String {
     let key = blake3::derive_key("holdfast 2026 alias of a secret v1", &realm.slot_key);
     format!("#{}", &blake3::keyed_hash(&key, secret).to_hex()[..16])
 }

@@ -9,12 +9,12 @@
 //! | `archive` | chooses the backup, waits for the log, and reads it with the state machine |
 //! | `survey` | finds the accounts of a job |
 //! | `ties` | finds the changes that may only be reverted together |
-//! | `trails` | collects the rows of as many accounts as fit into memory |
+//! | `histories` | collects the rows of as many accounts as fit into memory |
 //! | `timeline` | turns an account's rows into changes of `field`s |
 //! | `blame` | decides which fields can be reverted |
 //! | `write` | carries out an `edit` with ordinary requests, under etags |
-//! | `knots` | groups the tied changes of all accounts into atomic *knots* |
-//! | `unwind`, `reversal` | revert each knot with one transaction, newest first |
+//! | `atomic_groups` | groups the tied changes of all accounts into *atomic groups* |
+//! | `unwind`, `reversal` | revert each atomic group with one transaction, newest first |
 //! | `sessions` | ends the sessions of accounts that lose an identifier or a credential |
 //! | `undo`, `past`, `matching` | the three uses |
 //!
@@ -23,11 +23,12 @@
 #![forbid(unsafe_code)]
 
 mod archive;
+mod atomic_groups;
 mod blame;
 mod edit;
 mod error;
 mod field;
-mod knots;
+mod histories;
 mod matching;
 mod past;
 mod reversal;
@@ -36,7 +37,6 @@ mod sets;
 mod survey;
 mod ties;
 mod timeline;
-mod trails;
 mod undo;
 mod unwind;
 mod write;

@@ -9,11 +9,11 @@ use holdfast_accounts::is_attribute_name;
 use holdfast_client::v1::{self, AccountState};
 use holdfast_formats::json::{AttributeForm, AttributeJson, Take};
 
-use crate::field::{self, TEXTS, is_same};
-use crate::write::ATTEMPTS;
+use crate::field::{self, TEXT_FIELDS, is_same_value};
+use crate::write::WRITE_ATTEMPTS_MAX;
 use crate::{Change, Conflict, Edit, Error, Field, Value, Writer};
 
-const STATES: [AccountState; 2] = [AccountState::Active, AccountState::Suspended];
+const SCANNED_STATES: [AccountState; 2] = [AccountState::Active, AccountState::Suspended];
 
 /// `FIELD=VALUE`, `FIELD!=VALUE`, `has:FIELD` or `lacks:FIELD`.
 #[derive(Clone)]
@@ -24,7 +24,7 @@ pub struct Condition {
     is_negated: bool,
 }
 
-fn field_named(name: &str) -> Result<Field, Error> {
+fn parse_field(name: &str) -> Result<Field, Error> {
     let field = match name.split_once('.') {
         Some((_, rest))
             if rest.is_empty() || rest.contains(|c: char| c.is_uppercase() || " <>=!".contains(c)) =>
@@ -34,7 +34,10 @@ fn field_named(name: &str) -> Result<Field, Error> {
         Some(("attributes", name)) if is_attribute_name(name) => Some(Field::Attribute(name.into())),
         Some(("labels", name)) => Some(Field::Label(name.into())),
         Some(("restrictions", code)) => Some(Field::Restriction(code.into())),
-        _ => TEXTS.into_iter().find(|text| *text == name).map(Field::Text),
+        _ => TEXT_FIELDS
+            .into_iter()
+            .find(|text| *text == name)
+            .map(Field::Text),
     };
     let known = "display_name, locale, time_zone, attributes.NAME, labels.NAME or restrictions.CODE";
     field.ok_or_else(|| Error::Invalid(format!("`{name}` is not a field; use {known}")))
@@ -64,7 +67,7 @@ impl FromStr for Condition {
             }
         };
         Ok(Condition {
-            field: field_named(name)?,
+            field: parse_field(name)?,
             value,
             is_negated,
         })
@@ -72,15 +75,15 @@ impl FromStr for Condition {
 }
 
 impl Condition {
-    fn holds(&self, fields: &BTreeMap<Field, Value>) -> bool {
+    fn matches(&self, fields: &BTreeMap<Field, Value>) -> bool {
         let found = fields.get(&self.field);
         let is_equal =
-            found.is_some_and(|found| self.value.as_ref().is_none_or(|text| is_written_as(found, text)));
+            found.is_some_and(|found| self.value.as_ref().is_none_or(|text| equals_text(found, text)));
         is_equal != self.is_negated
     }
 }
 
-fn is_written_as(value: &Value, text: &str) -> bool {
+fn equals_text(value: &Value, text: &str) -> bool {
     use v1::attribute::Value::{DoubleValue, StringListValue, StringValue};
     // Also accept a JSON string, because the output and `--set` use that form.
     let is_equal = |own: &String| {
@@ -131,7 +134,7 @@ impl Matching {
         let mut wanted = BTreeMap::new();
         for (name, text) in values {
             let invalid = |why: &str| Error::Invalid(format!("{name}: {why}"));
-            let field = field_named(name)?;
+            let field = parse_field(name)?;
             let value = match (&field, *text) {
                 (Field::Restriction(_), _) => return Err(invalid("this command changes no restriction")),
                 (_, Some("")) => return Err(invalid("the value is empty; --unset removes a field")),
@@ -171,7 +174,7 @@ impl Matching {
                 parent: cluster.realm.clone(),
                 page_size: 250,
                 page_token,
-                states: STATES.map(Into::into).into(),
+                states: SCANNED_STATES.map(Into::into).into(),
                 ..Default::default()
             };
             let page = cluster.client.list_accounts(request, &cluster.call).await?;
@@ -179,36 +182,38 @@ impl Matching {
             self.page = page.accounts.into();
         }
         let (mut edits, mut changing) = (Vec::new(), 0);
-        while changing < self.left.min(self.writer.round() as u64)
+        while changing < self.left.min(self.writer.batch_size() as u64)
             && let Some(account) = self.page.pop_front()
         {
             edits.extend(
-                self.edit(account)
+                self.plan_edit(account)
                     .inspect(|edit| changing += u64::from(!edit.changes.is_empty())),
             );
         }
         self.left -= changing;
-        self.writer.pace(changing as usize).await;
-        let edits = try_join_all(edits.into_iter().map(|edit| self.carry_out(edit))).await?;
+        self.writer.throttle(changing as usize).await;
+        let edits = try_join_all(edits.into_iter().map(|edit| self.apply_edit(edit))).await?;
         Ok(Some(edits.into_iter().flatten().collect()))
     }
 
-    /// `None`: the account does not match.
-    fn edit(&self, account: v1::Account) -> Option<Edit> {
+    /// Plans the changes of an account. `None`: it does not match the conditions.
+    fn plan_edit(&self, account: v1::Account) -> Option<Edit> {
         let mut edit = Edit {
             ends_sessions: false,
-            has_later_way_in: false,
+            has_later_login_method: false,
             account: account.account_id.clone(),
             revision: account.revision,
             labels: account.labels.clone(),
             changes: Vec::new(),
         };
-        let (state, mut fields) = (account.state(), field::of_account(account));
-        if !STATES.contains(&state) || !self.conditions.iter().all(|condition| condition.holds(&fields)) {
+        let (state, mut fields) = (account.state(), field::account_fields(account));
+        if !SCANNED_STATES.contains(&state)
+            || !self.conditions.iter().all(|condition| condition.matches(&fields))
+        {
             return None;
         }
         for (field, to) in &self.wanted {
-            if !is_same(fields.get(field), to.as_ref()) {
+            if !is_same_value(fields.get(field), to.as_ref()) {
                 edit.changes
                     .push(Change::planned(field.clone(), fields.remove(field), to.clone()));
             }
@@ -216,18 +221,18 @@ impl Matching {
         Some(edit)
     }
 
-    async fn carry_out(&self, mut edit: Edit) -> Result<Option<Edit>, Error> {
-        for _ in 0..ATTEMPTS {
+    async fn apply_edit(&self, mut edit: Edit) -> Result<Option<Edit>, Error> {
+        for _ in 0..WRITE_ATTEMPTS_MAX {
             if self.writer.write(&mut edit).await? {
                 return Ok(Some(edit));
             }
             let account = Box::pin(self.writer.cluster.account(&edit.account)).await?;
-            let Some(again) = account.and_then(|account| self.edit(account)) else {
+            let Some(again) = account.and_then(|account| self.plan_edit(account)) else {
                 return Ok(None);
             };
             edit = again;
         }
-        edit.leave(&Conflict::Meanwhile, |_| true);
+        edit.skip_changes(&Conflict::Meanwhile, |_| true);
         Ok(Some(edit))
     }
 }

@@ -11,11 +11,11 @@ use holdfast_types::{AccountId, Millis};
 use holdfast_wire::convert::changes;
 
 use crate::archive::Archive;
-use crate::blame::names;
-use crate::field::is_same;
+use crate::blame::event_touches;
+use crate::field::is_same_value;
+use crate::histories::RowHistories;
 use crate::survey::{Event, Survey};
 use crate::timeline::{Entry, Timeline};
-use crate::trails::Trails;
 use crate::{Backups, Change, Cluster, Error, Field, Job, Outcome};
 
 /// An account at a point in time, and its changes since then.
@@ -26,9 +26,9 @@ pub struct Past {
     pub account: Result<v1::Account, Error>,
     /// The changes since then, oldest first.
     pub steps: Vec<PastChange>,
-    /// The steps begin after this time.
+    /// The time after which `steps` begins.
     pub since: Millis,
-    /// Whether the cluster was restored from a backup. The steps then begin after the restore.
+    /// Whether the cluster was restored from a backup. `steps` then begins after the restore.
     pub is_restored: bool,
     /// How many files of the full backup were read.
     pub files_read: u64,
@@ -65,14 +65,17 @@ impl Past {
             since: moment.unwrap_or_default().plus(1),
             ..Job::default()
         };
-        let mut survey = Survey::of(&archive, &job, with_sealed).await?;
+        let mut survey = Survey::scan_log(&archive, &job, with_sealed).await?;
         survey.wanted.add(&survey.realm.value, &stored);
-        let mut trails = Trails::read(&mut archive, &survey, Vec::new(), usize::MAX).await?;
+        let mut histories = RowHistories::read(&mut archive, &survey, Vec::new(), usize::MAX).await?;
         // The realm has no row of its own.
         let empty = stored
             .is_realm()
             .then(|| (account::key(&survey.realm.value, &stored).to_vec(), Vec::new()));
-        let mut timeline = Timeline::new(&survey, trails.pop().or(empty).ok_or_else(Error::other_history)?)?;
+        let mut timeline = Timeline::new(
+            &survey,
+            histories.pop().or(empty).ok_or_else(Error::other_history)?,
+        )?;
         let absent = || Error::NotFound(format!("account {id} did not exist at that time"));
         let mut past = Past {
             account: timeline.account.clone().ok_or_else(absent),
@@ -89,7 +92,7 @@ impl Past {
             if entry.events.is_empty() {
                 continue;
             }
-            show_changes(&mut entry);
+            prepare_for_display(&mut entry);
             past.steps.push(PastChange {
                 events: entry.events.iter().map(message).collect(),
                 changes: Some(entry.changes),
@@ -137,12 +140,12 @@ impl Past {
 
 /// Drops changes that affect only timestamps, and adds a change if sessions were ended, because no
 /// field shows that.
-fn show_changes(entry: &mut Entry) {
+fn prepare_for_display(entry: &mut Entry) {
     entry
         .changes
-        .retain(|change| !is_same(change.from.as_ref(), change.to.as_ref()));
+        .retain(|change| !is_same_value(change.from.as_ref(), change.to.as_ref()));
     let sessions = Field::Other(SESSIONS_FIELD.into());
-    if entry.events.iter().any(|event| names(event, &sessions)) {
+    if entry.events.iter().any(|event| event_touches(event, &sessions)) {
         entry.changes.push(Change {
             outcome: Outcome::Done,
             ..Change::planned(sessions, None, None)

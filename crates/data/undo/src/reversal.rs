@@ -1,4 +1,4 @@
-//! Builds and sends the transaction that reverts a knot.
+//! Builds and sends the transaction that reverts an atomic group.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +7,14 @@ use holdfast_client::{ClientError, v1};
 use holdfast_types::{ItemPlace, ItemValue, Realm};
 use holdfast_wire::convert::time;
 
-use crate::write::{find, identifier_changes, identifiers, is_one, is_updated, only_in, refusal, updating};
+use crate::write::{
+    find_identifier, identifier_changes, identifiers, identifiers_only_in, is_plain_update,
+    is_same_identifier, refusal_to_conflict, update_request,
+};
 use crate::{Change, Cluster, Conflict, Edit, Field, Outcome, Value, Writer};
 
-/// An account, and its changes in a knot.
-pub(crate) struct Party<'p> {
+/// An account, and its changes in an atomic group.
+pub(crate) struct AccountChanges<'p> {
     pub(crate) edit: &'p Edit,
     pub(crate) changes: Vec<&'p Change>,
 }
@@ -27,7 +30,11 @@ pub(crate) struct Reversal {
 
 impl Reversal {
     /// Builds the request. The error says why no single request can make these changes.
-    pub(crate) fn new(cluster: &Cluster, realm: &Realm, parties: &[Party<'_>]) -> Result<Self, &'static str> {
+    pub(crate) fn new(
+        cluster: &Cluster,
+        realm: &Realm,
+        parties: &[AccountChanges<'_>],
+    ) -> Result<Self, &'static str> {
         let changes = || parties.iter().flat_map(|party| &party.changes);
         let sizes = changes().filter_map(|change| match (&change.field, &change.to) {
             (_, Some(Value::Item(item))) => Some(item.value.as_bytes().len()),
@@ -47,11 +54,14 @@ impl Reversal {
             has_secret: changes().any(|change| change.field.is_secret()),
         };
         if changes().any(|change| matches!(change.field, Field::Identifiers(_))) {
-            reversal.move_back(cluster, realm, parties)?;
+            reversal.build_identifier_move(cluster, realm, parties)?;
         } else {
             reversal.request.parent.clone_from(&cluster.realm);
             for party in parties {
-                reversal.request.parts.push(party.part(cluster, realm)?);
+                reversal
+                    .request
+                    .parts
+                    .push(party.transaction_part(cluster, realm)?);
                 reversal.accounts.push(party.edit.account.clone());
             }
         }
@@ -60,13 +70,15 @@ impl Reversal {
 
     /// Builds a transaction that changes identifiers. It can change only one account, so the other
     /// accounts can only have identifiers moved away to that one.
-    fn move_back(
+    fn build_identifier_move(
         &mut self,
         cluster: &Cluster,
         realm: &Realm,
-        parties: &[Party<'_>],
+        parties: &[AccountChanges<'_>],
     ) -> Result<(), &'static str> {
-        let at = parties.iter().position(|party| party.gains().next().is_some());
+        let at = parties
+            .iter()
+            .position(|party| party.gained_identifiers().next().is_some());
         let taker = &parties[at.unwrap_or_default()];
         let mut moved = Vec::new();
         for giver in parties
@@ -74,7 +86,12 @@ impl Reversal {
             .filter(|party| party.edit.account != taker.edit.account)
         {
             let name = cluster.name(&giver.edit.account);
-            moved.extend(giver.gives(taker)?.into_iter().map(|one| (one, name.clone())));
+            moved.extend(
+                giver
+                    .identifiers_moved_to(taker)?
+                    .into_iter()
+                    .map(|one| (one, name.clone())),
+            );
             self.givers
                 .push((giver.edit.account.clone(), giver.edit.revision));
         }
@@ -82,7 +99,7 @@ impl Reversal {
             .changes
             .iter()
             .flat_map(|change| identifier_changes(change, &moved));
-        let part = taker.part(cluster, realm)?;
+        let part = taker.transaction_part(cluster, realm)?;
         self.accounts.push(taker.edit.account.clone());
         self.request = v1::TransactRequest {
             name: part.name,
@@ -129,24 +146,27 @@ impl Reversal {
             }
             Err(error) => Outcome::Left(match &*error.reason {
                 "ETAG_MISMATCH" | "ITEM_EXISTS" | "ITEM_NOT_FOUND" | "ACCOUNT_PURGED" => Conflict::Meanwhile,
-                _ => refusal(error, self.has_secret)?,
+                _ => refusal_to_conflict(error, self.has_secret)?,
             }),
         };
         Ok((outcome, etags))
     }
 }
 
-impl<'p> Party<'p> {
-    fn gains(&self) -> impl Iterator<Item = &v1::Identifier> {
+impl<'p> AccountChanges<'p> {
+    fn gained_identifiers(&self) -> impl Iterator<Item = &v1::Identifier> {
         self.changes
             .iter()
-            .flat_map(|change| only_in(&change.to, &change.from))
+            .flat_map(|change| identifiers_only_in(&change.to, &change.from))
     }
 
     /// The identifiers that move from this account to `taker`. Fails if the account needs any other
     /// change.
-    fn gives(&self, taker: &Party<'_>) -> Result<Vec<&'p v1::Identifier>, &'static str> {
-        const MORE: &str =
+    fn identifiers_moved_to(
+        &self,
+        taker: &AccountChanges<'_>,
+    ) -> Result<Vec<&'p v1::Identifier>, &'static str> {
+        const NOT_ONLY_A_MOVE: &str =
             "an identifier would have to move, and the account that has it would have to change, too";
         let is_alike = |one: &v1::Identifier, other: &v1::Identifier| {
             (&one.value, one.login_enabled, &one.verification)
@@ -156,14 +176,20 @@ impl<'p> Party<'p> {
         for change in self.changes.iter().copied() {
             let (from, to) = (identifiers(change.from.as_ref()), identifiers(change.to.as_ref()));
             let stays = |kept: &v1::Identifier| {
-                find(from, kept)
+                find_identifier(from, kept)
                     .is_some_and(|one| is_alike(one, kept) && (to.len() == 1 || one.primary == kept.primary))
             };
             if from.len() <= to.len() || !to.iter().all(stays) {
-                return Err(MORE);
+                return Err(NOT_ONLY_A_MOVE);
             }
-            for one in only_in(&change.from, &change.to) {
-                if !is_alike(one, taker.gains().find(|gain| is_one(gain, one)).ok_or(MORE)?) {
+            for one in identifiers_only_in(&change.from, &change.to) {
+                if !is_alike(
+                    one,
+                    taker
+                        .gained_identifiers()
+                        .find(|gain| is_same_identifier(gain, one))
+                        .ok_or(NOT_ONLY_A_MOVE)?,
+                ) {
                     return Err(
                         "the identifier has another spelling, verification or login flag than at its earlier owner",
                     );
@@ -175,9 +201,17 @@ impl<'p> Party<'p> {
     }
 
     /// The transaction part for all of this account's changes except those of identifiers.
-    fn part(&self, cluster: &Cluster, realm: &Realm) -> Result<v1::TransactionPart, &'static str> {
-        let updated = self.changes.iter().copied().filter(|change| is_updated(change));
-        let update = updating(self.edit.labels.clone(), updated);
+    fn transaction_part(
+        &self,
+        cluster: &Cluster,
+        realm: &Realm,
+    ) -> Result<v1::TransactionPart, &'static str> {
+        let updated = self
+            .changes
+            .iter()
+            .copied()
+            .filter(|change| is_plain_update(change));
+        let update = update_request(self.edit.labels.clone(), updated);
         let mut part = v1::TransactionPart {
             name: cluster.name(&self.edit.account),
             account: update.account,

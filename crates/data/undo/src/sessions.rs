@@ -12,15 +12,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_accounts::ChangeKind;
 use holdfast_client::{ClientError, v1};
 
-use crate::blame::{is_own, names};
-use crate::field::is_same;
+use crate::blame::{event_touches, is_job_event};
+use crate::field::is_same_value;
 use crate::timeline::Entry;
-use crate::write::{find, identifiers};
+use crate::write::{find_identifier, identifiers};
 use crate::{Change, Edit, Field, Job, Outcome, Value, Writer};
 
 /// Tracks the identifiers and credentials that the job added to one account.
 #[derive(Default)]
-pub(crate) struct Given {
+pub(crate) struct AddedLogins {
     identifiers: Vec<v1::Identifier>,
     /// True if an identifier that the job added was removed or lost its verification, and the
     /// sessions have not been ended since.
@@ -38,31 +38,33 @@ pub(crate) struct Given {
     has_unread_credential: bool,
 }
 
-impl Given {
-    pub(crate) fn entry(&mut self, job: &Job, entry: &Entry) {
-        let mut own = entry.events.iter().filter(|event| is_own(job, event));
+impl AddedLogins {
+    pub(crate) fn add_entry(&mut self, job: &Job, entry: &Entry) {
+        let mut own = entry.events.iter().filter(|event| is_job_event(job, event));
         // The undo deletes an account that the job has created.
         let gives = own
             .any(|event| event.value.kind != ChangeKind::Created && !event.value.identifier_kinds.is_empty());
         for Change { from, to, .. } in &entry.changes {
-            self.is_end_owed |= lost(from, to).any(|old| find(&self.identifiers, old).is_some());
-            self.identifiers.extend(lost(to, from).filter(|_| gives).cloned());
+            self.is_end_owed |=
+                lost_identifiers(from, to).any(|old| find_identifier(&self.identifiers, old).is_some());
+            self.identifiers
+                .extend(lost_identifiers(to, from).filter(|_| gives).cloned());
         }
         self.is_end_owed &= !entry.ends_sessions;
-        self.follow_ways_in(job, entry);
+        self.track_login_methods(job, entry);
     }
 
-    fn follow_ways_in(&mut self, job: &Job, entry: &Entry) {
+    fn track_login_methods(&mut self, job: &Job, entry: &Entry) {
         for Change { field, from, to, .. } in &entry.changes {
             if !matches!(field, Field::Identifiers(_) | Field::Credential(_)) {
                 continue;
             }
             let mut events = entry.events.iter();
-            if let Some(own) = events.find(|event| is_own(job, event) && names(event, field)) {
-                self.has_opened |= own.value.kind != ChangeKind::Created && adds_a_way_in(from, to);
+            if let Some(own) = events.find(|event| is_job_event(job, event) && event_touches(event, field)) {
+                self.has_opened |= own.value.kind != ChangeKind::Created && adds_login_method(from, to);
             } else if self.has_opened {
                 self.added_by_others
-                    .extend(adds_a_way_in(from, to).then(|| field.clone()));
+                    .extend(adds_login_method(from, to).then(|| field.clone()));
             } else {
                 continue;
             }
@@ -70,7 +72,7 @@ impl Given {
                 .entry(field.clone())
                 .or_insert_with(|| from.clone());
         }
-        let mut others = entry.events.iter().filter(|event| !is_own(job, event));
+        let mut others = entry.events.iter().filter(|event| !is_job_event(job, event));
         let mut fields = entry.changes.iter().map(|change| &change.field);
         self.has_unread_credential |= self.has_opened
             && others.any(|event| event.value.fields.iter().any(|name| name == "credentials"))
@@ -79,10 +81,11 @@ impl Given {
 
     /// Whether the account still has an identifier or a credential that someone added after the job
     /// had added one. `fields` holds the account's current values.
-    pub(crate) fn has_later_way_in(&self, fields: &BTreeMap<Field, Value>) -> bool {
+    pub(crate) fn has_later_login_method(&self, fields: &BTreeMap<Field, Value>) -> bool {
         self.has_unread_credential
             || self.originals.iter().any(|(field, original)| {
-                self.added_by_others.contains(field) && adds_a_way_in(original, &fields.get(field).cloned())
+                self.added_by_others.contains(field)
+                    && adds_login_method(original, &fields.get(field).cloned())
             })
     }
 }
@@ -93,26 +96,29 @@ fn is_verified(identifier: &v1::Identifier) -> bool {
 }
 
 /// The identifiers in `from` that are missing from `to`, or have lost their verification there.
-fn lost<'v>(from: &'v Option<Value>, to: &'v Option<Value>) -> impl Iterator<Item = &'v v1::Identifier> {
+fn lost_identifiers<'v>(
+    from: &'v Option<Value>,
+    to: &'v Option<Value>,
+) -> impl Iterator<Item = &'v v1::Identifier> {
     identifiers(from.as_ref()).iter().filter(|old| {
-        let new = find(identifiers(to.as_ref()), old);
+        let new = find_identifier(identifiers(to.as_ref()), old);
         new.is_none_or(|new| is_verified(old) && !is_verified(new))
     })
 }
 
 /// Whether a change takes away an identifier, its verification or the secret of a credential.
-fn takes_a_way_in(change: &Change) -> bool {
+fn removes_login_method(change: &Change) -> bool {
     match (&change.from, &change.to) {
         (Some(Value::Credential(from)), Some(Value::Credential(to))) => from.value != to.value,
         (Some(Value::Credential(_)), _) => true,
-        (from, to) => lost(from, to).next().is_some(),
+        (from, to) => lost_identifiers(from, to).next().is_some(),
     }
 }
 
-fn adds_a_way_in(from: &Option<Value>, to: &Option<Value>) -> bool {
+fn adds_login_method(from: &Option<Value>, to: &Option<Value>) -> bool {
     match to {
-        Some(Value::Credential(_)) => !is_same(from.as_ref(), to.as_ref()),
-        _ => lost(to, from).next().is_some(),
+        Some(Value::Credential(_)) => !is_same_value(from.as_ref(), to.as_ref()),
+        _ => lost_identifiers(to, from).next().is_some(),
     }
 }
 
@@ -121,23 +127,23 @@ impl Edit {
     /// credential that the job added, or someone added another one afterwards.
     pub fn keeps_a_way_in(&self) -> bool {
         let is_left = |change: &&Change| matches!(change.outcome, Outcome::Left(_));
-        self.has_later_way_in || self.changes.iter().filter(is_left).any(takes_a_way_in)
+        self.has_later_login_method || self.changes.iter().filter(is_left).any(removes_login_method)
     }
 }
 
 /// Decides whether the account's sessions must end. Call it once all changes have their outcomes.
-pub(crate) fn decide(edit: &mut Edit) {
+pub(crate) fn decide_ending(edit: &mut Edit) {
     let made = || {
         let all = edit.changes.iter();
         all.filter(|change| !matches!(change.outcome, Outcome::Left(_)))
     };
     // Deleting the account ends its sessions anyway.
     let is_deleted = made().any(|change| change.to == Some(Value::Pending));
-    edit.ends_sessions = !is_deleted && (edit.ends_sessions || made().any(takes_a_way_in));
+    edit.ends_sessions = !is_deleted && (edit.ends_sessions || made().any(removes_login_method));
 }
 
 /// Ends the sessions of an account, unless this is a dry run.
-pub(crate) async fn end(writer: &Writer, edit: &mut Edit) -> Result<(), ClientError> {
+pub(crate) async fn end_sessions(writer: &Writer, edit: &mut Edit) -> Result<(), ClientError> {
     if writer.context.is_none() {
         return Ok(());
     }

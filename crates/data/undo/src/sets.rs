@@ -2,14 +2,14 @@
 
 use std::collections::HashMap;
 
-/// A number that was never joined takes no memory, and is a set of its own.
+/// A union-find structure. A number that was never joined takes no memory, and is its own set.
 #[derive(Default, Clone)]
-pub(crate) struct Sets {
+pub(crate) struct DisjointSets {
     /// The parent of each number. A root is its own parent, and has the size of its set.
     nodes: HashMap<u64, (u64, u64)>,
 }
 
-impl Sets {
+impl DisjointSets {
     /// The representative of the set that contains `member`.
     pub(crate) fn root(&self, mut member: u64) -> u64 {
         while let Some((parent, _)) = self.nodes.get(&member).filter(|node| node.0 != member) {

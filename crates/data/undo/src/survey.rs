@@ -17,7 +17,7 @@ use holdfast_types::{
 
 use crate::Error;
 use crate::archive::Archive;
-use crate::sets::Sets;
+use crate::sets::DisjointSets;
 use crate::ties::Ties;
 
 pub(crate) type Event = Versioned<ChangeEvent>;
@@ -43,7 +43,7 @@ pub struct Job {
 }
 
 impl Job {
-    pub(crate) fn has(&self, event: &Event) -> bool {
+    pub(crate) fn matches(&self, event: &Event) -> bool {
         let (time, event) = (self.corrections.time_of(event.stamp), &event.value);
         let is =
             |wanted: &Option<String>, found: Option<&str>| wanted.is_none() || wanted.as_deref() == found;
@@ -75,18 +75,19 @@ pub(crate) fn new_event(realm: RealmNumber, index: u64, row: &SequencedRow) -> R
 }
 
 /// The hash of an account's key, and its placement and slot.
-pub(crate) type Member = (u64, [u8; 4]);
+pub(crate) type AccountRef = (u64, [u8; 4]);
 
 /// The rows that must be read from the backups.
 #[derive(Default)]
-pub(crate) struct Wanted {
+pub(crate) struct WantedRows {
     /// Hashes of the account keys, to save memory. A collision only causes a needless read.
     accounts: HashSet<u64>,
     hasher: RandomState,
     /// The placements and slots of the accounts.
     pub(crate) slots: BTreeSet<[u8; 4]>,
-    /// The accounts that have ties to each other, by their hashes. They are read together.
-    groups: Sets,
+    /// The sets of accounts whose changes must be reverted together, by hash. Each is read as a
+    /// whole.
+    groups: DisjointSets,
     /// The placements and slots of the accounts in `groups`.
     pub(crate) grouped_slots: BTreeSet<[u8; 4]>,
     pub(crate) credentials: bool,
@@ -100,7 +101,7 @@ pub(crate) struct Wanted {
     pub(crate) first: Option<u64>,
 }
 
-impl Wanted {
+impl WantedRows {
     pub(crate) fn count(&self) -> u64 {
         self.accounts.len() as u64
     }
@@ -109,7 +110,7 @@ impl Wanted {
         self.accounts.contains(&self.hasher.hash_one(account_key))
     }
 
-    pub(crate) fn member(&self, account_key: &[u8]) -> Member {
+    pub(crate) fn account_ref(&self, account_key: &[u8]) -> AccountRef {
         (
             self.hasher.hash_one(account_key),
             head(Family::Account, account_key).1,
@@ -117,13 +118,13 @@ impl Wanted {
     }
 
     pub(crate) fn add(&mut self, realm: &Realm, id: &AccountId) {
-        let (hash, slot) = self.member(&account::key(realm, id));
+        let (hash, slot) = self.account_ref(&account::key(realm, id));
         self.accounts.insert(hash);
         self.slots.insert(slot);
     }
 
-    /// Puts two accounts into one group.
-    pub(crate) fn join(&mut self, one: Member, other: Member) {
+    /// Records that the changes of two accounts must be reverted together.
+    pub(crate) fn join(&mut self, one: AccountRef, other: AccountRef) {
         if one != other {
             self.groups.join(one.0, other.0);
             self.grouped_slots.extend([one.1, other.1]);
@@ -136,7 +137,7 @@ impl Wanted {
         (!self.groups.is_alone(hash)).then(|| self.groups.root(hash))
     }
 
-    fn note(&mut self, realm: &Realm, index: u64, event: ChangeEvent) {
+    fn add_event(&mut self, realm: &Realm, index: u64, event: ChangeEvent) {
         self.add(realm, &event.account);
         self.first.get_or_insert(index);
         match event.kind {
@@ -155,14 +156,14 @@ impl Wanted {
 
 /// Which collections were secret or had no change feed in earlier versions of the realm.
 #[derive(Default)]
-struct PastRules {
+struct CollectionHistory {
     secret: BTreeSet<String>,
     unseen: BTreeSet<String>,
 }
 
-impl PastRules {
+impl CollectionHistory {
     /// Records one version of the realm. Versions must be passed in log order.
-    fn note(&mut self, job: &Job, realm: Option<Versioned<Realm>>) {
+    fn add_realm_version(&mut self, job: &Job, realm: Option<Versioned<Realm>>) {
         let Some(Versioned { value, stamp }) = realm else {
             return;
         };
@@ -186,16 +187,16 @@ pub(crate) struct Survey {
     pub(crate) unseen: BTreeSet<String>,
     /// The current realm, except that every collection that was ever secret is marked as secret.
     pub(crate) realm: Arc<Versioned<Realm>>,
-    pub(crate) wanted: Wanted,
+    pub(crate) wanted: WantedRows,
     pub(crate) ties: Ties,
     pub(crate) ring: Arc<Keyring>,
 }
 
 impl Survey {
-    /// Scans the log for the job's changes. With `with_sealed`, credentials and items are wanted
-    /// too, if the job changed any.
-    pub(crate) async fn of(archive: &Archive, job: &Job, with_sealed: bool) -> Result<Self, Error> {
-        let (mut wanted, mut wrapped, mut found) = (Wanted::default(), BTreeMap::new(), None);
+    /// Scans the log for the job's changes. With `with_sealed`, credentials and items are read too,
+    /// if the job changed any.
+    pub(crate) async fn scan_log(archive: &Archive, job: &Job, with_sealed: bool) -> Result<Self, Error> {
+        let (mut wanted, mut wrapped, mut found) = (WantedRows::default(), BTreeMap::new(), None);
         let mut note_keys = |meta: &Rows| {
             let stored = keys::read(meta)?.value.keys;
             wrapped.extend(stored.iter().map(|key| (key.key_id(), key.to_wrapped())));
@@ -203,8 +204,8 @@ impl Survey {
         };
         let realm_in = |meta: &Rows| realm::read(meta, archive.realm)?.ok_or_else(Error::other_history);
         note_keys(&archive.meta)?;
-        let (mut past, realm_key) = (PastRules::default(), realm::key(archive.realm));
-        past.note(job, realm::read(&archive.meta, archive.realm)?);
+        let (mut past, realm_key) = (CollectionHistory::default(), realm::key(archive.realm));
+        past.add_realm_version(job, realm::read(&archive.meta, archive.realm)?);
         let mut ties = Ties::default();
         let replay = archive.replay(|index, rows, meta| {
             let mut events = Vec::new();
@@ -213,24 +214,24 @@ impl Survey {
                     note_keys(meta)?;
                 }
                 if row.0 == Family::Meta && row.1 == realm_key {
-                    past.note(job, realm::read(meta, archive.realm)?);
+                    past.add_realm_version(job, realm::read(meta, archive.realm)?);
                 }
                 events.extend(new_event(archive.realm, index, row)?);
             }
-            if events.iter().any(|event| job.has(event)) {
+            if events.iter().any(|event| job.matches(event)) {
                 let realm = match &found {
                     Some(realm) => realm,
                     None => &*found.insert(realm_in(meta)?.value),
                 };
-                ties.note((realm, job), &events, rows, &mut wanted)?;
-                for event in events.into_iter().filter(|event| job.has(event)) {
-                    wanted.note(realm, index, event.value);
+                ties.record_requests((realm, job), &events, rows, &mut wanted)?;
+                for event in events.into_iter().filter(|event| job.matches(event)) {
+                    wanted.add_event(realm, index, event.value);
                 }
             }
             Ok(())
         });
         let (meta, state) = replay.await?;
-        archive.check(&meta, &state).await?;
+        archive.check_preconditions(&meta, &state).await?;
         if !with_sealed {
             (wanted.credentials, wanted.collections) = (false, BTreeSet::new());
         }

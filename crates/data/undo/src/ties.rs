@@ -13,11 +13,11 @@ use holdfast_storage::schema::{account, item, request};
 use holdfast_types::{AccountId, Family, Millis, Realm, Stamp};
 
 use crate::archive::Archive;
-use crate::blame::{is_own, names};
-use crate::survey::{Event, Survey, Wanted};
+use crate::blame::{event_touches, is_job_event};
+use crate::histories::{RowHistories, parse_item_suffix, split_key};
+use crate::survey::{Event, Survey, WantedRows};
 use crate::timeline::Timeline;
-use crate::trails::{Trails, item_in, split_key};
-use crate::write::only_in;
+use crate::write::identifiers_only_in;
 use crate::{Change, Conflict, Error, Field, Job};
 
 /// The request or handover that makes changes revertible only together.
@@ -30,14 +30,14 @@ pub(crate) enum Tie {
 /// An account gains or loses an identifier or a unique key. The sort order puts each loss directly
 /// before the next gain of the same claim.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-struct Turn {
+struct OwnershipChange {
     /// A hash of the identifier or key, to save memory. A collision only ties changes needlessly.
     claim: u64,
     index: u64,
     is_gain: bool,
 }
 
-/// The ties of a job.
+/// The requests and handovers of a job that force changes to be reverted together.
 #[derive(Default)]
 pub(crate) struct Ties {
     /// Each request that ties changes, and why it cannot be reverted, if that is already known.
@@ -45,7 +45,7 @@ pub(crate) struct Ties {
     /// Accounts that must not be deleted, because they may hold one side of a request that is not
     /// reverted.
     kept: HashMap<AccountId, Conflict>,
-    handovers: HashMap<Turn, usize>,
+    handovers: HashMap<OwnershipChange, usize>,
     hasher: RandomState,
     /// Whether an account may have lost an identifier.
     has_lost_identifier: bool,
@@ -55,16 +55,16 @@ pub(crate) struct Ties {
 
 impl Ties {
     /// Records the job's requests in one log entry. `events` holds all of the realm's events in it.
-    pub(crate) fn note(
+    pub(crate) fn record_requests(
         &mut self,
         (realm, job): (&Realm, &Job),
         events: &[Event],
         rows: &[SequencedRow],
-        wanted: &mut Wanted,
+        wanted: &mut WantedRows,
     ) -> Result<(), Error> {
-        let silent = Silent::of(realm, events, rows)?;
+        let silent = EventlessItemChanges::collect(realm, events, rows)?;
         for request in events.chunk_by(|one, next| one.stamp == next.stamp) {
-            let (own, others): (Vec<_>, Vec<_>) = request.iter().partition(|event| is_own(job, event));
+            let (own, others): (Vec<_>, Vec<_>) = request.iter().partition(|event| is_job_event(job, event));
             for event in own.iter().map(|event| &event.value) {
                 self.has_lost_identifier |=
                     event.kind != ChangeKind::Created && !event.identifier_kinds.is_empty();
@@ -92,7 +92,7 @@ impl Ties {
             }) {
                 continue;
             }
-            let unseen = silent.items_of(request);
+            let unseen = silent.changed_by_request(request);
             self.kept.extend(
                 unseen
                     .iter()
@@ -114,7 +114,7 @@ impl Ties {
                     .map(|one| account::key(realm, &one.value.account))
                     .collect();
                 for pair in keys.windows(2) {
-                    wanted.join(wanted.member(&pair[0]), wanted.member(&pair[1]));
+                    wanted.join(wanted.account_ref(&pair[0]), wanted.account_ref(&pair[1]));
                 }
             }
         }
@@ -122,38 +122,44 @@ impl Ties {
     }
 
     /// The tie of an event's request, if it has one, and why that request cannot be reverted.
-    pub(crate) fn of_event(&self, event: &Event) -> Option<(Tie, Option<&Conflict>)> {
+    pub(crate) fn request_tie(&self, event: &Event) -> Option<(Tie, Option<&Conflict>)> {
         let conflict = self.requests.get(&event.stamp)?;
         Some((Tie::Request(event.stamp), conflict.as_deref()))
     }
 
     /// Why an account must not be deleted: it may hold one side of a transfer that is not reverted.
-    pub(crate) fn why_kept(&self, account: &AccountId) -> Option<Conflict> {
+    pub(crate) fn deletion_conflict(&self, account: &AccountId) -> Option<Conflict> {
         self.kept.get(account).cloned()
     }
 
-    /// The handovers to which a change of the job belongs.
-    pub(crate) fn of_change(&self, realm: &Realm, index: u64, change: &Change, now: Millis) -> Vec<Tie> {
-        let turns = self.turns(realm, index, change, now);
+    /// The handovers (moves of an identifier or a unique key between accounts) that a change is in.
+    pub(crate) fn handover_ties(&self, realm: &Realm, index: u64, change: &Change, now: Millis) -> Vec<Tie> {
+        let turns = self.ownership_changes(realm, index, change, now);
         let known = turns.iter().filter_map(|turn| self.handovers.get(turn));
         known.copied().map(Tie::Handover).collect()
     }
 
-    fn turns(&self, realm: &Realm, index: u64, change: &Change, now: Millis) -> Vec<Turn> {
+    fn ownership_changes(
+        &self,
+        realm: &Realm,
+        index: u64,
+        change: &Change,
+        now: Millis,
+    ) -> Vec<OwnershipChange> {
         let (from, to) = (&change.from, &change.to);
-        let turn = |claim, is_gain| Turn {
+        let turn = |claim, is_gain| OwnershipChange {
             claim,
             index,
             is_gain,
         };
         if let Field::Item(place, _) = &change.field {
-            let [had, has] = [from, to].map(|value| value.as_ref().is_some_and(|one| one.lasts(now)));
-            let is_turn = had != has && is_unique(realm, &place.collection);
+            let [had, has] = [from, to].map(|value| value.as_ref().is_some_and(|one| one.is_unexpired(now)));
+            let is_turn = had != has && has_unique_keys(realm, &place.collection);
             return Vec::from_iter(is_turn.then(|| turn(self.hasher.hash_one(place), has)));
         }
         let mut turns = Vec::new();
         for (has, lacks, is_gain) in [(from, to, false), (to, from, true)] {
-            for one in only_in(has, lacks) {
+            for one in identifiers_only_in(has, lacks) {
                 let claim = self
                     .hasher
                     .hash_one((one.kind, &one.issuer, &one.canonical_value));
@@ -164,7 +170,7 @@ impl Ties {
     }
 }
 
-fn is_unique(realm: &Realm, collection: &str) -> bool {
+fn has_unique_keys(realm: &Realm, collection: &str) -> bool {
     let rules = realm.config.collections.get(collection);
     rules.is_some_and(|rules| rules.unique_keys)
 }
@@ -177,17 +183,24 @@ pub(crate) async fn find_handovers(
     memory_bytes: usize,
 ) -> Result<(), Error> {
     let (realm, ties) = (&survey.realm.value, &survey.ties);
-    let has_lost = ties.has_lost_identifier || ties.lost_in.iter().any(|name| is_unique(realm, name));
+    let has_lost = ties.has_lost_identifier || ties.lost_in.iter().any(|name| has_unique_keys(realm, name));
     let (mut turns, mut from) = (Vec::new(), (has_lost && survey.wanted.count() > 1).then(Vec::new));
     while let Some(first) = from {
-        let mut trails = Trails::read(archive, survey, first, memory_bytes).await?;
-        while let Some(trail) = trails.pop() {
-            let (member, mut timeline) = (survey.wanted.member(&trail.0), Timeline::new(survey, trail)?);
+        let mut histories = RowHistories::read(archive, survey, first, memory_bytes).await?;
+        while let Some(history) = histories.pop() {
+            let (member, mut timeline) = (
+                survey.wanted.account_ref(&history.0),
+                Timeline::new(survey, history)?,
+            );
             while let Some(entry) = timeline.next_entry()? {
-                let own: Vec<_> = entry.events.iter().filter(|event| is_own(job, event)).collect();
+                let own: Vec<_> = entry
+                    .events
+                    .iter()
+                    .filter(|event| is_job_event(job, event))
+                    .collect();
                 for change in &entry.changes {
-                    if own.iter().any(|event| names(event, &change.field)) {
-                        let found = ties.turns(realm, entry.index, change, now);
+                    if own.iter().any(|event| event_touches(event, &change.field)) {
+                        let found = ties.ownership_changes(realm, entry.index, change, now);
                         turns.extend(found.into_iter().map(|turn| (turn, member)));
                     }
                 }
@@ -195,7 +208,7 @@ pub(crate) async fn find_handovers(
             // Yield, so that open connections can answer keepalive pings.
             tokio::task::yield_now().await;
         }
-        from = trails.rest;
+        from = histories.rest;
     }
     turns.sort_unstable();
     for (number, pair) in turns.windows(2).enumerate() {
@@ -210,7 +223,7 @@ pub(crate) async fn find_handovers(
 
 /// The item changes of a log entry that have no event, because their collection had no change feed.
 #[derive(Default)]
-struct Silent {
+struct EventlessItemChanges {
     /// The account, the collection and the stamp of each such item. A deletion has no stamp.
     items: Vec<(AccountId, String, Option<Stamp>)>,
     /// The results of the entry's transactions. Filled only if the entry has such items or creates
@@ -218,9 +231,9 @@ struct Silent {
     records: HashMap<Stamp, ItemsDone>,
 }
 
-impl Silent {
-    fn of(realm: &Realm, events: &[Event], rows: &[SequencedRow]) -> Result<Self, Error> {
-        let (mut silent, mut named) = (Silent::default(), HashSet::new());
+impl EventlessItemChanges {
+    fn collect(realm: &Realm, events: &[Event], rows: &[SequencedRow]) -> Result<Self, Error> {
+        let (mut silent, mut named) = (EventlessItemChanges::default(), HashSet::new());
         for event in events.iter().map(|event| &event.value) {
             let keys = event
                 .items
@@ -233,7 +246,7 @@ impl Silent {
             let Some((owner, suffix)) = split_key(key) else {
                 continue;
             };
-            let Some(place) = item_in(suffix).filter(|place| !place.is_internal()) else {
+            let Some(place) = parse_item_suffix(suffix).filter(|place| !place.is_internal()) else {
                 continue;
             };
             let owner = account::decode_key(owner)?;
@@ -257,7 +270,7 @@ impl Silent {
 
     /// The accounts and collections that the request with these events may have changed without an
     /// event. An entry has only the last version of a row, so rows with a later stamp count too.
-    fn items_of(&self, events: &[Event]) -> Vec<(AccountId, String)> {
+    fn changed_by_request(&self, events: &[Event]) -> Vec<(AccountId, String)> {
         let stamp = events[0].stamp;
         let Some(done) = self.records.get(&stamp).filter(|done| !done.is_all_announced) else {
             return Vec::new();

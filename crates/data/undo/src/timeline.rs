@@ -13,8 +13,8 @@ use holdfast_storage::schema::{self, RowView};
 use holdfast_types::{AccountId, Inventory, Stamp};
 use holdfast_wire::convert::accounts;
 
+use crate::histories::{BEFORE_JOB, RowHistory, RowPart};
 use crate::survey::{Event, Survey, decode_event};
-use crate::trails::{BEFORE, Part, Trail};
 use crate::write::realm_as_account;
 use crate::{Change, Error, Field, Outcome, Value, field};
 
@@ -32,7 +32,7 @@ pub(crate) struct Entry {
 
 pub(crate) struct Timeline<'s> {
     survey: &'s Survey,
-    trail: Peekable<<Trail as IntoIterator>::IntoIter>,
+    history: Peekable<<RowHistory as IntoIterator>::IntoIter>,
     inventory: Inventory,
     sessions_ended_ms: u64,
     pub(crate) id: AccountId,
@@ -43,62 +43,64 @@ pub(crate) struct Timeline<'s> {
 
 impl<'s> Timeline<'s> {
     /// Begins with the state before the job.
-    pub(crate) fn new(survey: &'s Survey, (key, trail): (Vec<u8>, Trail)) -> Result<Self, Error> {
+    pub(crate) fn new(survey: &'s Survey, (key, history): (Vec<u8>, RowHistory)) -> Result<Self, Error> {
         let id = schema::account::decode_key(&key)?.id;
         let mut timeline = Timeline {
             survey,
-            trail: trail.into_iter().peekable(),
+            history: history.into_iter().peekable(),
             inventory: Inventory::default(),
             sessions_ended_ms: 0,
             account: id.is_realm().then(realm_as_account),
             id,
             fields: BTreeMap::new(),
         };
-        timeline.entry(BEFORE)?;
+        timeline.read_entry(BEFORE_JOB)?;
         Ok(timeline)
     }
 
     pub(crate) fn next_entry(&mut self) -> Result<Option<Entry>, Error> {
-        let index = self.trail.peek().map(|version| version.0);
-        index.map(|index| self.entry(index)).transpose()
+        let index = self.history.peek().map(|version| version.0);
+        index.map(|index| self.read_entry(index)).transpose()
     }
 
-    fn entry(&mut self, index: u64) -> Result<Entry, Error> {
+    fn read_entry(&mut self, index: u64) -> Result<Entry, Error> {
         let (realm, mut entry) = (&self.survey.realm.value, Entry::default());
         let mut new: BTreeMap<Field, Option<Value>> = BTreeMap::new();
         let present = |(field, value)| (field, Some(value));
-        while let Some((_, part, stored)) = self.trail.next_if(|version| version.0 == index) {
+        while let Some((_, part, stored)) = self.history.next_if(|version| version.0 == index) {
             match part {
-                Part::Event(_) => entry.events.push(decode_event(&stored.unwrap_or_default())?.1),
-                Part::Take(stamp) => entry.takes.push(stamp),
-                Part::Use => entry.has_use = true,
-                Part::Account => {
-                    let account = self.open::<kind::Account>(&self.id, stored)?;
+                RowPart::Event(_) => entry.events.push(decode_event(&stored.unwrap_or_default())?.1),
+                RowPart::Take(stamp) => entry.takes.push(stamp),
+                RowPart::Use => entry.has_use = true,
+                RowPart::Account => {
+                    let account = self.decode_row::<kind::Account>(&self.id, stored)?;
                     let ended_ms = account.as_ref().map_or(0, |account| account.sessions_ended_ms);
                     entry.ends_sessions =
                         std::mem::replace(&mut self.sessions_ended_ms, ended_ms) != ended_ms;
                     self.account = account.map(|account| accounts::to_message(&realm.id, account));
                     new.extend(
-                        self.absent(|field, _| !matches!(field, Field::Credential(_) | Field::Item(..))),
+                        self.removed_fields(|field, _| {
+                            !matches!(field, Field::Credential(_) | Field::Item(..))
+                        }),
                     );
                     new.extend(
                         self.account
                             .clone()
                             .into_iter()
-                            .flat_map(field::of_account)
+                            .flat_map(field::account_fields)
                             .map(present),
                     );
                 }
-                Part::Credentials => {
+                RowPart::Credentials => {
                     let all = self
-                        .open::<kind::Credentials>(&self.id, stored)?
+                        .decode_row::<kind::Credentials>(&self.id, stored)?
                         .unwrap_or_default();
-                    new.extend(self.absent(|field, _| matches!(field, Field::Credential(_))));
-                    new.extend(field::of_credentials(realm, all).into_iter().map(present));
+                    new.extend(self.removed_fields(|field, _| matches!(field, Field::Credential(_))));
+                    new.extend(field::credential_fields(realm, all).into_iter().map(present));
                 }
-                Part::Inventory => {
+                RowPart::Inventory => {
                     let inventory = self
-                        .open::<kind::Inventory>(&self.id, stored)?
+                        .decode_row::<kind::Inventory>(&self.id, stored)?
                         .unwrap_or_default();
                     // Deleting a collection writes no item rows. It only raises the collection's
                     // `floor` in the inventory.
@@ -107,7 +109,7 @@ impl<'s> Timeline<'s> {
                         .values()
                         .any(|tally| tally.floor > self.inventory.revision)
                     {
-                        new.extend(self.absent(|field, value| match (field, value) {
+                        new.extend(self.removed_fields(|field, value| match (field, value) {
                             (Field::Item(place, _), Value::Item(item)) => {
                                 inventory.has_deleted(&place.collection, item)
                             }
@@ -116,10 +118,10 @@ impl<'s> Timeline<'s> {
                     }
                     self.inventory = inventory;
                 }
-                Part::Item(place) => {
-                    let item = self.open::<kind::Item>(&ItemKey::new(&self.id, &place), stored)?;
+                RowPart::Item(place) => {
+                    let item = self.decode_row::<kind::Item>(&ItemKey::new(&self.id, &place), stored)?;
                     let item = item.filter(|item| !self.inventory.has_deleted(&place.collection, item));
-                    new.insert(Field::of_item(realm, &place), item.map(Value::Item));
+                    new.insert(Field::for_item(realm, &place), item.map(Value::Item));
                 }
             }
         }
@@ -136,7 +138,7 @@ impl<'s> Timeline<'s> {
         Ok(Entry { index, ..entry })
     }
 
-    fn absent(
+    fn removed_fields(
         &self,
         is_gone: impl Fn(&Field, &Value) -> bool,
     ) -> impl Iterator<Item = (Field, Option<Value>)> {
@@ -148,7 +150,7 @@ impl<'s> Timeline<'s> {
     }
 
     /// Decodes and decrypts a stored row as a node would.
-    fn open<K: Kind>(&self, key: &K::Key, stored: Option<Bytes>) -> Result<Option<K::Value>, Error> {
+    fn decode_row<K: Kind>(&self, key: &K::Key, stored: Option<Bytes>) -> Result<Option<K::Value>, Error> {
         let Survey { realm, ring, .. } = self.survey;
         let mut rows = Rows::default();
         rows.set(

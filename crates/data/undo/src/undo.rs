@@ -1,8 +1,9 @@
 //! Undoes a job, a few accounts at a time. The archive is read only up to the start of the run, so
 //! each plan is checked against the live cluster before it is shown or written.
 //!
-//! Untied changes are written first, so that a deleted account is undeleted before its knots need
-//! it. Deletions and the lifting of restrictions wait until the knots are reverted.
+//! Untied changes are written first, so that a deleted account is undeleted before its atomic
+//! groups need it. Deletions and the lifting of restrictions wait until the atomic groups are
+//! reverted.
 
 use futures::future::try_join_all;
 use holdfast_client::v1::{self, AccountState, ChangeKind};
@@ -12,15 +13,15 @@ use holdfast_wire::convert::time;
 use tonic::Code;
 
 use crate::archive::Archive;
+use crate::atomic_groups::{self, AtomicGroups};
 use crate::blame::{self, Plan};
-use crate::field::end_of;
-use crate::knots::{self, Knots};
+use crate::field::restriction_end;
+use crate::histories::RowHistories;
 use crate::survey::Survey;
 use crate::ties::find_handovers;
 use crate::timeline::Timeline;
-use crate::trails::Trails;
 use crate::unwind::unwind;
-use crate::write::{ATTEMPTS, find, only_in, reference};
+use crate::write::{WRITE_ATTEMPTS_MAX, find_identifier, identifier_reference, identifiers_only_in};
 use crate::{Backups, Change, Cluster, Conflict, Edit, Error, Field, Job, Outcome, Value, Writer, sessions};
 
 /// What an undo may do.
@@ -43,7 +44,7 @@ pub struct Undo {
     survey: Survey,
     job: Job,
     options: Options,
-    trails: Trails,
+    histories: RowHistories,
 }
 
 impl Undo {
@@ -81,7 +82,7 @@ impl Undo {
         }
         let mut archive = Archive::open(&writer.cluster, backups, Some(job.since.minus(1))).await?;
         job.corrections = archive.corrections().await?;
-        let mut survey = Survey::of(&archive, &job, true).await?;
+        let mut survey = Survey::scan_log(&archive, &job, true).await?;
         if survey.wanted.count() == 0 {
             let mut why = format!("no change in {} matches", writer.cluster.realm);
             if !survey.unseen.is_empty() {
@@ -97,14 +98,14 @@ impl Undo {
             options.memory_bytes,
         ))
         .await?;
-        let trails = Trails::read(&mut archive, &survey, Vec::new(), options.memory_bytes).await?;
+        let histories = RowHistories::read(&mut archive, &survey, Vec::new(), options.memory_bytes).await?;
         Ok(Undo {
             writer,
             archive,
             survey,
             job,
             options,
-            trails,
+            histories,
         })
     }
 
@@ -130,61 +131,76 @@ impl Undo {
     /// If the cluster or the backup location fails. Some of these accounts may have changed.
     pub async fn next_round(&mut self) -> Result<Option<Vec<Edit>>, Error> {
         let mut plans = Vec::new();
-        while plans.len() < self.writer.round() {
-            let unit = self.trails.pop_unit();
+        while plans.len() < self.writer.batch_size() {
+            let unit = self.histories.pop_tied_accounts();
             if !unit.is_empty() {
-                for trail in unit {
-                    let timeline = Timeline::new(&self.survey, trail)?;
-                    plans.push(blame::plan(timeline, &self.job, &self.survey, self.options.now)?);
+                for history in unit {
+                    let timeline = Timeline::new(&self.survey, history)?;
+                    plans.push(blame::plan_account(
+                        timeline,
+                        &self.job,
+                        &self.survey,
+                        self.options.now,
+                    )?);
                     // Yield, so that open connections can answer keepalive pings.
                     tokio::task::yield_now().await;
                 }
-            } else if let Some(rest) = self.trails.rest.clone() {
-                self.trails =
-                    Trails::read(&mut self.archive, &self.survey, rest, self.options.memory_bytes).await?;
+            } else if let Some(rest) = self.histories.rest.clone() {
+                self.histories =
+                    RowHistories::read(&mut self.archive, &self.survey, rest, self.options.memory_bytes)
+                        .await?;
             } else {
                 break;
             }
         }
-        let knots = knots::tie(&mut plans);
+        let atomic_groups = atomic_groups::build(&mut plans);
         let changing = plans.iter_mut().filter(|plan| !plan.edit.changes.is_empty());
-        self.carry_out_all(changing.collect(), &knots).await?;
+        self.apply_plans(changing.collect(), &atomic_groups).await?;
         Box::pin(unwind(
             &mut self.writer,
             &self.survey.realm.value,
             &mut plans,
-            &knots,
+            &atomic_groups,
         ))
         .await?;
         let waiting = plans.iter_mut().filter(|plan| {
             let changes = || plan.edit.changes.iter();
-            changes().any(|one| one.knot.is_some())
-                && changes().any(|one| one.knot.is_none() && one.outcome == Outcome::Planned)
+            changes().any(|one| one.atomic_group.is_some())
+                && changes().any(|one| one.atomic_group.is_none() && one.outcome == Outcome::Planned)
         });
-        self.carry_out_all(waiting.collect(), &knots).await?;
+        self.apply_plans(waiting.collect(), &atomic_groups).await?;
         let mut edits: Vec<_> = plans.into_iter().map(|plan| plan.edit).collect();
-        edits.iter_mut().for_each(sessions::decide);
+        edits.iter_mut().for_each(sessions::decide_ending);
         let mut ending: Vec<_> = edits.iter_mut().filter(|edit| edit.ends_sessions).collect();
-        for round in ending.chunks_mut(self.writer.round()) {
-            try_join_all(round.iter_mut().map(|edit| sessions::end(&self.writer, edit))).await?;
+        for round in ending.chunks_mut(self.writer.batch_size()) {
+            try_join_all(
+                round
+                    .iter_mut()
+                    .map(|edit| sessions::end_sessions(&self.writer, edit)),
+            )
+            .await?;
         }
-        edits.iter_mut().for_each(knots::sum_up);
+        edits.iter_mut().for_each(atomic_groups::collapse_steps);
         Ok(Some(edits).filter(|edits| !edits.is_empty()))
     }
 
-    async fn carry_out_all(&mut self, mut plans: Vec<&mut Plan>, knots: &Knots) -> Result<(), Error> {
-        for round in plans.chunks_mut(self.writer.round()) {
-            self.writer.pace(round.len()).await;
-            try_join_all(round.iter_mut().map(|plan| self.carry_out(plan, knots))).await?;
+    async fn apply_plans(
+        &mut self,
+        mut plans: Vec<&mut Plan>,
+        atomic_groups: &AtomicGroups,
+    ) -> Result<(), Error> {
+        for round in plans.chunks_mut(self.writer.batch_size()) {
+            self.writer.throttle(round.len()).await;
+            try_join_all(round.iter_mut().map(|plan| self.apply_plan(plan, atomic_groups))).await?;
         }
         Ok(())
     }
 
-    /// Compares a plan with the cluster, and writes its changes that are in no knot.
-    async fn carry_out(&self, plan: &mut Plan, knots: &Knots) -> Result<(), Error> {
+    /// Compares a plan with the cluster, and writes its changes that are in no atomic group.
+    async fn apply_plan(&self, plan: &mut Plan, atomic_groups: &AtomicGroups) -> Result<(), Error> {
         let (cluster, options) = (&self.writer.cluster, self.options);
-        plan.edit.leave(&Conflict::LiftsRestriction, |change| {
-            !options.lifts_restrictions && change.lifts()
+        plan.edit.skip_changes(&Conflict::LiftsRestriction, |change| {
+            !options.lifts_restrictions && change.lifts_restriction()
         });
         if !options.restores_secrets {
             // If the old credential is not restored, keep its replacement too. Otherwise the
@@ -198,20 +214,21 @@ impl Undo {
                 .planned()
                 .filter_map(|change| kind(&change.to))
                 .collect();
-            plan.edit.leave(&Conflict::RestoresSecret, |change| {
+            plan.edit.skip_changes(&Conflict::RestoresSecret, |change| {
                 (change.field.is_secret() && change.to.is_some())
                     || kind(&change.from).is_some_and(|kind| lost.contains(&kind))
             });
         }
-        for attempt in 1..=ATTEMPTS {
-            Box::pin(catch_up(cluster, plan)).await?;
-            Box::pin(look_up(cluster, &mut plan.edit, knots)).await?;
-            keep_tied(&mut plan.edit);
+        for attempt in 1..=WRITE_ATTEMPTS_MAX {
+            Box::pin(refresh_plan(cluster, plan)).await?;
+            Box::pin(skip_taken_identifiers(cluster, &mut plan.edit, atomic_groups)).await?;
+            skip_tied_deletion(&mut plan.edit);
             keep_replacements(&mut plan.edit);
             if self.writer.write(&mut plan.edit).await? {
                 break;
             }
-            plan.edit.leave(&Conflict::Meanwhile, |_| attempt == ATTEMPTS);
+            plan.edit
+                .skip_changes(&Conflict::Meanwhile, |_| attempt == WRITE_ATTEMPTS_MAX);
         }
         Ok(())
     }
@@ -247,7 +264,7 @@ fn is_lost_ban(change: &Change) -> bool {
         // The earlier value is not known.
         (Outcome::Left(Conflict::SameEntry | Conflict::Merged), ..) => change.field.group() == "restrictions",
         (Outcome::Left(_), Some(Value::Restriction(from)), Some(Value::Restriction(to))) => {
-            end_of(from) < end_of(to)
+            restriction_end(from) < restriction_end(to)
         }
         (Outcome::Left(_), None, Some(Value::Restriction(_) | Value::Pending)) => true,
         _ => false,
@@ -255,26 +272,26 @@ fn is_lost_ban(change: &Change) -> bool {
 }
 
 /// Skips a planned undeletion, and the changes that depend on it.
-fn keep_deleted(edit: &mut Edit, why: &Conflict) {
+fn skip_undeletion(edit: &mut Edit, why: &Conflict) {
     if edit.planned().any(|change| undeletes(change)) {
-        edit.leave(why, undeletes);
-        edit.leave(&Conflict::Deleted, |change| !change.bans());
+        edit.skip_changes(why, undeletes);
+        edit.skip_changes(&Conflict::Deleted, |change| !change.adds_restriction());
     }
 }
 
-/// Skips the deletion of an account if one of its knots is not reverted. Otherwise the purge would
-/// remove one side of a transfer or handover.
-fn keep_tied(edit: &mut Edit) {
-    let stays = |change: &Change| change.knot.is_some() && matches!(change.outcome, Outcome::Left(_));
+/// Skips the deletion of an account if one of its atomic groups is not reverted. Otherwise the
+/// purge would remove one side of a transfer or handover.
+fn skip_tied_deletion(edit: &mut Edit) {
+    let stays = |change: &Change| change.atomic_group.is_some() && matches!(change.outcome, Outcome::Left(_));
     if edit.changes.iter().any(stays) {
         let conflict = Conflict::Tied(edit.account.clone());
-        edit.leave(&conflict, |change| change.to == Some(Value::Pending));
+        edit.skip_changes(&conflict, |change| change.to == Some(Value::Pending));
     }
 }
 
 /// Whether, until this change is made, the account has a credential set by the job or lacks a
 /// second factor.
-fn is_unsafe(change: &Change) -> bool {
+fn is_credential_risk(change: &Change) -> bool {
     match (&change.from, &change.to) {
         (None, Some(Value::Credential(lost))) => !matches!(lost.value, CredentialValue::PasswordHash(_)),
         // After a merge, only the group of the field is known.
@@ -288,13 +305,13 @@ fn is_merge(change: &Change) -> bool {
 
 /// Skips an undeletion that no permanent restriction protects, if the account would briefly have
 /// the job's credentials or lack its second factor.
-fn keep_unprotected_deleted(edit: &mut Edit) {
+fn skip_unsafe_undeletion(edit: &mut Edit) {
     let lasts =
         |change: &mut Change| matches!(&change.to, Some(Value::Restriction(to)) if to.expire_time.is_none());
     // The job may have changed the credentials of an account that it then merged into this one.
     let has_merge = edit.changes.iter().any(is_merge);
-    if (has_merge || edit.changes.iter().any(is_unsafe)) && !edit.planned().any(lasts) {
-        keep_deleted(edit, &Conflict::Unprotected);
+    if (has_merge || edit.changes.iter().any(is_credential_risk)) && !edit.planned().any(lasts) {
+        skip_undeletion(edit, &Conflict::Unprotected);
     }
 }
 
@@ -310,13 +327,14 @@ fn keep_replacements(edit: &mut Edit) {
         }
     }
     let is_left = |change: &&Change| matches!(change.outcome, Outcome::Left(_));
-    let stays_unsafe = edit.changes.iter().filter(is_left).any(is_unsafe);
-    let is_lost_factor = |change: &Change| change.from.is_none() && change.to.is_some() && is_unsafe(change);
+    let stays_unsafe = edit.changes.iter().filter(is_left).any(is_credential_risk);
+    let is_lost_factor =
+        |change: &Change| change.from.is_none() && change.to.is_some() && is_credential_risk(change);
     let lacks_factor = edit.changes.iter().filter(is_left).any(is_lost_factor);
     if lacks_ban {
-        keep_deleted(edit, &Conflict::Replacement);
+        skip_undeletion(edit, &Conflict::Replacement);
     }
-    edit.leave(&Conflict::Replacement, |change| {
+    edit.skip_changes(&Conflict::Replacement, |change| {
         match (&change.from, &change.to) {
             // A second factor may have replaced one of another kind.
             (Some(Value::Credential(from)), None) => {
@@ -324,8 +342,8 @@ fn keep_replacements(edit: &mut Edit) {
                 lost.contains(&from.value.kind()) || (is_factor && lacks_factor)
             }
             // A password must not be restored without its second factor.
-            (None, Some(Value::Credential(_))) => !lost.is_empty() && !is_unsafe(change),
-            _ => (lacks_ban || stays_unsafe) && change.lifts(),
+            (None, Some(Value::Credential(_))) => !lost.is_empty() && !is_credential_risk(change),
+            _ => (lacks_ban || stays_unsafe) && change.lifts_restriction(),
         }
     });
 }
@@ -356,12 +374,12 @@ async fn is_used_after(cluster: &Cluster, account: &str, after: Millis) -> Resul
 }
 
 /// Skips the fields that have changed since the plan was made, and adopts the current etag.
-async fn catch_up(cluster: &Cluster, plan: &mut Plan) -> Result<(), Error> {
+async fn refresh_plan(cluster: &Cluster, plan: &mut Plan) -> Result<(), Error> {
     let edit = &mut plan.edit;
     let account = match cluster.account(&edit.account).await? {
         Some(account) if account.state() != AccountState::Merged => account,
         gone => {
-            edit.leave_all(gone.map_or(Conflict::Purged, |one| {
+            edit.skip_account(gone.map_or(Conflict::Purged, |one| {
                 Conflict::MergedInto(account_id(&one.merged_into))
             }));
             return Ok(());
@@ -374,31 +392,31 @@ async fn catch_up(cluster: &Cluster, plan: &mut Plan) -> Result<(), Error> {
     }
     let known = edit.revision;
     if account.revision > known {
-        edit.leave(&Conflict::Used, |_| plan.is_new);
-        leave_touched(cluster, edit, false, |change| change.revision <= known).await?;
+        edit.skip_changes(&Conflict::Used, |_| plan.is_new);
+        skip_changed_fields(cluster, edit, false, |change| change.revision <= known).await?;
     }
     // An absent item has no etag, and may have been written and taken again.
     if let Some(last) = &plan.item_event {
         let time = Some(time::timestamp(last.stamp.millis()));
         let request = last.value.request_id.map(|id| id.to_string()).unwrap_or_default();
-        leave_touched(cluster, edit, true, |change| {
+        skip_changed_fields(cluster, edit, true, |change| {
             change.change_time == time && change.request_id == request
         })
         .await?;
     }
     let deletes = plan.is_new && edit.planned().count() > 0;
     if deletes && Box::pin(is_used_after(cluster, &edit.account, plan.last_event)).await? {
-        edit.leave(&Conflict::Used, |_| true);
+        edit.skip_changes(&Conflict::Used, |_| true);
     }
     if account.restrictions.iter().all(|one| one.expire_time.is_some()) {
-        keep_unprotected_deleted(edit);
+        skip_unsafe_undeletion(edit);
     }
     (edit.revision, edit.labels) = (account.revision, account.labels);
     Ok(())
 }
 
 /// Skips the fields that, by the account's history, have changed since the change `is_known`.
-async fn leave_touched(
+async fn skip_changed_fields(
     cluster: &Cluster,
     edit: &mut Edit,
     of_items: bool,
@@ -419,9 +437,9 @@ async fn leave_touched(
                 return Ok(());
             }
             if matches!(other.kind(), ChangeKind::Merged | ChangeKind::MergeUndone) {
-                edit.leave_all(Conflict::Meanwhile);
+                edit.skip_account(Conflict::Meanwhile);
             }
-            edit.leave(&Conflict::Meanwhile, |change| match &change.field {
+            edit.skip_changes(&Conflict::Meanwhile, |change| match &change.field {
                 Field::Item(place, _) => other.items.iter().any(|item| {
                     item.collection == place.collection && (item.key.is_empty() || item.key == place.key)
                 }),
@@ -430,7 +448,7 @@ async fn leave_touched(
         }
         if page.next_page_token.is_empty() {
             // The known change is no longer in the history, so later changes may be missing too.
-            edit.leave(&Conflict::Meanwhile, |_| !of_items);
+            edit.skip_changes(&Conflict::Meanwhile, |_| !of_items);
             return Ok(());
         }
         request.page_token = page.next_page_token;
@@ -439,14 +457,22 @@ async fn leave_touched(
 
 /// Skips identifiers that now belong to another account. Adding a verified identifier might take it
 /// away from that account.
-async fn look_up(cluster: &Cluster, edit: &mut Edit, knots: &Knots) -> Result<(), Error> {
+async fn skip_taken_identifiers(
+    cluster: &Cluster,
+    edit: &mut Edit,
+    atomic_groups: &AtomicGroups,
+) -> Result<(), Error> {
     let own = edit.account.clone();
     for change in edit.planned() {
-        let moved = change.knot.map_or(&[][..], |number| &knots[&number].freed);
-        for new in only_in(&change.to, &change.from).filter(|new| find(moved, new).is_none()) {
+        let moved = change
+            .atomic_group
+            .map_or(&[][..], |number| &atomic_groups[&number].freed);
+        for new in
+            identifiers_only_in(&change.to, &change.from).filter(|new| find_identifier(moved, new).is_none())
+        {
             let request = v1::LookupAccountRequest {
                 parent: cluster.realm.clone(),
-                identifier: Some(reference(new)),
+                identifier: Some(identifier_reference(new)),
                 ..Default::default()
             };
             let owner = match cluster.client.lookup_account(request, &cluster.call).await {

@@ -1,40 +1,40 @@
-//! Reverts knots, newest first, in topological order (Kahn's algorithm). A knot waits for the later
-//! steps of its fields, and is skipped if one of those steps is skipped.
+//! Reverts atomic groups, newest first, in topological order (Kahn's algorithm). An atomic group
+//! waits for the later steps of its fields, and is skipped if one of those steps is skipped.
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use futures::future::try_join_all;
 use holdfast_types::Realm;
 
+use crate::atomic_groups::AtomicGroups;
 use crate::blame::Plan;
-use crate::knots::Knots;
-use crate::reversal::{Party, Reversal};
+use crate::reversal::{AccountChanges, Reversal};
 use crate::{Conflict, Error, Outcome, Value, Writer};
 
-/// The indexes of a knot's changes, keyed by the index of their plan.
-type Members = BTreeMap<usize, Vec<usize>>;
+/// The indexes of an atomic group's changes, keyed by the index of their plan.
+type ChangesByPlan = BTreeMap<usize, Vec<usize>>;
 
-struct Unwinding<'u> {
+struct RevertScheduler<'u> {
     plans: &'u mut [Plan],
-    knots: &'u Knots,
-    /// The knots without an outcome, each with the number of later steps that it waits for.
-    open: BTreeMap<u64, (Members, usize)>,
-    /// The log index and number of each knot that waits for no other step.
+    atomic_groups: &'u AtomicGroups,
+    /// The atomic groups without an outcome, each with the number of later steps that it waits for.
+    open: BTreeMap<u64, (ChangesByPlan, usize)>,
+    /// The log index and number of each atomic group that waits for no other step.
     ready: BinaryHeap<(u64, u64)>,
 }
 
-/// Reverts the knots and records each change's outcome. In a dry run, revertible changes stay
-/// planned.
+/// Reverts the atomic groups and records each change's outcome. In a dry run, revertible changes
+/// stay planned.
 pub(crate) async fn unwind(
     writer: &mut Writer,
     realm: &Realm,
     plans: &mut [Plan],
-    knots: &Knots,
+    atomic_groups: &AtomicGroups,
 ) -> Result<(), Error> {
-    let mut run = Unwinding::new(plans, knots);
+    let mut run = RevertScheduler::new(plans, atomic_groups);
     while !run.ready.is_empty() {
         let (round, accounts) = run.next_round(writer, realm);
-        writer.pace(accounts).await;
+        writer.throttle(accounts).await;
         let (numbers, reversals): (Vec<_>, Vec<_>) = round.into_iter().unzip();
         let sent = reversals
             .into_iter()
@@ -45,40 +45,42 @@ pub(crate) async fn unwind(
     }
     let circle = Conflict::NotAtomic("the job's requests depend on each other in a circle");
     while let Some(number) = run.open.keys().next().copied() {
-        let conflict = run.obstacle(number).unwrap_or_else(|| circle.clone());
+        let conflict = run.find_conflict(number).unwrap_or_else(|| circle.clone());
         run.finish(number, &Outcome::Left(conflict), &BTreeMap::new());
     }
     Ok(())
 }
 
-/// Whether the change at this position is the next older step of the one before it.
-fn follows(plan: &Plan, at: usize) -> bool {
+/// Whether the change at `at` must wait for the previous one, a newer change of the same field.
+fn waits_for_previous(plan: &Plan, at: usize) -> bool {
     let (newer, older) = (
         at.checked_sub(1).map(|at| &plan.edit.changes[at]),
         plan.edit.changes.get(at),
     );
     newer.zip(older).is_some_and(|(newer, older)| {
-        older.outcome == Outcome::Planned && older.knot.is_some() && older.field == newer.field
+        older.outcome == Outcome::Planned && older.atomic_group.is_some() && older.field == newer.field
     })
 }
 
-impl<'u> Unwinding<'u> {
-    fn new(plans: &'u mut [Plan], knots: &'u Knots) -> Self {
-        let mut open = BTreeMap::<u64, (Members, usize)>::new();
+impl<'u> RevertScheduler<'u> {
+    fn new(plans: &'u mut [Plan], atomic_groups: &'u AtomicGroups) -> Self {
+        let mut open = BTreeMap::<u64, (ChangesByPlan, usize)>::new();
         for (position, plan) in plans.iter().enumerate() {
             for (at, change) in plan.edit.changes.iter().enumerate() {
-                if let Some(number) = change.knot {
+                if let Some(number) = change.atomic_group {
                     let (members, waits) = open.entry(number).or_default();
                     members.entry(position).or_default().push(at);
-                    *waits += usize::from(follows(plan, at));
+                    *waits += usize::from(waits_for_previous(plan, at));
                 }
             }
         }
         let ready = open.iter().filter(|(_, (_, waits))| *waits == 0);
-        Unwinding {
-            ready: ready.map(|(number, _)| (knots[number].index, *number)).collect(),
+        RevertScheduler {
+            ready: ready
+                .map(|(number, _)| (atomic_groups[number].index, *number))
+                .collect(),
             plans,
-            knots,
+            atomic_groups,
             open,
         }
     }
@@ -88,13 +90,13 @@ impl<'u> Unwinding<'u> {
     fn next_round(&mut self, writer: &Writer, realm: &Realm) -> (Vec<(u64, Reversal)>, usize) {
         let (mut round, mut busy) = (Vec::new(), BTreeSet::new());
         while let Some((_, number)) = self.ready.peek().copied()
-            && busy.len() < writer.round()
-            && self.knots[&number].plans.is_disjoint(&busy)
+            && busy.len() < writer.batch_size()
+            && self.atomic_groups[&number].plans.is_disjoint(&busy)
         {
             self.ready.pop();
-            match self.reversal(number, writer, realm) {
+            match self.build_reversal(number, writer, realm) {
                 Ok(reversal) => {
-                    busy.extend(&self.knots[&number].plans);
+                    busy.extend(&self.atomic_groups[&number].plans);
                     round.push((number, reversal));
                 }
                 Err(conflict) => self.finish(number, &Outcome::Left(conflict), &BTreeMap::new()),
@@ -103,22 +105,22 @@ impl<'u> Unwinding<'u> {
         (round, busy.len())
     }
 
-    fn reversal(&self, number: u64, writer: &Writer, realm: &Realm) -> Result<Reversal, Conflict> {
-        if let Some(conflict) = self.obstacle(number) {
+    fn build_reversal(&self, number: u64, writer: &Writer, realm: &Realm) -> Result<Reversal, Conflict> {
+        if let Some(conflict) = self.find_conflict(number) {
             return Err(conflict);
         }
         let mut parties = Vec::new();
         for (plan, positions) in &self.open[&number].0 {
             let edit = &self.plans[*plan].edit;
             let changes = positions.iter().map(|at| &edit.changes[*at]).collect();
-            parties.push(Party { edit, changes });
+            parties.push(AccountChanges { edit, changes });
         }
         Reversal::new(&writer.cluster, realm, &parties).map_err(Conflict::NotAtomic)
     }
 
-    /// Why a knot cannot be reverted, if there is a reason.
-    fn obstacle(&self, number: u64) -> Option<Conflict> {
-        let (knot, members) = (&self.knots[&number], &self.open[&number].0);
+    /// Why an atomic group cannot be reverted, if there is a reason.
+    fn find_conflict(&self, number: u64) -> Option<Conflict> {
+        let (atomic_group, members) = (&self.atomic_groups[&number], &self.open[&number].0);
         let in_plan = |plan: &usize| {
             let (account, changes) = (&self.plans[*plan].edit.account, &self.plans[*plan].edit.changes);
             // The plan of a purged or merged account no longer has its changes.
@@ -126,7 +128,7 @@ impl<'u> Unwinding<'u> {
                 return Some(Conflict::Tied(account.clone()));
             };
             positions.iter().find_map(|at| {
-                let newer = follows(&self.plans[*plan], *at).then(|| &changes[at - 1]);
+                let newer = waits_for_previous(&self.plans[*plan], *at).then(|| &changes[at - 1]);
                 match &newer.unwrap_or(&changes[*at]).outcome {
                     Outcome::Left(first @ Conflict::Tied(_)) => Some(first.clone()),
                     Outcome::Left(_) => Some(Conflict::Tied(account.clone())),
@@ -134,12 +136,14 @@ impl<'u> Unwinding<'u> {
                 }
             })
         };
-        knot.conflict
+        atomic_group
+            .conflict
             .clone()
-            .or_else(|| knot.plans.iter().find_map(in_plan))
+            .or_else(|| atomic_group.plans.iter().find_map(in_plan))
     }
 
-    /// Records the outcome of a knot. `etags` has the etag of the written items, by account.
+    /// Records the outcome of an atomic group. `etags` has the etag of the written items, by
+    /// account.
     fn finish(&mut self, number: u64, outcome: &Outcome, etags: &BTreeMap<String, u64>) {
         let (members, _) = self.open.remove(&number).unwrap_or_default();
         for (plan, positions) in members {
@@ -152,19 +156,19 @@ impl<'u> Unwinding<'u> {
                 if plan.edit.changes[at].outcome == Outcome::Planned {
                     plan.edit.changes[at].outcome = outcome.clone();
                 }
-                if !follows(plan, at + 1) {
+                if !waits_for_previous(plan, at + 1) {
                     continue;
                 }
                 let older = &mut plan.edit.changes[at + 1];
                 if let (Some(Value::Item(item)), Some(etag)) = (&mut older.from, etag) {
                     item.revision = *etag;
                 }
-                if let Some(next) = older.knot
+                if let Some(next) = older.atomic_group
                     && let Some((_, waits)) = self.open.get_mut(&next)
                 {
                     *waits -= 1;
                     self.ready
-                        .extend((*waits == 0).then(|| (self.knots[&next].index, next)));
+                        .extend((*waits == 0).then(|| (self.atomic_groups[&next].index, next)));
                 }
             }
         }

@@ -14,11 +14,12 @@ use tonic::Code;
 use crate::{Change, Conflict, Edit, Field, Outcome, Value};
 
 /// The maximum number of accounts written concurrently. Other clients' requests queue behind them.
-const ROUND: usize = 32;
+const CONCURRENT_ACCOUNTS_MAX: usize = 32;
 /// The maximum number of attempts for an account whose etag keeps changing.
-pub(crate) const ATTEMPTS: usize = 8;
-/// The [`rank`] of a deletion. Changes of this rank or higher wait for the account's knots.
-const AFTER_KNOTS: u8 = 7;
+pub(crate) const WRITE_ATTEMPTS_MAX: usize = 8;
+/// The [`write_rank`] of a deletion. Changes of this rank or higher wait for the account's atomic
+/// groups.
+const AFTER_GROUPS_RANK: u8 = 7;
 
 /// A realm of a running cluster.
 pub struct Cluster {
@@ -80,59 +81,63 @@ impl Writer {
         }
     }
 
-    pub(crate) fn round(&self) -> usize {
-        ROUND.min(self.rate.get() as usize)
+    pub(crate) fn batch_size(&self) -> usize {
+        CONCURRENT_ACCOUNTS_MAX.min(self.rate.get() as usize)
     }
 
     /// Waits until this many more accounts may change.
-    pub(crate) async fn pace(&mut self, accounts: usize) {
+    pub(crate) async fn throttle(&mut self, accounts: usize) {
         if self.context.is_some() && accounts > 0 {
             sleep_until(self.next_round).await;
             self.next_round = Instant::now() + Duration::from_secs(accounts as u64) / self.rate.get();
         }
     }
 
-    /// Sends the planned changes that are in no knot. Returns `false` if the remaining changes must
-    /// be re-evaluated, because the account changed, or a deletion, restriction or credential was
-    /// refused.
+    /// Sends the planned changes that are in no atomic group. Returns `false` if the remaining
+    /// changes must be re-evaluated, because the account changed, or a deletion, restriction or
+    /// credential was refused.
     pub(crate) async fn write(&self, edit: &mut Edit) -> Result<bool, ClientError> {
         if self.context.is_none() {
             return Ok(true);
         }
         let name = self.cluster.name(&edit.account);
-        edit.changes.sort_by_key(rank);
-        let waits = edit.planned().any(|one| one.knot.is_some());
+        edit.changes.sort_by_key(write_rank);
+        let waits = edit.planned().any(|one| one.atomic_group.is_some());
         let mut planned: Vec<_> = edit
             .changes
             .iter_mut()
-            .filter(|one| one.outcome == Outcome::Planned && one.knot.is_none())
-            .filter(|one| !waits || rank(one) < AFTER_KNOTS)
+            .filter(|one| one.outcome == Outcome::Planned && one.atomic_group.is_none())
+            .filter(|one| !waits || write_rank(one) < AFTER_GROUPS_RANK)
             .collect();
-        for changes in planned.chunk_by_mut(|one, next| is_updated(one) && is_updated(next)) {
+        for changes in planned.chunk_by_mut(|one, next| is_plain_update(one) && is_plain_update(next)) {
             let (name, etag) = (name.clone(), edit.revision.to_string());
             let (first, labels) = (&*changes[0], edit.labels.clone());
             let sent = match &first.field {
-                Field::Deletion => Box::pin(self.deletion(name, etag, first)).await,
-                Field::Identifiers(_) => Box::pin(self.identifiers(name, etag, first)).await,
-                Field::Restriction(code) => Box::pin(self.restriction(name, etag, code.clone(), first)).await,
-                Field::Credential(_) => Box::pin(self.credential(name, etag, first)).await,
-                Field::Item(place, _) => Box::pin(self.item(&name, place, first))
+                Field::Deletion => Box::pin(self.write_deletion(name, etag, first)).await,
+                Field::Identifiers(_) => Box::pin(self.write_identifiers(name, etag, first)).await,
+                Field::Restriction(code) => {
+                    Box::pin(self.write_restriction(name, etag, code.clone(), first)).await
+                }
+                Field::Credential(_) => Box::pin(self.write_credential(name, etag, first)).await,
+                Field::Item(place, _) => Box::pin(self.write_item(&name, place, first))
                     .await
                     .map(|()| edit.revision),
-                _ => Box::pin(self.update(name, etag, labels, changes)).await,
+                _ => Box::pin(self.write_update(name, etag, labels, changes)).await,
             };
             let outcome = match sent {
                 Ok(revision) => {
                     // A request under a credential's etag does not detect other changes of the
                     // account. Advance by one at most, so that the next request does.
                     edit.revision = revision.min(edit.revision + 1);
-                    changes.iter().for_each(|change| change.relabel(&mut edit.labels));
+                    changes
+                        .iter()
+                        .for_each(|change| change.apply_to_labels(&mut edit.labels));
                     Outcome::Done
                 }
                 Err(error) if matches!(&*error.reason, "ETAG_MISMATCH" | "ACCOUNT_PURGED") => {
                     return Ok(false);
                 }
-                Err(error) => Outcome::Left(refusal(error, first.field.is_secret())?),
+                Err(error) => Outcome::Left(refusal_to_conflict(error, first.field.is_secret())?),
             };
             changes
                 .iter_mut()
@@ -149,7 +154,7 @@ impl Writer {
         Ok(true)
     }
 
-    async fn update(
+    async fn write_update(
         &self,
         name: String,
         etag: String,
@@ -159,7 +164,7 @@ impl Writer {
         let mut request = v1::UpdateAccountRequest {
             etag,
             context: self.context.clone(),
-            ..updating(labels, changes.iter().map(|change| &**change))
+            ..update_request(labels, changes.iter().map(|change| &**change))
         };
         request.account.get_or_insert_default().name = name;
         request
@@ -175,7 +180,7 @@ impl Writer {
             .revision)
     }
 
-    async fn deletion(&self, name: String, etag: String, change: &Change) -> Result<u64, ClientError> {
+    async fn write_deletion(&self, name: String, etag: String, change: &Change) -> Result<u64, ClientError> {
         let (Cluster { client, call, .. }, context) = (&self.cluster, self.context.clone());
         if change.to.is_some() {
             let request = v1::DeleteAccountRequest {
@@ -195,7 +200,12 @@ impl Writer {
         Ok(client.undelete_account(request, call).await?.revision)
     }
 
-    async fn identifiers(&self, name: String, etag: String, change: &Change) -> Result<u64, ClientError> {
+    async fn write_identifiers(
+        &self,
+        name: String,
+        etag: String,
+        change: &Change,
+    ) -> Result<u64, ClientError> {
         let request = v1::ChangeIdentifiersRequest {
             name,
             changes: identifier_changes(change, &[]),
@@ -211,7 +221,7 @@ impl Writer {
             .revision)
     }
 
-    async fn restriction(
+    async fn write_restriction(
         &self,
         name: String,
         etag: String,
@@ -241,7 +251,7 @@ impl Writer {
         Ok(client.add_restriction(request, call).await?.revision)
     }
 
-    async fn credential(
+    async fn write_credential(
         &self,
         name: String,
         account_etag: String,
@@ -286,7 +296,7 @@ impl Writer {
         Ok(client.replace_credential(request, call).await?.revision)
     }
 
-    async fn item(&self, account: &str, place: &ItemPlace, change: &Change) -> Result<(), ClientError> {
+    async fn write_item(&self, account: &str, place: &ItemPlace, change: &Change) -> Result<(), ClientError> {
         let (Cluster { client, call, .. }, context) = (&self.cluster, self.context.clone());
         let name = format!("{account}/collections/{}/items/{}", place.collection, place.key);
         let etag = match &change.from {
@@ -322,7 +332,7 @@ impl Writer {
 
 /// Builds the update request for `changes`, without name and etag. `labels` holds the account's
 /// current labels.
-pub(crate) fn updating<'c>(
+pub(crate) fn update_request<'c>(
     labels: BTreeMap<String, String>,
     changes: impl Iterator<Item = &'c Change>,
 ) -> v1::UpdateAccountRequest {
@@ -333,7 +343,7 @@ pub(crate) fn updating<'c>(
     };
     let paths = &mut request.update_mask.get_or_insert_default().paths;
     for change in changes {
-        change.relabel(&mut account.labels);
+        change.apply_to_labels(&mut account.labels);
         match (&change.field, change.to.clone()) {
             (Field::Attribute(name), Some(Value::Attribute(to))) => {
                 drop(request.set_attributes.insert(name.clone(), to))
@@ -367,7 +377,7 @@ pub(crate) fn identifier_changes(
     let giver = |new| {
         moved
             .iter()
-            .find(|(one, _)| is_one(one, new))
+            .find(|(one, _)| is_same_identifier(one, new))
             .map(|(_, name)| name.clone())
     };
     // A move cannot set the primary flag. The first identifier without an explicit flag becomes
@@ -378,18 +388,20 @@ pub(crate) fn identifier_changes(
         .filter(|new| moves_primary || !from.contains(new))
         .collect();
     set.sort_by_key(|new| !(moves_primary && new.primary()));
-    let set = set.into_iter().map(|new| match (find(from, new), giver(new)) {
-        (None, None) => Add(new.clone()),
-        (None, Some(from_account)) => Move(v1::IdentifierMove {
-            identifier: Some(reference(new)),
-            from_account,
-        }),
-        (Some(old), _) => Replace(v1::IdentifierReplacement {
-            old_identifier: Some(reference(old)),
-            new_identifier: Some(new.clone()),
-        }),
-    });
-    let removed = only_in(&change.from, &change.to).map(|old| Remove(reference(old)));
+    let set = set
+        .into_iter()
+        .map(|new| match (find_identifier(from, new), giver(new)) {
+            (None, None) => Add(new.clone()),
+            (None, Some(from_account)) => Move(v1::IdentifierMove {
+                identifier: Some(identifier_reference(new)),
+                from_account,
+            }),
+            (Some(old), _) => Replace(v1::IdentifierReplacement {
+                old_identifier: Some(identifier_reference(old)),
+                new_identifier: Some(new.clone()),
+            }),
+        });
+    let removed = identifiers_only_in(&change.from, &change.to).map(|old| Remove(identifier_reference(old)));
     let changes = removed.chain(set);
     changes
         .map(|change| v1::IdentifierChange { change: Some(change) })
@@ -397,7 +409,7 @@ pub(crate) fn identifier_changes(
 }
 
 /// Whether UpdateAccount makes this change.
-pub(crate) fn is_updated(change: &Change) -> bool {
+pub(crate) fn is_plain_update(change: &Change) -> bool {
     matches!(
         change.field,
         Field::Text(_) | Field::Attribute(_) | Field::Label(_)
@@ -407,26 +419,26 @@ pub(crate) fn is_updated(change: &Change) -> bool {
 /// The order in which an account's changes are written. A run may stop after any change, so
 /// protections are added first and removed last. On a deleted account, only restrictions can
 /// change.
-fn rank(change: &Change) -> u8 {
+fn write_rank(change: &Change) -> u8 {
     match (&change.field, &change.to) {
-        // The steps of a field must keep their order.
-        _ if change.knot.is_some() => u8::MAX,
-        _ if change.bans() => 0,
+        // Tied changes all sort last, so that those of one field keep their order.
+        _ if change.atomic_group.is_some() => u8::MAX,
+        _ if change.adds_restriction() => 0,
         (Field::Deletion, None) => 1,
         // A password must not work without its second factor.
         (_, Some(Value::Credential(one))) if !matches!(one.value, CredentialValue::PasswordHash(_)) => 2,
-        _ if is_updated(change) => 3,
+        _ if is_plain_update(change) => 3,
         (Field::Identifiers(_) | Field::Item(..), None) => 4,
         (Field::Credential(_), None) => 6,
-        (Field::Deletion, Some(_)) => AFTER_KNOTS,
-        (Field::Restriction(_), _) => AFTER_KNOTS + 1,
+        (Field::Deletion, Some(_)) => AFTER_GROUPS_RANK,
+        (Field::Restriction(_), _) => AFTER_GROUPS_RANK + 1,
         _ => 5,
     }
 }
 
 /// Converts the refusal of a single request into a conflict, so that the run can continue. Any
 /// other error is returned.
-pub(crate) fn refusal(error: ClientError, has_secret: bool) -> Result<Conflict, ClientError> {
+pub(crate) fn refusal_to_conflict(error: ClientError, has_secret: bool) -> Result<Conflict, ClientError> {
     let is_general = matches!(
         error.code,
         Code::PermissionDenied | Code::Unauthenticated | Code::Internal
@@ -449,30 +461,33 @@ pub(crate) fn identifiers(value: Option<&Value>) -> &[v1::Identifier] {
     }
 }
 
-pub(crate) fn find<'i>(all: &'i [v1::Identifier], one: &v1::Identifier) -> Option<&'i v1::Identifier> {
-    all.iter().find(|other| is_one(one, other))
+pub(crate) fn find_identifier<'i>(
+    all: &'i [v1::Identifier],
+    one: &v1::Identifier,
+) -> Option<&'i v1::Identifier> {
+    all.iter().find(|other| is_same_identifier(one, other))
 }
 
 /// Whether two entries are the same identifier.
-pub(crate) fn is_one(one: &v1::Identifier, other: &v1::Identifier) -> bool {
+pub(crate) fn is_same_identifier(one: &v1::Identifier, other: &v1::Identifier) -> bool {
     (one.kind, &one.issuer, &one.canonical_value) == (other.kind, &other.issuer, &other.canonical_value)
 }
 
 /// The identifiers that are in `has` but not in `lacks`.
-pub(crate) fn only_in<'v>(
+pub(crate) fn identifiers_only_in<'v>(
     has: &'v Option<Value>,
     lacks: &'v Option<Value>,
 ) -> impl Iterator<Item = &'v v1::Identifier> {
     let all = identifiers(has.as_ref()).iter();
-    all.filter(|one| find(identifiers(lacks.as_ref()), one).is_none())
+    all.filter(|one| find_identifier(identifiers(lacks.as_ref()), one).is_none())
 }
 
-pub(crate) fn reference(identifier: &v1::Identifier) -> v1::IdentifierReference {
+pub(crate) fn identifier_reference(identifier: &v1::Identifier) -> v1::IdentifierReference {
     v1::IdentifierReference {
         kind: identifier.kind,
         issuer: identifier.issuer.clone(),
         value: match identifier.kind() {
-            // The realm's region may have changed since the number was entered.
+            // Use the canonical number, because the realm's default region may have changed.
             v1::IdentifierKind::Phone => identifier.canonical_value.clone(),
             _ => identifier.value.clone(),
         },

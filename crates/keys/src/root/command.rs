@@ -13,43 +13,44 @@ use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
 use zeroize::Zeroizing;
 
-use super::Cause;
-use super::text::BYTES_MAX;
+use super::SourceError;
+use super::text::INPUT_BYTES_MAX;
 
-pub(super) const TIME_MAX: Duration = Duration::from_secs(30);
-/// How much of a foreign text a message quotes.
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+/// The maximum length of another program's error text in a message.
 const QUOTE_CHARACTERS_MAX: usize = 300;
 
-/// What the command has printed. `words` is not empty.
-pub(super) async fn run(words: &[String], time_max: Duration) -> Result<Zeroizing<Vec<u8>>, Cause> {
+/// Runs the command, and returns its standard output. `words` is not empty.
+pub(super) async fn run(words: &[String], timeout: Duration) -> Result<Zeroizing<Vec<u8>>, SourceError> {
     let child = Command::new(&words[0])
         .args(&words[1..])
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn();
-    let mut child = Running(child.map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied => Cause::lasting(format!(
+    let mut child = KillOnDrop(child.map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied => SourceError::permanent(format!(
             "it cannot be started: {error}; name an executable program, and each argument as a word of its own"
         )),
-        _ => Cause::passing(format!("it cannot be started: {error}")),
+        _ => SourceError::transient(format!("it cannot be started: {error}")),
     })?);
-    let output = tokio::time::timeout(time_max, child.output()).await;
+    let output = tokio::time::timeout(timeout, child.output()).await;
     output.map_err(|_| {
-        Cause::passing(format!(
-            "it did not end within {time_max:?} and was killed; check the service that it asks"
+        SourceError::transient(format!(
+            "it did not end within {timeout:?} and was killed; check the service that it asks"
         ))
     })?
 }
 
-struct Running(Child);
+struct KillOnDrop(Child);
 
-impl Running {
-    async fn output(&mut self) -> Result<Zeroizing<Vec<u8>>, Cause> {
-        let (output, errors) = tokio::try_join!(drain(self.0.stdout.take()), drain(self.0.stderr.take()))?;
-        // The pipes are closed, so the end is near.
+impl KillOnDrop {
+    async fn output(&mut self) -> Result<Zeroizing<Vec<u8>>, SourceError> {
+        let (output, errors) =
+            tokio::try_join!(read_pipe(self.0.stdout.take()), read_pipe(self.0.stderr.take()))?;
+        // The command has closed its pipes, so it will exit soon.
         let status = loop {
-            match self.0.try_wait().map_err(unreadable)? {
+            match self.0.try_wait().map_err(pipe_error)? {
                 Some(status) => break status,
                 None => tokio::time::sleep(Duration::from_millis(5)).await,
             }
@@ -59,42 +60,44 @@ impl Running {
         }
         let errors = String::from_utf8_lossy(&errors);
         let last = errors.lines().rfind(|line| !line.trim().is_empty());
-        let said = last.map_or(String::new(), |line| format!(" and said \"{}\"", quote(line)));
-        Err(Cause::passing(format!(
+        let said = last.map_or(String::new(), |line| {
+            format!(" and said \"{}\"", redact_output(line))
+        });
+        Err(SourceError::transient(format!(
             "it failed ({status}){said}; run it by hand as this user to see more"
         )))
     }
 }
 
-impl Drop for Running {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
-        // Both do nothing if the command has ended.
+        // `kill` and `wait` do nothing if the command has exited.
         if self.0.kill().is_ok() {
             let _ = self.0.wait();
         }
     }
 }
 
-async fn drain(pipe: Option<impl Into<OwnedFd>>) -> Result<Zeroizing<Vec<u8>>, Cause> {
+async fn read_pipe(pipe: Option<impl Into<OwnedFd>>) -> Result<Zeroizing<Vec<u8>>, SourceError> {
     let pipe = pipe.expect("the command was started with pipes");
-    let pipe = Receiver::from_owned_fd(pipe.into()).map_err(unreadable)?;
+    let pipe = Receiver::from_owned_fd(pipe.into()).map_err(pipe_error)?;
     let mut content = Zeroizing::new(Vec::with_capacity(8192));
-    let mut limited = pipe.take(BYTES_MAX as u64 + 1);
-    limited.read_to_end(&mut content).await.map_err(unreadable)?;
-    if content.len() > BYTES_MAX {
-        return Err(Cause::lasting(
+    let mut limited = pipe.take(INPUT_BYTES_MAX as u64 + 1);
+    limited.read_to_end(&mut content).await.map_err(pipe_error)?;
+    if content.len() > INPUT_BYTES_MAX {
+        return Err(SourceError::permanent(
             "it printed more than 1 MiB and was killed; it must print only keys",
         ));
     }
     Ok(content)
 }
 
-fn unreadable(error: io::Error) -> Cause {
-    Cause::passing(format!("its output cannot be read: {error}"))
+fn pipe_error(error: io::Error) -> SourceError {
+    SourceError::transient(format!("its output cannot be read: {error}"))
 }
 
-/// Another program's complaint, as one short line without words that could be keys or tokens.
-pub(super) fn quote(text: &str) -> String {
+/// Shortens another program's error text to one line, and hides words that could be keys or tokens.
+pub(super) fn redact_output(text: &str) -> String {
     let could_be_secret = |word: &str| {
         let mut runs = word.split(|one: char| !one.is_ascii_alphanumeric() && !"+/=_-".contains(one));
         runs.any(|run| run.len() >= 32 || (run.len() >= 20 && run.contains(|one: char| one.is_ascii_digit())))
@@ -119,15 +122,17 @@ mod tests {
     async fn a_failure_is_explained_without_secrets() {
         let key = "ab".repeat(32);
         let script = format!("echo {key}; echo \"AccessDeniedException for key={key}\" >&2; exit 3");
-        let cause = run(&shell(&script), TIME_MAX).await.unwrap_err();
+        let cause = run(&shell(&script), COMMAND_TIMEOUT).await.unwrap_err();
         let expected = "it failed (exit status: 3) and said \"AccessDeniedException for [hidden]\"";
         assert!(cause.why.starts_with(expected) && cause.may_pass, "{cause:?}");
-        let cause = run(&["cat root.key".to_owned()], TIME_MAX).await.unwrap_err();
+        let cause = run(&["cat root.key".to_owned()], COMMAND_TIMEOUT)
+            .await
+            .unwrap_err();
         assert!(
             cause.why.contains("a word of its own") && !cause.may_pass,
             "{cause:?}"
         );
-        let cause = run(&shell("exec head -c 3000000 /dev/zero"), TIME_MAX)
+        let cause = run(&shell("exec head -c 3000000 /dev/zero"), COMMAND_TIMEOUT)
             .await
             .unwrap_err();
         assert!(cause.why.contains("more than 1 MiB"), "{cause:?}");
@@ -144,6 +149,10 @@ mod tests {
             "{cause:?}"
         );
         let pid = std::fs::read_to_string(file).unwrap();
-        assert!(run(&shell(&format!("kill -0 {pid}")), TIME_MAX).await.is_err());
+        assert!(
+            run(&shell(&format!("kill -0 {pid}")), COMMAND_TIMEOUT)
+                .await
+                .is_err()
+        );
     }
 }

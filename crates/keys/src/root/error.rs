@@ -1,27 +1,27 @@
 //! Why a root key could not be used, in words for an operator.
 
-/// What is wrong with one source, and what to do about it.
+/// What is wrong with one source of the root key, and how to fix it.
 #[derive(Debug, Clone)]
-pub(crate) struct Cause {
+pub(crate) struct SourceError {
     pub(crate) why: String,
     pub(crate) may_pass: bool,
 }
 
-impl Cause {
-    /// A cause that stays until a person changes something.
-    pub(crate) fn lasting(why: impl Into<String>) -> Self {
+impl SourceError {
+    /// A permanent failure, which an operator must fix.
+    pub(crate) fn permanent(why: impl Into<String>) -> Self {
         let why = why.into();
-        Cause { why, may_pass: false }
+        SourceError { why, may_pass: false }
     }
 
-    /// A cause that may end by itself.
-    pub(crate) fn passing(why: impl Into<String>) -> Self {
+    /// A transient failure, which may end by itself.
+    pub(crate) fn transient(why: impl Into<String>) -> Self {
         let why = why.into();
-        Cause { why, may_pass: true }
+        SourceError { why, may_pass: true }
     }
 
-    pub(crate) fn changed() -> Self {
-        Cause::lasting("the bytes of the wrapped key were changed; use another copy of the data")
+    pub(crate) fn corrupt_wrapped_key() -> Self {
+        SourceError::permanent("the bytes of the wrapped key were changed; use another copy of the data")
     }
 }
 
@@ -35,7 +35,7 @@ pub struct RootKeyError {
 
 impl RootKeyError {
     /// `causes` has the name of each source that was tried, and why it failed.
-    pub(crate) fn new(what: &str, causes: impl IntoIterator<Item = (String, Cause)>) -> Self {
+    pub(crate) fn new(what: &str, causes: impl IntoIterator<Item = (String, SourceError)>) -> Self {
         let (mut message, mut may_pass) = (what.to_owned(), false);
         for (number, (source, cause)) in causes.into_iter().enumerate() {
             let joint = if number == 0 {
@@ -49,7 +49,7 @@ impl RootKeyError {
         RootKeyError { message, may_pass }
     }
 
-    /// Whether the cause may end without a change on this machine, as the outage of a server does.
+    /// Whether the failure may be transient, such as the outage of a key server.
     pub fn may_pass(&self) -> bool {
         self.may_pass
     }

@@ -10,10 +10,10 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
-use crate::root::{Cause, text, versions};
+use crate::root::{SourceError, text, versions};
 use crate::{DataKey, RootKeyError};
 
-const HEADING: &str = "# The root key of a Holdfast cluster: a version and a key on each line.\n\
+const FILE_HEADER: &str = "# The root key of a Holdfast cluster: a version and a key on each line.\n\
     # Keep a copy away from the backups. Without it, their secrets cannot be read.\n";
 
 /// Makes a file with version 1, which only its owner can read. Returns the name of that version.
@@ -21,14 +21,14 @@ const HEADING: &str = "# The root key of a Holdfast cluster: a version and a key
 /// # Errors
 /// If the file exists, or cannot be written.
 pub fn create(path: &Path) -> Result<String, RootKeyError> {
-    let created = write(path, HEADING, 1, None).map_err(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists => Cause::lasting(
+    let created = write_key_file(path, FILE_HEADER, 1, None).map_err(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => SourceError::permanent(
             "it exists, and a root key is never overwritten; add a version, or name another file",
         ),
-        io::ErrorKind::NotFound => Cause::lasting("its directory does not exist; create that first"),
-        _ => unwritable(error),
+        io::ErrorKind::NotFound => SourceError::permanent("its directory does not exist; create that first"),
+        _ => write_error(error),
     });
-    created.map_err(|cause| failure("cannot create a root key", path, cause))
+    created.map_err(|cause| key_file_error("cannot create a root key", path, cause))
 }
 
 /// Adds a version after the newest, and returns its name. Comments and other versions stay. The
@@ -38,28 +38,34 @@ pub fn create(path: &Path) -> Result<String, RootKeyError> {
 /// If the file is not a valid key file, or cannot be replaced.
 pub fn add_version(path: &Path) -> Result<String, RootKeyError> {
     let add = || {
-        // This explains a missing file.
+        // Read the file first, for a clear error if it is missing.
         text::read(path)?;
-        // A symbolic link stays one.
-        let path = path.canonicalize().map_err(unwritable)?;
+        // Replace the target of a symbolic link, not the link.
+        let path = path.canonicalize().map_err(write_error)?;
         // Without the lock, one of two commands at the same time would lose its version.
-        let directory = File::open(directory_of(&path)).map_err(unwritable)?;
-        directory.lock().map_err(unwritable)?;
+        let directory = File::open(directory_of(&path)).map_err(write_error)?;
+        directory.lock().map_err(write_error)?;
         let content = text::read(&path)?;
         let version = text::parse(&content)?.newest()?.0.checked_add(1);
-        let version = version.ok_or_else(|| Cause::lasting("its newest version is the highest possible"))?;
-        let replaced = path.metadata().map_err(unwritable)?;
-        write(&path, &text::decode(&content), version, Some(&replaced)).map_err(unwritable)
+        let version =
+            version.ok_or_else(|| SourceError::permanent("its newest version is the highest possible"))?;
+        let replaced = path.metadata().map_err(write_error)?;
+        write_key_file(&path, &text::decode(&content), version, Some(&replaced)).map_err(write_error)
     };
-    add().map_err(|cause| failure("cannot add a version to the root key", path, cause))
+    add().map_err(|cause| key_file_error("cannot add a version to the root key", path, cause))
 }
 
-/// Writes `before` and a line with a new key.
-fn write(path: &Path, before: &str, version: u32, replaced: Option<&Metadata>) -> io::Result<String> {
+/// Atomically writes the key file: the text `before`, and a line with a new key.
+fn write_key_file(
+    path: &Path,
+    before: &str,
+    version: u32,
+    replaced: Option<&Metadata>,
+) -> io::Result<String> {
     let key = DataKey::random();
     let digits = blake3::Hash::from_bytes(*key.bytes()).to_hex();
     let content = Zeroizing::new(format!("{}\n{version} {digits}\n", before.trim_end()));
-    // This file has the mode 0600, and is removed after a failure.
+    // The temporary file has the mode 0600, and is removed after a failure.
     let mut file = tempfile::NamedTempFile::new_in(directory_of(path))?;
     file.write_all(content.as_bytes())?;
     if let Some(old) = replaced {
@@ -73,7 +79,7 @@ fn write(path: &Path, before: &str, version: u32, replaced: Option<&Metadata>) -
         None => file.persist_noclobber(path)?,
     };
     File::open(directory_of(path))?.sync_all()?;
-    Ok(versions::name(version, &key))
+    Ok(versions::describe_version(version, &key))
 }
 
 fn directory_of(path: &Path) -> &Path {
@@ -81,11 +87,11 @@ fn directory_of(path: &Path) -> &Path {
     parent.unwrap_or(Path::new("."))
 }
 
-fn unwritable(error: io::Error) -> Cause {
-    Cause::lasting(format!("it cannot be written: {error}"))
+fn write_error(error: io::Error) -> SourceError {
+    SourceError::permanent(format!("it cannot be written: {error}"))
 }
 
-fn failure(what: &str, path: &Path, cause: Cause) -> RootKeyError {
+fn key_file_error(what: &str, path: &Path, cause: SourceError) -> RootKeyError {
     RootKeyError::new(what, [(format!("file {}", path.display()), cause)])
 }
 

@@ -27,18 +27,18 @@ pub(crate) mod versions;
 
 use std::time::Duration;
 
-pub(crate) use error::Cause;
 pub use error::RootKeyError;
+pub(crate) use error::SourceError;
 pub use source::RootKeySource;
 pub use token::Token;
 use versions::Versions;
 
 use crate::{DataKey, Wrapped};
 
-/// The first byte of a key that a version from a file or a command has wrapped.
-const BY_VERSION: u8 = 1;
-/// The first byte of a key that a transit server has wrapped.
-const BY_TRANSIT: u8 = 2;
+/// The first byte of a data key that is wrapped by a root key from a file or a command.
+const WRAPPED_BY_VERSION: u8 = 1;
+/// The first byte of a data key that a Vault or OpenBao transit server has wrapped.
+const WRAPPED_BY_TRANSIT: u8 = 2;
 
 /// The root keys of a node.
 #[derive(Debug, Clone)]
@@ -48,28 +48,29 @@ pub struct RootKeys {
 }
 
 impl RootKeys {
-    /// `previous` only unwraps. It serves while a cluster moves from one source to another.
+    /// `previous` only unwraps. It is needed while a cluster changes from one key source to
+    /// another.
     pub fn new(current: RootKeySource, previous: Option<RootKeySource>) -> Self {
         RootKeys { current, previous }
     }
 
-    /// How often a running node tries its root key.
+    /// The interval at which a running node checks that its root key is usable.
     pub fn check_every(&self) -> Duration {
         self.current.check_every()
     }
 
-    /// Renews the token of each source that has a token file, and returns what the server says
-    /// about it. An error means that the token's end is not known.
+    /// Renews the Vault token of each source that has a token file, and returns its lifetime. An
+    /// error means that the token's expiry is not known.
     pub async fn renew_tokens(&self) -> Vec<Result<Token, RootKeyError>> {
         let mut tokens = Vec::new();
         for source in std::iter::once(&self.current).chain(&self.previous) {
             if source.transit_token_file.is_none() {
                 continue;
             }
-            let renewed = match Opened::from_source(source).await {
+            let renewed = match OpenSource::from_source(source).await {
                 #[cfg(not(madsim))]
-                Ok(Opened::Transit(transit)) => transit.renew(source.shown()).await,
-                Ok(Opened::Versions(_)) => continue,
+                Ok(OpenSource::Transit(transit)) => transit.renew(source.shown()).await,
+                Ok(OpenSource::Versions(_)) => continue,
                 Err(cause) => Err(cause),
             };
             let failed = |cause| RootKeyError::new("cannot renew the token", [(source.shown(), cause)]);
@@ -84,7 +85,7 @@ impl RootKeys {
     /// If the source cannot be read or refuses.
     pub async fn wrap(&self, keys: &[DataKey]) -> Result<Vec<Wrapped>, RootKeyError> {
         let failed = |cause| RootKeyError::new("cannot use the root key", [(self.current.shown(), cause)]);
-        let opened = Opened::from_source(&self.current).await.map_err(failed)?;
+        let opened = OpenSource::from_source(&self.current).await.map_err(failed)?;
         let mut wrapped = Vec::with_capacity(keys.len());
         for key in keys {
             wrapped.push(opened.wrap(key).await.map_err(failed)?);
@@ -97,8 +98,8 @@ impl RootKeys {
     /// # Errors
     /// If neither source unwraps one of the keys. The error has the cause for each source.
     pub async fn unwrap(&self, wrapped: &[Wrapped]) -> Result<Vec<DataKey>, RootKeyError> {
-        let mut attempts = vec![Attempt::new(&self.current)];
-        attempts.extend(self.previous.as_ref().map(Attempt::new));
+        let mut attempts = vec![LazySource::new(&self.current)];
+        attempts.extend(self.previous.as_ref().map(LazySource::new));
         let mut keys = Vec::with_capacity(wrapped.len());
         'keys: for one in wrapped {
             let mut causes = Vec::new();
@@ -118,36 +119,39 @@ impl RootKeys {
     }
 }
 
-/// A source during one call of [`RootKeys::unwrap`]. It is opened at most once.
-struct Attempt<'s> {
+/// A root key source during one call of [`RootKeys::unwrap`]. It is opened at most once.
+struct LazySource<'s> {
     source: &'s RootKeySource,
-    opened: Option<Result<Opened, Cause>>,
+    opened: Option<Result<OpenSource, SourceError>>,
 }
 
-impl<'s> Attempt<'s> {
+impl<'s> LazySource<'s> {
     fn new(source: &'s RootKeySource) -> Self {
-        Attempt { source, opened: None }
+        LazySource { source, opened: None }
     }
 
-    async fn unwrap(&mut self, wrapped: &[u8]) -> Result<DataKey, Cause> {
+    async fn unwrap(&mut self, wrapped: &[u8]) -> Result<DataKey, SourceError> {
         let other_kind = |kind| {
-            Cause::lasting(format!(
+            SourceError::permanent(format!(
                 "the key was wrapped by {kind}; name that source, as the root key or as the previous one"
             ))
         };
         match (wrapped.first(), self.source.transit_url.is_some()) {
-            (Some(&BY_VERSION), false) | (Some(&BY_TRANSIT), true) => {}
-            (Some(&BY_VERSION), true) => return Err(other_kind("a root key from a file or a command")),
-            (Some(&BY_TRANSIT), false) => return Err(other_kind("a transit server")),
-            _ => return Err(Cause::changed()),
+            (Some(&WRAPPED_BY_VERSION), false) | (Some(&WRAPPED_BY_TRANSIT), true) => {}
+            (Some(&WRAPPED_BY_VERSION), true) => {
+                return Err(other_kind("a root key from a file or a command"));
+            }
+            (Some(&WRAPPED_BY_TRANSIT), false) => return Err(other_kind("a transit server")),
+            _ => return Err(SourceError::corrupt_wrapped_key()),
         }
         let opened = match self.opened.take() {
             Some(opened) => opened,
-            None => Opened::from_source(self.source).await,
+            None => OpenSource::from_source(self.source).await,
         };
-        let opened = self.opened.insert(opened).as_ref().map_err(Cause::clone)?;
+        let opened = self.opened.insert(opened).as_ref().map_err(SourceError::clone)?;
         let key = opened.unwrap(wrapped).await;
-        // Otherwise each further key would wait for a server that is down.
+        // Remember a transient failure. Otherwise each further key would wait for a server that is
+        // down.
         if let Err(cause) = &key
             && cause.may_pass
         {
@@ -157,9 +161,9 @@ impl<'s> Attempt<'s> {
     }
 }
 
-/// The field that is wrong for the address of the source's transit server, and why.
+/// Validates the settings of a transit server. Returns the invalid field, and why.
 #[cfg(not(madsim))]
-fn transit_problem(source: &RootKeySource) -> Option<(&'static str, String)> {
+fn validate_transit(source: &RootKeySource) -> Option<(&'static str, String)> {
     match transit::Address::parse(source.transit_url.as_deref()?) {
         Err(why) => Some(("transit_url", why.to_owned())),
         Ok(address) if !address.is_loopback && source.transit_token_file.is_none() => {
@@ -172,51 +176,55 @@ fn transit_problem(source: &RootKeySource) -> Option<(&'static str, String)> {
 
 /// A simulation has no transit servers.
 #[cfg(madsim)]
-fn transit_problem(_source: &RootKeySource) -> Option<(&'static str, String)> {
+fn validate_transit(_source: &RootKeySource) -> Option<(&'static str, String)> {
     None
 }
 
-enum Opened {
+enum OpenSource {
     Versions(Versions),
     #[cfg(not(madsim))]
     Transit(Box<transit::Transit>),
 }
 
-impl Opened {
-    async fn from_source(source: &RootKeySource) -> Result<Self, Cause> {
+impl OpenSource {
+    async fn from_source(source: &RootKeySource) -> Result<Self, SourceError> {
         if let Some((field, why)) = source.problems().first() {
-            return Err(Cause::lasting(format!("{field}: {why}")));
+            return Err(SourceError::permanent(format!("{field}: {why}")));
         }
         #[cfg(madsim)]
-        return simulated::read(source).map(Opened::Versions);
+        return simulated::read(source).map(OpenSource::Versions);
         #[cfg(not(madsim))]
         match &source.command {
-            Some(words) => text::parse(&command::run(words, command::TIME_MAX).await?).map(Opened::Versions),
+            Some(words) => {
+                text::parse(&command::run(words, command::COMMAND_TIMEOUT).await?).map(OpenSource::Versions)
+            }
             None => {
                 let source = source.clone();
                 let opening = tokio::task::spawn_blocking(move || match &source.file {
-                    Some(file) => text::parse(&text::read(file)?).map(Opened::Versions),
-                    None => transit::Transit::new(&source).map(Box::new).map(Opened::Transit),
+                    Some(file) => text::parse(&text::read(file)?).map(OpenSource::Versions),
+                    None => transit::Transit::new(&source)
+                        .map(Box::new)
+                        .map(OpenSource::Transit),
                 });
-                let ended = |_| Cause::passing("the reading was interrupted");
+                let ended = |_| SourceError::transient("the reading was interrupted");
                 opening.await.map_err(ended)?
             }
         }
     }
 
-    async fn wrap(&self, key: &DataKey) -> Result<Wrapped, Cause> {
+    async fn wrap(&self, key: &DataKey) -> Result<Wrapped, SourceError> {
         match self {
-            Opened::Versions(versions) => versions.wrap(key),
+            OpenSource::Versions(versions) => versions.wrap(key),
             #[cfg(not(madsim))]
-            Opened::Transit(transit) => transit.wrap(key).await,
+            OpenSource::Transit(transit) => transit.wrap(key).await,
         }
     }
 
-    async fn unwrap(&self, wrapped: &[u8]) -> Result<DataKey, Cause> {
+    async fn unwrap(&self, wrapped: &[u8]) -> Result<DataKey, SourceError> {
         match self {
-            Opened::Versions(versions) => versions.unwrap(wrapped),
+            OpenSource::Versions(versions) => versions.unwrap(wrapped),
             #[cfg(not(madsim))]
-            Opened::Transit(transit) => transit.unwrap(wrapped).await,
+            OpenSource::Transit(transit) => transit.unwrap(wrapped).await,
         }
     }
 }

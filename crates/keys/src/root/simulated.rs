@@ -6,7 +6,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use crate::root::Cause;
+use crate::root::SourceError;
 use crate::root::versions::Versions;
 use crate::{DataKey, RootKeySource};
 
@@ -30,7 +30,7 @@ pub fn set_down(name: &str, is_down: bool) {
     SOURCES.with_borrow_mut(|all| all.entry(name.to_owned()).or_default().is_down = is_down);
 }
 
-pub(crate) fn read(source: &RootKeySource) -> Result<Versions, Cause> {
+pub(crate) fn read(source: &RootKeySource) -> Result<Versions, SourceError> {
     let name = source.file.as_ref().and_then(|file| file.to_str());
     let key = |version: &u32| {
         (
@@ -39,8 +39,8 @@ pub(crate) fn read(source: &RootKeySource) -> Result<Versions, Cause> {
         )
     };
     SOURCES.with_borrow(|all| match name.and_then(|name| all.get(name)) {
-        None => Err(Cause::lasting("it does not exist in this simulation")),
-        Some(source) if source.is_down => Err(Cause::passing("it is down")),
+        None => Err(SourceError::permanent("it does not exist in this simulation")),
+        Some(source) if source.is_down => Err(SourceError::transient("it is down")),
         Some(source) => Ok(Versions(source.versions.iter().map(key).collect())),
     })
 }

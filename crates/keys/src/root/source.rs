@@ -67,11 +67,12 @@ impl RootKeySource {
                 _ => {}
             }
         }
-        problems.extend(super::transit_problem(self));
+        problems.extend(super::validate_transit(self));
         problems
     }
 
-    /// The pause between two checks. A command may ask a service that charges for each call.
+    /// The interval between two checks. It is longer for a command, whose service may charge per
+    /// call.
     pub(super) fn check_every(&self) -> Duration {
         let default_s = if self.command.is_some() { 300 } else { 10 };
         Duration::from_secs(self.check_every_s.unwrap_or(default_s))

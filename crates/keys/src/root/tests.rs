@@ -12,21 +12,21 @@ use tokio_rustls::TlsAcceptor;
 
 use super::*;
 
-fn file(path: &Path) -> RootKeySource {
+fn file_source(path: &Path) -> RootKeySource {
     RootKeySource {
         file: Some(path.into()),
         ..RootKeySource::default()
     }
 }
 
-fn transit(url: &str) -> RootKeySource {
+fn transit_source(url: &str) -> RootKeySource {
     RootKeySource {
         transit_url: Some(url.into()),
         ..RootKeySource::default()
     }
 }
 
-fn only(source: &RootKeySource) -> RootKeys {
+fn root_keys(source: &RootKeySource) -> RootKeys {
     RootKeys::new(source.clone(), None)
 }
 
@@ -44,7 +44,10 @@ fn assert_fails<T: std::fmt::Debug>(result: Result<T, RootKeyError>, words: &[&s
 async fn the_newest_version_wraps_and_every_version_unwraps() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("root.key");
-    let (root, keys) = (only(&file(&path)), [DataKey::random(), DataKey::random()]);
+    let (root, keys) = (
+        root_keys(&file_source(&path)),
+        [DataKey::random(), DataKey::random()],
+    );
     assert_fails(root.wrap(&keys).await, &["root.key", "does not exist"], false);
     let first = key_file::create(&path).unwrap();
     let with_first = std::fs::read(&path).unwrap();
@@ -54,7 +57,7 @@ async fn the_newest_version_wraps_and_every_version_unwraps() {
     assert_eq!([&wrapped[0].root_key, &wrapped[1].root_key], [&first, &second]);
     assert_eq!(root.unwrap(&wrapped).await.unwrap(), keys);
 
-    let command = only(&RootKeySource {
+    let command = root_keys(&RootKeySource {
         command: Some(vec!["cat".into(), path.display().to_string()]),
         ..RootKeySource::default()
     });
@@ -78,7 +81,7 @@ async fn the_newest_version_wraps_and_every_version_unwraps() {
         false,
     );
     assert_fails(
-        only(&file(folder.path())).wrap(&keys).await,
+        root_keys(&file_source(folder.path())).wrap(&keys).await,
         &["not a regular file"],
         false,
     );
@@ -89,7 +92,7 @@ async fn a_stored_key_unwraps_unless_a_byte_is_changed() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("root.key");
     std::fs::write(&path, format!("2 {}", "ab".repeat(32))).unwrap();
-    let root = only(&file(&path));
+    let root = root_keys(&file_source(&path));
     let stored = "AQAAAALKWAQLAAECAwQFBgcICQoLDA0OD1x/jy0LpRA7wParny/u0vgK1fLJLkweHfKAhTVRX1naZWK5xCM1u7kMHzeHsaMCfQ==";
     let stored = BASE64_STANDARD.decode(stored).unwrap();
     let unwrap = async |bytes: &[u8]| {
@@ -116,25 +119,25 @@ async fn a_stored_key_unwraps_unless_a_byte_is_changed() {
     }
 }
 
-/// A status and a body that replace the answers to `decrypt`.
-type Trouble = Option<(u16, String)>;
+/// An HTTP status and body that replace the responses to `decrypt`.
+type InjectedResponse = Option<(u16, String)>;
 
 /// A transit server whose ciphertext is the reversed plaintext.
-struct Server {
+struct MockTransitServer {
     source: RootKeySource,
-    trouble: Arc<Mutex<Trouble>>,
+    trouble: Arc<Mutex<InjectedResponse>>,
     task: tokio::task::JoinHandle<()>,
     folder: tempfile::TempDir,
 }
 
-impl Server {
-    async fn start(with_tls: bool) -> Server {
+impl MockTransitServer {
+    async fn start(with_tls: bool) -> MockTransitServer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (scheme, address) = (
             if with_tls { "https" } else { "http" },
             listener.local_addr().unwrap(),
         );
-        let mut source = transit(&format!("{scheme}://{address}/v1/team/transit/keys/holdfast"));
+        let mut source = transit_source(&format!("{scheme}://{address}/v1/team/transit/keys/holdfast"));
         let folder = tempfile::tempdir().unwrap();
         let write = |name: &str, content: &str| {
             std::fs::write(folder.path().join(name), content).unwrap();
@@ -154,13 +157,13 @@ impl Server {
             while let Ok((stream, _)) = listener.accept().await {
                 let trouble = shared.lock().clone();
                 if !with_tls {
-                    answer(stream, trouble).await;
+                    serve_request(stream, trouble).await;
                 } else if let Ok(stream) = acceptor.accept(stream).await {
-                    answer(stream, trouble).await;
+                    serve_request(stream, trouble).await;
                 }
             }
         });
-        Server {
+        MockTransitServer {
             source,
             trouble,
             task,
@@ -169,7 +172,7 @@ impl Server {
     }
 }
 
-async fn answer(stream: impl AsyncRead + AsyncWrite + Unpin, trouble: Trouble) {
+async fn serve_request(stream: impl AsyncRead + AsyncWrite + Unpin, trouble: InjectedResponse) {
     let (mut stream, mut head) = (BufReader::new(stream), String::new());
     while stream.read_line(&mut head).await.unwrap() > 2 {}
     let header = |name: &str| head.lines().find_map(|line| line.strip_prefix(name));
@@ -183,39 +186,39 @@ async fn answer(stream: impl AsyncRead + AsyncWrite + Unpin, trouble: Trouble) {
     let data = |field: &str, value: String| (200, json!({"data": {field: value}}).to_string());
     let (status, body) = match (head.split(' ').nth(1).unwrap(), trouble) {
         (path, Some(trouble)) if path.contains("decrypt") => trouble,
-        _ if header("x-vault-token: ") != Some("s.token") => (403, errors("permission denied")),
+        _ if header("x-vault-token: ") != Some("s.token") => (403, error_body("permission denied")),
         ("/v1/team/transit/encrypt/holdfast", _) => {
             data("ciphertext", format!("vault:v3:{}", reversed("plaintext")))
         }
         ("/v1/team/transit/decrypt/holdfast", _) => data("plaintext", reversed("ciphertext")),
-        _ => (404, errors("no handler for route")),
+        _ => (404, error_body("no handler for route")),
     };
     let head = format!("HTTP/1.1 {status} X\r\nconnection: close\r\nlocation: /elsewhere\r\n");
     let response = format!("{head}content-length: {}\r\n\r\n{body}", body.len());
-    // The client hangs up on an answer that is too long.
+    // The client closes the connection if the response is too long.
     let _ = stream.write_all(response.as_bytes()).await;
     let _ = stream.shutdown().await;
 }
 
-fn errors(text: &str) -> String {
+fn error_body(text: &str) -> String {
     json!({"errors": [text]}).to_string()
 }
 
 #[tokio::test]
 async fn a_transit_server_wraps_and_its_refusals_are_explained() {
-    let server = Server::start(false).await;
-    let (root, keys) = (only(&server.source), [DataKey::random(), DataKey::random()]);
+    let server = MockTransitServer::start(false).await;
+    let (root, keys) = (root_keys(&server.source), [DataKey::random(), DataKey::random()]);
     let wrapped = root.wrap(&keys).await.unwrap();
     assert_eq!(wrapped[1].root_key, "transit key holdfast, version 3");
     assert!(wrapped[1].bytes.starts_with(b"\x02vault:v3:"));
     assert_eq!(root.unwrap(&wrapped).await.unwrap(), keys);
     let troubles = [
-        (503, errors("Vault is sealed"), "unseal it", true),
+        (503, error_body("Vault is sealed"), "unseal it", true),
         (502, "<html>".into(), "status 502: the server cannot serve", true),
-        (403, errors("permission denied"), "token was refused", false),
+        (403, error_body("permission denied"), "token was refused", false),
         (
             400,
-            errors("cipher: message authentication failed"),
+            error_body("cipher: message authentication failed"),
             "another key",
             false,
         ),
@@ -223,7 +226,7 @@ async fn a_transit_server_wraps_and_its_refusals_are_explained() {
         (200, "<html>".into(), "not that of a transit engine", false),
         (
             200,
-            " ".repeat(text::BYTES_MAX + 1),
+            " ".repeat(text::INPUT_BYTES_MAX + 1),
             "not that of a transit engine",
             false,
         ),
@@ -235,7 +238,7 @@ async fn a_transit_server_wraps_and_its_refusals_are_explained() {
             &["version 3", "127.0.0.1", cause],
             may_pass,
         );
-        // Keys that could not be unwrapped again are not given out.
+        // `wrap` fails too, because it verifies that the key can be unwrapped again.
         assert_fails(root.wrap(&keys).await, &[cause], may_pass);
     }
     *server.trouble.lock() = None;
@@ -247,34 +250,41 @@ async fn a_transit_server_wraps_and_its_refusals_are_explained() {
 
 #[tokio::test]
 async fn a_transit_server_needs_a_certificate_of_the_given_authority() {
-    let (server, other) = (Server::start(true).await, Server::start(true).await);
+    let (server, other) = (
+        MockTransitServer::start(true).await,
+        MockTransitServer::start(true).await,
+    );
     let keys = [DataKey::random()];
-    let wrapped = only(&server.source).wrap(&keys).await.unwrap();
-    assert_eq!(only(&server.source).unwrap(&wrapped).await.unwrap(), keys);
+    let wrapped = root_keys(&server.source).wrap(&keys).await.unwrap();
+    assert_eq!(root_keys(&server.source).unwrap(&wrapped).await.unwrap(), keys);
     let mut source = server.source.clone();
     source.transit_ca_file = other.source.transit_ca_file.clone();
     assert_fails(
-        only(&source).unwrap(&wrapped).await,
+        root_keys(&source).unwrap(&wrapped).await,
         &["invalid peer certificate"],
         false,
     );
     source.transit_ca_file = source.transit_token_file.clone();
-    assert_fails(only(&source).unwrap(&wrapped).await, &["no certificates"], false);
+    assert_fails(
+        root_keys(&source).unwrap(&wrapped).await,
+        &["no certificates"],
+        false,
+    );
 }
 
 #[tokio::test]
 async fn the_previous_source_unwraps_and_may_fail_when_it_is_not_needed() {
-    let server = Server::start(false).await;
+    let server = MockTransitServer::start(false).await;
     let path = server.folder.path().join("root.key");
     key_file::create(&path).unwrap();
     let keys = [DataKey::random()];
-    let old = only(&server.source).wrap(&keys).await.unwrap();
+    let old = root_keys(&server.source).wrap(&keys).await.unwrap();
     assert_fails(
-        only(&file(&path)).unwrap(&old).await,
+        root_keys(&file_source(&path)).unwrap(&old).await,
         &["wrapped by a transit server"],
         false,
     );
-    let moving = RootKeys::new(file(&path), Some(server.source.clone()));
+    let moving = RootKeys::new(file_source(&path), Some(server.source.clone()));
     let new = moving.wrap(&moving.unwrap(&old).await.unwrap()).await.unwrap();
     server.task.abort();
     server.task.await.unwrap_err();
@@ -290,7 +300,7 @@ async fn the_previous_source_unwraps_and_may_fail_when_it_is_not_needed() {
 fn wrong_settings_are_named_without_their_secrets() {
     let fields = |source: &RootKeySource| -> Vec<_> { source.problems().iter().map(|one| one.0).collect() };
     assert_eq!(fields(&RootKeySource::default()), ["file"]);
-    let mut source = file(Path::new("root.key"));
+    let mut source = file_source(Path::new("root.key"));
     assert!(fields(&source).is_empty());
     source.command = Some(Vec::new());
     source.transit_ca_file = Some("ca.pem".into());
@@ -322,7 +332,7 @@ fn wrong_settings_are_named_without_their_secrets() {
         ("bao.example:8200", Some("transit_url")),
     ];
     for (url, field) in urls {
-        let source = transit(url);
+        let source = transit_source(url);
         assert_eq!(fields(&source), Vec::from_iter(field), "{url}");
         assert!(!format!("{source:?} {:?}", source.problems()).contains("secret"));
     }

@@ -10,38 +10,47 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
-use super::Cause;
+use super::SourceError;
 use super::versions::Versions;
 use crate::DataKey;
 
-/// The limit for a file, a command's output and a server's answer. It has room for 10,000 versions.
-pub(crate) const BYTES_MAX: usize = 1 << 20;
+/// The size limit for a key file, a command's output and a server's response. It has room for
+/// 10,000 key versions.
+pub(crate) const INPUT_BYTES_MAX: usize = 1 << 20;
 
 /// Reads a file that contains a secret. This blocks.
-pub(crate) fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, Cause> {
+pub(crate) fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, SourceError> {
     let failed = |error: std::io::Error| match error.kind() {
-        ErrorKind::NotFound => Cause::lasting("it does not exist; correct the path, or put a copy there"),
-        ErrorKind::PermissionDenied => Cause::lasting("this user may not read it; change its owner or mode"),
-        _ => Cause::passing(format!("it cannot be read: {error}")),
+        ErrorKind::NotFound => {
+            SourceError::permanent("it does not exist; correct the path, or put a copy there")
+        }
+        ErrorKind::PermissionDenied => {
+            SourceError::permanent("this user may not read it; change its owner or mode")
+        }
+        _ => SourceError::transient(format!("it cannot be read: {error}")),
     };
     // Opening a pipe could wait for ever.
     let metadata = std::fs::metadata(path).map_err(failed)?;
     if !metadata.is_file() {
-        return Err(Cause::lasting("it is not a regular file; correct the path"));
+        return Err(SourceError::permanent(
+            "it is not a regular file; correct the path",
+        ));
     }
-    if metadata.len() > BYTES_MAX as u64 {
-        return Err(Cause::lasting("it is larger than 1 MiB; correct the path"));
+    if metadata.len() > INPUT_BYTES_MAX as u64 {
+        return Err(SourceError::permanent(
+            "it is larger than 1 MiB; correct the path",
+        ));
     }
     // A buffer that grows would leave copies of the secret behind.
     let mut content = Zeroizing::new(Vec::with_capacity(metadata.len() as usize + 1));
     let file = std::fs::File::open(path).map_err(failed)?;
-    file.take(BYTES_MAX as u64)
+    file.take(INPUT_BYTES_MAX as u64)
         .read_to_end(&mut content)
         .map_err(failed)?;
     Ok(content)
 }
 
-/// The text in UTF-8 or UTF-16, without byte order marks, and with `\n` as line end.
+/// Decodes UTF-8 or UTF-16, removes byte order marks, and converts line ends to `\n`.
 pub(crate) fn decode(bytes: &[u8]) -> Zeroizing<String> {
     let utf16 = |unit: fn([u8; 2]) -> u16| -> String {
         let units = bytes.as_chunks().0.iter().map(|pair| unit(*pair));
@@ -66,11 +75,11 @@ pub(crate) fn decode(bytes: &[u8]) -> Zeroizing<String> {
     plain
 }
 
-/// At least one version.
-pub(crate) fn parse(bytes: &[u8]) -> Result<Versions, Cause> {
+/// Parses the text of a key file, which must have at least one version.
+pub(crate) fn parse(bytes: &[u8]) -> Result<Versions, SourceError> {
     let mut keys = BTreeMap::new();
     for (number, line) in (1..).zip(decode(bytes).lines()) {
-        let wrong = |why: &str| Cause::lasting(format!("line {number} {why}"));
+        let wrong = |why: &str| SourceError::permanent(format!("line {number} {why}"));
         let content = line.split('#').next().unwrap_or_default();
         let (version, digits) = match content.split_whitespace().collect::<Vec<_>>()[..] {
             [] => continue,

@@ -1,31 +1,31 @@
-//! The lifetime of a transit server's token: when to renew it, and when to warn of its end.
+//! The lifetime of a transit server's token: when to renew it, and when to warn of its expiry.
 
 use std::time::Duration;
 
-/// A warning comes at most this long before the end.
-const WARNING_S_MAX: u64 = 7 * 86_400;
+/// The longest time before a token's expiry at which a warning is given, in seconds.
+const EXPIRY_WARNING_S_MAX: u64 = 7 * 86_400;
 
-/// A token, just after the attempt to renew it.
+/// The state of a Vault token, just after the attempt to renew it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Token {
     pub(super) source: String,
-    /// The lifetime that it was created with. 0: it never ends.
+    /// The lifetime that the token was created with. 0: it never expires.
     pub(super) lifetime_s: u64,
     pub(super) left_s: u64,
-    /// Why it was not renewed.
+    /// Why the token was not renewed.
     pub(super) refusal: Option<String>,
 }
 
 impl Token {
-    /// When to renew it again, so that one attempt may fail. `None`: it never ends.
+    /// The delay until the next renewal, which leaves time for one retry. `None`: it never expires.
     pub fn renew_after(&self) -> Option<Duration> {
         (self.lifetime_s > 0).then(|| Duration::from_secs((self.left_s / 3).max(1)))
     }
 
-    /// Says that the token ends soon, in the last tenth of its lifetime. An agent that writes the
-    /// file replaces the token before that.
+    /// A warning if the token is in the last tenth of its lifetime. A Vault agent that writes the
+    /// token file replaces the token before that.
     pub fn warning(&self) -> Option<String> {
-        if self.lifetime_s == 0 || self.left_s > (self.lifetime_s / 10).min(WARNING_S_MAX) {
+        if self.lifetime_s == 0 || self.left_s > (self.lifetime_s / 10).min(EXPIRY_WARNING_S_MAX) {
             return None;
         }
         let why = self

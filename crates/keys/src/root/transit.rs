@@ -1,8 +1,9 @@
 //! The transit engine of OpenBao and Vault, which wraps keys without giving its own key away.
 //!
-//! A wrapped key is the byte [`BY_TRANSIT`] and the server's ciphertext, `vault:vVERSION:…`.
-//! Requests carry the token and plain data keys. So they go only to the configured address: no
-//! redirect is followed, no proxy of the environment is used, and only loopback may lack TLS.
+//! A wrapped key is the byte [`WRAPPED_BY_TRANSIT`] and the server's ciphertext,
+//! `vault:vVERSION:…`. Requests carry the token and plain data keys. So they go only to the
+//! configured address: no redirect is followed, no proxy of the environment is used, and only
+//! loopback may lack TLS.
 
 use std::error::Error;
 use std::net::IpAddr;
@@ -15,17 +16,17 @@ use reqwest::{Certificate, Client, RequestBuilder, StatusCode, Url};
 use serde::Deserialize;
 use zeroize::Zeroizing;
 
-use super::command::quote;
-use super::{BY_TRANSIT, Cause, RootKeySource, Token, text};
+use super::command::redact_output;
+use super::{RootKeySource, SourceError, Token, WRAPPED_BY_TRANSIT, text};
 use crate::{DataKey, Wrapped};
 
-const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The parts of a `transit_url`.
 pub(super) struct Address {
     /// The URL up to `/keys/`.
     engine: String,
-    /// The URL of the calls about tokens. The server finds the namespace from the token.
+    /// The base URL of the token API. The server derives the namespace from the token.
     tokens: String,
     key: String,
     pub(super) is_loopback: bool,
@@ -33,30 +34,30 @@ pub(super) struct Address {
 
 impl Address {
     pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
-        const FORM: &str = "must be like https://bao.example:8200/v1/transit/keys/holdfast";
-        let url = Url::parse(text).map_err(|_| FORM)?;
+        const URL_FORMAT_HINT: &str = "must be like https://bao.example:8200/v1/transit/keys/holdfast";
+        let url = Url::parse(text).map_err(|_| URL_FORMAT_HINT)?;
         if text.contains(['@', '?', '#']) {
             return Err(
                 "must have no user, password, query or fragment; put the token into transit_token_file",
             );
         }
-        let host = url.host_str().ok_or(FORM)?.trim_matches(['[', ']']);
+        let host = url.host_str().ok_or(URL_FORMAT_HINT)?.trim_matches(['[', ']']);
         let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
         match url.scheme() {
             "https" => {}
             "http" if is_loopback => {}
             "http" => return Err("must begin with https://, unless the server is on this machine"),
-            _ => return Err(FORM),
+            _ => return Err(URL_FORMAT_HINT),
         }
         let (engine, key) = url
             .path()
             .trim_end_matches('/')
             .rsplit_once("/keys/")
-            .ok_or(FORM)?;
+            .ok_or(URL_FORMAT_HINT)?;
         let (base, _) = engine
             .split_once("/v1/")
             .filter(|_| !key.contains('/'))
-            .ok_or(FORM)?;
+            .ok_or(URL_FORMAT_HINT)?;
         let origin = url.origin().ascii_serialization();
         Ok(Address {
             engine: format!("{origin}{engine}"),
@@ -75,14 +76,14 @@ pub(super) struct Transit {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Answer {
-    data: Option<Data>,
+struct VaultResponse {
+    data: Option<ResponseData>,
     errors: Vec<String>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Data {
+struct ResponseData {
     ciphertext: String,
     plaintext: String,
     ttl: i64,
@@ -90,28 +91,26 @@ struct Data {
 }
 
 impl Transit {
-    /// Reads the token and the authorities. This blocks, but makes no connection.
-    pub(super) fn new(source: &RootKeySource) -> Result<Self, Cause> {
+    /// Reads the token file and the CA file. This blocks, but makes no connection.
+    pub(super) fn new(source: &RootKeySource) -> Result<Self, SourceError> {
         let address = Address::parse(source.transit_url.as_deref().unwrap_or_default());
-        let address = address.map_err(Cause::lasting)?;
+        let address = address.map_err(SourceError::permanent)?;
         // This fails if the process has a default provider already, which is fine.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut builder = Client::builder()
             .user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION")))
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
-            .timeout(REQUEST_TIME_MAX);
+            .timeout(REQUEST_TIMEOUT);
         if let Some(file) = &source.transit_ca_file {
-            builder = builder.tls_certs_only(read_setting("transit_ca_file", file, authorities)?);
+            builder = builder.tls_certs_only(read_setting("transit_ca_file", file, parse_ca_certificates)?);
         } else if address.engine.starts_with("http:") {
-            // The system need not have authorities then.
+            // Plain HTTP needs no CAs, so do not require the system to have any.
             builder = builder.tls_certs_only([]);
         }
         let client = builder.build().map_err(|error| {
-            let why = innermost(&error);
-            Cause::lasting(format!(
-                "{why}; set transit_ca_file to the authority of the server"
-            ))
+            let why = root_cause(&error);
+            SourceError::permanent(format!("{why}; set transit_ca_file to the server's CA"))
         })?;
         let token = source.transit_token_file.as_ref();
         let token = token.map(|file| read_setting("transit_token_file", file, token_header));
@@ -123,32 +122,42 @@ impl Transit {
         })
     }
 
-    pub(super) async fn wrap(&self, key: &DataKey) -> Result<Wrapped, Cause> {
+    pub(super) async fn wrap(&self, key: &DataKey) -> Result<Wrapped, SourceError> {
         let plain = Zeroizing::new(BASE64_STANDARD.encode(key.bytes()));
-        let ciphertext = self.ask("encrypt", "plaintext", &plain).await?.ciphertext;
-        let version = version_of(&ciphertext).ok_or_else(not_transit)?;
+        let ciphertext = self.call_engine("encrypt", "plaintext", &plain).await?.ciphertext;
+        let version = version_of(&ciphertext).ok_or_else(not_transit_error)?;
         let wrapped = Wrapped {
             root_key: format!("transit key {}, version {version}", self.address.key),
-            bytes: [&[BY_TRANSIT], ciphertext.as_bytes()].concat(),
+            bytes: [&[WRAPPED_BY_TRANSIT], ciphertext.as_bytes()].concat(),
         };
-        // A token that may only encrypt would lock the cluster out at its next start.
+        // Verify by unwrapping: a token that may only encrypt would lock the cluster out at its
+        // next start.
         if self.unwrap(&wrapped.bytes).await? != *key {
-            return Err(not_transit());
+            return Err(not_transit_error());
         }
         Ok(wrapped)
     }
 
-    pub(super) async fn unwrap(&self, wrapped: &[u8]) -> Result<DataKey, Cause> {
+    pub(super) async fn unwrap(&self, wrapped: &[u8]) -> Result<DataKey, SourceError> {
         let ciphertext = str::from_utf8(&wrapped[1..]).ok();
         let ciphertext = ciphertext.filter(|text| version_of(text).is_some());
-        let data = self.ask("decrypt", "ciphertext", ciphertext.ok_or_else(Cause::changed)?);
+        let data = self.call_engine(
+            "decrypt",
+            "ciphertext",
+            ciphertext.ok_or_else(SourceError::corrupt_wrapped_key)?,
+        );
         let plain = Zeroizing::new(data.await?.plaintext);
         let plain = Zeroizing::new(BASE64_STANDARD.decode(&*plain).unwrap_or_default());
         let bytes = <[u8; 32]>::try_from(plain.as_slice());
-        bytes.map(DataKey::from).map_err(|_| not_transit())
+        bytes.map(DataKey::from).map_err(|_| not_transit_error())
     }
 
-    async fn ask(&self, operation: &str, field: &str, value: &str) -> Result<Data, Cause> {
+    async fn call_engine(
+        &self,
+        operation: &str,
+        field: &str,
+        value: &str,
+    ) -> Result<ResponseData, SourceError> {
         let url = format!("{}/{operation}/{}", self.address.engine, self.address.key);
         let request = self
             .client
@@ -156,17 +165,17 @@ impl Transit {
             .body(serde_json::json!({ field: value }).to_string());
         let (status, answer) = self.send(request).await?;
         if status.is_success() {
-            return answer.data.ok_or_else(not_transit);
+            return answer.data.ok_or_else(not_transit_error);
         }
         let said = answer.errors.join("; ").replace(value, "[hidden]");
-        Err(refusal(operation, status, &quote(&said)))
+        Err(status_error(operation, status, &redact_output(&said)))
     }
 
     /// Renews the token if the server allows that. `source` names the server in messages.
-    pub(super) async fn renew(&self, source: String) -> Result<Token, Cause> {
+    pub(super) async fn renew(&self, source: String) -> Result<Token, SourceError> {
         let url = |call: &str| format!("{}/{call}", self.address.tokens);
-        let refused = |call: &str, status: StatusCode, answer: &Answer| {
-            let said = quote(&answer.errors.join("; "));
+        let refused = |call: &str, status: StatusCode, answer: &VaultResponse| {
+            let said = redact_output(&answer.errors.join("; "));
             format!(
                 "auth/token/{call} answered with status {} and \"{said}\"",
                 status.as_u16()
@@ -176,9 +185,9 @@ impl Transit {
         let refusal = (!status.is_success()).then(|| refused("renew-self", status, &answer));
         let (status, answer) = self.send(self.client.get(url("lookup-self"))).await?;
         if !status.is_success() {
-            return Err(Cause::passing(refused("lookup-self", status, &answer)));
+            return Err(SourceError::transient(refused("lookup-self", status, &answer)));
         }
-        let data = answer.data.ok_or_else(not_transit)?;
+        let data = answer.data.ok_or_else(not_transit_error)?;
         Ok(Token {
             source,
             lifetime_s: data.creation_ttl,
@@ -187,18 +196,18 @@ impl Transit {
         })
     }
 
-    async fn send(&self, mut request: RequestBuilder) -> Result<(StatusCode, Answer), Cause> {
+    async fn send(&self, mut request: RequestBuilder) -> Result<(StatusCode, VaultResponse), SourceError> {
         request = request.header(CONTENT_TYPE, "application/json");
-        // An agent can be set to refuse requests without this header.
+        // A Vault agent can be set to refuse requests without this header.
         request = request.header("X-Vault-Request", "true");
         if let Some(token) = &self.token {
             request = request.header("X-Vault-Token", token);
         }
-        let mut response = request.send().await.map_err(unanswered)?;
+        let mut response = request.send().await.map_err(connection_error)?;
         let mut body = Zeroizing::new(Vec::with_capacity(4096));
-        while let Some(chunk) = response.chunk().await.map_err(unanswered)? {
-            if body.len() + chunk.len() > text::BYTES_MAX {
-                return Err(not_transit());
+        while let Some(chunk) = response.chunk().await.map_err(connection_error)? {
+            if body.len() + chunk.len() > text::INPUT_BYTES_MAX {
+                return Err(not_transit_error());
             }
             body.extend_from_slice(&chunk);
         }
@@ -209,26 +218,31 @@ impl Transit {
     }
 }
 
-fn read_setting<T>(field: &str, file: &Path, parse: fn(&[u8]) -> Result<T, Cause>) -> Result<T, Cause> {
+fn read_setting<T>(
+    field: &str,
+    file: &Path,
+    parse: fn(&[u8]) -> Result<T, SourceError>,
+) -> Result<T, SourceError> {
     let parsed = text::read(file).and_then(|content| parse(&content));
-    parsed.map_err(|cause| Cause {
+    parsed.map_err(|cause| SourceError {
         why: format!("{field} {}: {}", file.display(), cause.why),
         ..cause
     })
 }
 
-fn authorities(content: &[u8]) -> Result<Vec<Certificate>, Cause> {
+fn parse_ca_certificates(content: &[u8]) -> Result<Vec<Certificate>, SourceError> {
     let authorities = Certificate::from_pem_bundle(text::decode(content).as_bytes()).ok();
     let authorities = authorities.filter(|all| !all.is_empty());
-    authorities.ok_or_else(|| Cause::lasting("it has no certificates in PEM format"))
+    authorities.ok_or_else(|| SourceError::permanent("it has no certificates in PEM format"))
 }
 
-fn token_header(content: &[u8]) -> Result<HeaderValue, Cause> {
+fn token_header(content: &[u8]) -> Result<HeaderValue, SourceError> {
     let text = text::decode(content);
     let token = text.trim();
     let is_token = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
     let header = HeaderValue::from_str(token).ok().filter(|_| is_token);
-    let mut header = header.ok_or_else(|| Cause::lasting("it must contain one token and nothing else"))?;
+    let mut header =
+        header.ok_or_else(|| SourceError::permanent("it must contain one token and nothing else"))?;
     header.set_sensitive(true);
     Ok(header)
 }
@@ -237,33 +251,33 @@ fn version_of(ciphertext: &str) -> Option<u32> {
     ciphertext.split(':').nth(1)?.strip_prefix('v')?.parse().ok()
 }
 
-fn not_transit() -> Cause {
-    Cause::lasting("its answer is not that of a transit engine; correct transit_url")
+fn not_transit_error() -> SourceError {
+    SourceError::permanent("its answer is not that of a transit engine; correct transit_url")
 }
 
-fn innermost(error: &(dyn Error + 'static)) -> String {
+fn root_cause(error: &(dyn Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |error| (*error).source());
     causes.last().unwrap_or(error).to_string()
 }
 
-fn unanswered(error: reqwest::Error) -> Cause {
-    let why = innermost(&error);
+fn connection_error(error: reqwest::Error) -> SourceError {
+    let why = root_cause(&error);
     if why.contains("invalid peer certificate") {
-        Cause::lasting(format!(
-            "{why}; check the host's name, and set transit_ca_file to its authority"
+        SourceError::permanent(format!(
+            "{why}; check the host's name, and set transit_ca_file to its CA"
         ))
     } else if error.is_timeout() {
-        Cause::passing(format!(
-            "it did not answer within {REQUEST_TIME_MAX:?}; check the server and the network"
+        SourceError::transient(format!(
+            "it did not answer within {REQUEST_TIMEOUT:?}; check the server and the network"
         ))
     } else {
-        Cause::passing(format!(
+        SourceError::transient(format!(
             "it is down or cannot be reached: {why}; check the server and the network"
         ))
     }
 }
 
-fn refusal(operation: &str, status: StatusCode, said: &str) -> Cause {
+fn status_error(operation: &str, status: StatusCode, said: &str) -> SourceError {
     let (may_pass, advice) = match status.as_u16() {
         300..=399 => (
             false,
@@ -294,5 +308,5 @@ fn refusal(operation: &str, status: StatusCode, said: &str) -> Cause {
         "it answered {operation} with status {}{said}: {advice}",
         status.as_u16()
     );
-    Cause { why, may_pass }
+    SourceError { why, may_pass }
 }

@@ -1,14 +1,15 @@
 //! The numbered versions of a root key that this process can read.
 //!
-//! A wrapped key is the byte [`BY_VERSION`], the version in four bytes, the root key's fingerprint
-//! in four bytes, and the sealed key. The fingerprint tells a wrong key file from changed bytes.
+//! A wrapped key is the byte [`WRAPPED_BY_VERSION`], the version in four bytes, the root key's
+//! fingerprint in four bytes, and the sealed key. The fingerprint tells a wrong key file from
+//! changed bytes.
 
 use std::collections::BTreeMap;
 
 use zeroize::Zeroizing;
 
-use super::{BY_VERSION, Cause};
-use crate::data_key::{DataKey, Kind, Wrapped};
+use super::{SourceError, WRAPPED_BY_VERSION};
+use crate::data_key::{DataKey, PlaintextKind, Wrapped};
 
 const FINGERPRINT_CONTEXT: &str = "holdfast 2026 root key fingerprint v1";
 const HEADER_BYTES: usize = 9;
@@ -17,63 +18,68 @@ const HEADER_BYTES: usize = 9;
 pub(crate) struct Versions(pub(crate) BTreeMap<u32, DataKey>);
 
 impl Versions {
-    pub(crate) fn newest(&self) -> Result<(u32, &DataKey), Cause> {
+    pub(crate) fn newest(&self) -> Result<(u32, &DataKey), SourceError> {
         let newest = self.0.last_key_value().map(|(version, key)| (*version, key));
-        newest.ok_or_else(|| Cause::lasting("it has no key; a key is a version and 64 hexadecimal digits"))
+        newest.ok_or_else(|| {
+            SourceError::permanent("it has no key; a key is a version and 64 hexadecimal digits")
+        })
     }
 
-    pub(super) fn wrap(&self, key: &DataKey) -> Result<Wrapped, Cause> {
+    pub(super) fn wrap(&self, key: &DataKey) -> Result<Wrapped, SourceError> {
         let (version, root) = self.newest()?;
         let header = [
-            &[BY_VERSION][..],
+            &[WRAPPED_BY_VERSION][..],
             &version.to_be_bytes(),
             &fingerprint(root).to_be_bytes(),
         ]
         .concat();
         let mut bytes = header.clone();
-        root.seal(Kind::Key, &header, key.bytes(), &mut bytes);
-        let root_key = name(version, root);
+        root.seal(PlaintextKind::Key, &header, key.bytes(), &mut bytes);
+        let root_key = describe_version(version, root);
         Ok(Wrapped { root_key, bytes })
     }
 
-    pub(super) fn unwrap(&self, wrapped: &[u8]) -> Result<DataKey, Cause> {
+    pub(super) fn unwrap(&self, wrapped: &[u8]) -> Result<DataKey, SourceError> {
         let (header, sealed) = wrapped
             .split_first_chunk::<HEADER_BYTES>()
-            .ok_or_else(Cause::changed)?;
+            .ok_or_else(SourceError::corrupt_wrapped_key)?;
         let number = |at: usize| u32::from_be_bytes(std::array::from_fn(|byte| header[at + byte]));
         let (version, needed) = (number(1), number(5));
-        // The fingerprint decides, so a key that a person has given another number still works.
+        // Select the root key by fingerprint, so that a key whose version was renumbered still
+        // works.
         let mut fitting = self
             .0
             .values()
             .filter(|root| fingerprint(root) == needed)
             .peekable();
         if fitting.peek().is_none() {
-            return Err(self.lacks(version));
+            return Err(self.missing_version_error(version));
         }
-        let plain = fitting.find_map(|root| root.open(Kind::Key, header, sealed));
+        let plain = fitting.find_map(|root| root.open(PlaintextKind::Key, header, sealed));
         let plain = Zeroizing::new(plain.unwrap_or_default());
         let bytes = <[u8; 32]>::try_from(plain.as_slice());
-        bytes.map(DataKey::from).map_err(|_| Cause::changed())
+        bytes
+            .map(DataKey::from)
+            .map_err(|_| SourceError::corrupt_wrapped_key())
     }
 
-    fn lacks(&self, version: u32) -> Cause {
-        Cause::lasting(match (self.0.get(&version), self.newest()) {
+    fn missing_version_error(&self, version: u32) -> SourceError {
+        SourceError::permanent(match (self.0.get(&version), self.newest()) {
             (_, Err(cause)) => return cause,
             (Some(other), _) => format!(
                 "it has another key as {}; give it the root key that this cluster has used",
-                name(version, other)
+                describe_version(version, other)
             ),
             (None, Ok((newest, key))) => format!(
                 "it lacks version {version}, and its newest is {}; add the missing line from a copy of the key",
-                name(newest, key)
+                describe_version(newest, key)
             ),
         })
     }
 }
 
-/// Such as `version 2 (9f3a61c0)`.
-pub(crate) fn name(version: u32, key: &DataKey) -> String {
+/// Describes a root key version for messages, such as `version 2 (9f3a61c0)`.
+pub(crate) fn describe_version(version: u32, key: &DataKey) -> String {
     format!("version {version} ({:08x})", fingerprint(key))
 }
 

@@ -60,13 +60,13 @@ pub struct AttributeJson {
 
 impl<'de> Deserialize<'de> for AttributeForm {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(FormVisitor)
+        deserializer.deserialize_any(AttributeVisitor)
     }
 }
 
-struct FormVisitor;
+struct AttributeVisitor;
 
-impl<'de> Visitor<'de> for FormVisitor {
+impl<'de> Visitor<'de> for AttributeVisitor {
     type Value = AttributeForm;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -120,7 +120,7 @@ impl<'de> Visitor<'de> for FormVisitor {
 }
 
 impl AttributeForm {
-    /// A time in RFC 3339.
+    /// A timestamp attribute. `time` is in RFC 3339.
     pub(crate) fn timestamp(time: String) -> Self {
         AttributeForm::Typed(AttributeJson {
             timestamp: Some(time),
@@ -140,7 +140,7 @@ impl AttributeForm {
         })
     }
 
-    /// The API's message.
+    /// Converts the attribute to its API message.
     pub fn into_proto(self, take: Take) -> Result<v1::Attribute, String> {
         let bare = |value| v1::Attribute {
             value: Some(value),
@@ -154,7 +154,7 @@ impl AttributeForm {
             AttributeForm::StringList(values) => bare(TypedValue::StringListValue(v1::StringList { values })),
             AttributeForm::Typed(mut typed) => v1::Attribute {
                 source: std::mem::take(&mut typed.source),
-                update_time: take.time("update_time", typed.update_time.take())?,
+                update_time: take.parse_time("update_time", typed.update_time.take())?,
                 value: Some(typed.into_value()?),
             },
         })

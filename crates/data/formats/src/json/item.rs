@@ -11,11 +11,11 @@ use super::time::{time, time_text};
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ItemJson {
-    /// The id of its account.
+    /// The ID of the account that owns the item.
     pub account_id: String,
-    /// Its collection.
+    /// The name of the item's collection.
     pub collection: String,
-    /// Its key.
+    /// The item's key.
     pub key: String,
     /// A JSON value as a text, so that it comes back byte for byte.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -23,13 +23,13 @@ pub struct ItemJson {
     /// Bytes, in Base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data: Option<String>,
-    /// Its etag, which an import ignores.
+    /// The item's etag, which an import ignores.
     #[serde(default)]
     pub etag: String,
-    /// When it was written. With this, an import restores the item as it was.
+    /// When the item was last written. If set, an import restores the item with this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub update_time: Option<String>,
-    /// When it expires.
+    /// When the item expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expire_time: Option<String>,
 }
@@ -60,7 +60,7 @@ impl ItemJson {
     /// The request that stores the item in this realm (`realms/{realm}`), unless it exists.
     ///
     /// # Errors
-    /// The field that is wrong, and why. It repeats no key and no value.
+    /// The invalid field, and why. The message contains no key and no value.
     pub fn into_put(self, realm: &str) -> Result<v1::PutItemRequest, String> {
         use v1::put_item_request::Value;
         let ItemJson {

@@ -54,8 +54,8 @@ impl RestrictionJson {
         }
     }
 
-    /// Converts the restriction at this path. Every import uses its end, even if `take` ignores
-    /// times, because the restriction would otherwise never end.
+    /// Converts the restriction at this JSON path. Every import keeps `expire_time`, even if `take`
+    /// ignores times, because the restriction would otherwise never end.
     pub(super) fn into_proto(self, path: &str, take: Take) -> Result<v1::Restriction, String> {
         let expire_time = match self.expire_time {
             Some(text) => Some(time(&text).map_err(|why| format!("{path}.expire_time: {why}"))?),
@@ -63,7 +63,7 @@ impl RestrictionJson {
         };
         Ok(v1::Restriction {
             code: self.code,
-            create_time: take.time(&format!("{path}.create_time"), self.create_time)?,
+            create_time: take.parse_time(&format!("{path}.create_time"), self.create_time)?,
             expire_time,
             case_reference: self.case_reference,
             actor: self.actor,
@@ -89,7 +89,7 @@ impl LegalHoldJson {
         Ok(v1::LegalHold {
             case_reference: self.case_reference,
             actor: self.actor,
-            create_time: take.time(&format!("{path}.create_time"), self.create_time)?,
+            create_time: take.parse_time(&format!("{path}.create_time"), self.create_time)?,
         })
     }
 }
@@ -122,7 +122,7 @@ mod tests {
         let ordinary = &read(Take::State).restrictions[0];
         assert!(ordinary.create_time.is_none() && ordinary.expire_time.is_some());
         let restored = read(Take::All);
-        let again = AccountJson::complete(restored.clone()).into_account(Take::All);
+        let again = AccountJson::restorable(restored.clone()).into_account(Take::All);
         assert_eq!(again, Ok(restored));
     }
 }

@@ -39,7 +39,7 @@ pub(crate) use self::read::{account as read, list, object};
 pub(crate) use self::secrets::CredentialJson;
 pub use self::time::{time, time_text};
 
-/// Which states and times that the service has set are used.
+/// Which of the fields that the server sets (state and timestamps) an import takes from its input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Take {
     /// The state, but no times. The state of a deleted account keeps it from being created again.
@@ -179,7 +179,7 @@ impl AccountJson {
                 "credentials: only `holdfast import` stores credentials, logins and consents".to_owned(),
             );
         }
-        let state = self.known_state()?;
+        let state = self.validated_state()?;
         let mut identifiers = Vec::with_capacity(self.identifiers.len());
         for (at, identifier) in self.identifiers.into_iter().enumerate() {
             let identifier = identifier.into_proto(take);
@@ -211,9 +211,9 @@ impl AccountJson {
             labels: self.labels,
             restrictions,
             legal_holds,
-            create_time: take.time("create_time", self.create_time)?,
-            delete_time: take.time("delete_time", self.delete_time)?,
-            purge_time: take.time("purge_time", self.purge_time)?,
+            create_time: take.parse_time("create_time", self.create_time)?,
+            delete_time: take.parse_time("delete_time", self.delete_time)?,
+            purge_time: take.parse_time("purge_time", self.purge_time)?,
             merged_into: self.merged_into,
             ..v1::Account::default()
         })
@@ -222,13 +222,13 @@ impl AccountJson {
     /// Whether the account was deleted or merged.
     pub(crate) fn is_gone(&self) -> bool {
         use v1::AccountState::{Deleted, Merged, PendingDeletion};
-        matches!(self.known_state(), Ok(PendingDeletion | Deleted | Merged))
+        matches!(self.validated_state(), Ok(PendingDeletion | Deleted | Merged))
     }
 
     /// The state in the JSON. The service derives an account's state from its restrictions and
     /// deletion. So a state that does not follow from them would be lost, and a suspended user
     /// would get access again.
-    fn known_state(&self) -> Result<v1::AccountState, String> {
+    fn validated_state(&self) -> Result<v1::AccountState, String> {
         if self.state.is_empty() {
             return Ok(v1::AccountState::Unspecified);
         }
@@ -245,7 +245,7 @@ impl AccountJson {
 
     /// The account with everything that can be restored. Attributes always have their type and the
     /// time they were set.
-    pub(crate) fn complete(mut account: v1::Account) -> Self {
+    pub(crate) fn restorable(mut account: v1::Account) -> Self {
         let attributes = std::mem::take(&mut account.attributes);
         AccountJson {
             attributes: attributes
@@ -258,8 +258,8 @@ impl AccountJson {
 }
 
 impl Take {
-    /// Reads a time that the service has set, or ignores it.
-    fn time(self, path: &str, text: Option<String>) -> Result<Option<Timestamp>, String> {
+    /// Parses a timestamp that the server has set. `None` unless the import is a restore.
+    fn parse_time(self, path: &str, text: Option<String>) -> Result<Option<Timestamp>, String> {
         match (self, text) {
             (Take::All, Some(text)) => time(&text).map(Some).map_err(|why| format!("{path}: {why}")),
             _ => Ok(None),
@@ -313,13 +313,13 @@ impl IdentifierJson {
             kind: kind(&self.kind).map_err(|why| format!("kind: {why}"))?.into(),
             issuer: self.issuer,
             value: self.value,
-            // Keep the form in which it was stored, because the rules may have changed.
+            // Keep the exported canonical value, because the normalization rules may have changed.
             canonical_value: self.canonical_value,
             normalizer_version: self.normalizer_version,
             primary: self.primary,
             login_enabled: self.login_enabled,
             verification,
-            create_time: take.time("create_time", self.create_time)?,
+            create_time: take.parse_time("create_time", self.create_time)?,
         })
     }
 }
@@ -342,11 +342,12 @@ impl From<v1::Identifier> for IdentifierJson {
 
 impl VerificationJson {
     pub(crate) fn is_verified(&self) -> bool {
-        names::verification(&self.state) == Ok(v1::VerificationState::Verified)
+        names::parse_verification(&self.state) == Ok(v1::VerificationState::Verified)
     }
 
     fn into_proto(self) -> Result<v1::Verification, String> {
-        let state = names::verification(&self.state).map_err(|why| format!("verification.state: {why}"))?;
+        let state =
+            names::parse_verification(&self.state).map_err(|why| format!("verification.state: {why}"))?;
         let verify_time = match self.verify_time {
             Some(text) => Some(time(&text).map_err(|why| format!("verification.verify_time: {why}"))?),
             None => None,
@@ -452,7 +453,7 @@ mod tests {
             .unwrap()
             .into_account(Take::All);
         let account = account.unwrap();
-        let complete = serde_json::to_value(AccountJson::complete(account.clone())).unwrap();
+        let complete = serde_json::to_value(AccountJson::restorable(account.clone())).unwrap();
         assert_eq!(complete["attributes"]["plan"]["string"], "gold");
         assert_eq!(
             complete["attributes"]["at"]["update_time"],

@@ -5,14 +5,14 @@
 use holdfast_wire::v1;
 
 /// A name in upper case, without the prefix of the API's enum.
-fn plain(text: &str, prefix: &str) -> String {
+fn strip_enum_prefix(text: &str, prefix: &str) -> String {
     let upper = text.trim().to_ascii_uppercase().replace('-', "_");
     upper.strip_prefix(prefix).unwrap_or(&upper).to_owned()
 }
 
 /// Parses a kind, such as `email`, `EMAIL` or `IDENTIFIER_KIND_EMAIL`.
 pub fn kind(text: &str) -> Result<v1::IdentifierKind, String> {
-    match plain(text, "IDENTIFIER_KIND_").as_str() {
+    match strip_enum_prefix(text, "IDENTIFIER_KIND_").as_str() {
         "EMAIL" => Ok(v1::IdentifierKind::Email),
         "PHONE" => Ok(v1::IdentifierKind::Phone),
         "USERNAME" => Ok(v1::IdentifierKind::Username),
@@ -41,14 +41,17 @@ pub fn state_name(state: v1::AccountState) -> &'static str {
 /// Parses a state, such as `pending-deletion`, `PENDING_DELETION` or
 /// `ACCOUNT_STATE_PENDING_DELETION`.
 pub fn state(text: &str) -> Result<v1::AccountState, String> {
-    v1::AccountState::from_str_name(&format!("ACCOUNT_STATE_{}", plain(text, "ACCOUNT_STATE_")))
-        .filter(|state| *state != v1::AccountState::Unspecified)
-        .ok_or_else(|| {
-            format!(
-                "unknown state `{text}`; use ACTIVE, SUSPENDED, PENDING_DELETION, DELETED \
+    v1::AccountState::from_str_name(&format!(
+        "ACCOUNT_STATE_{}",
+        strip_enum_prefix(text, "ACCOUNT_STATE_")
+    ))
+    .filter(|state| *state != v1::AccountState::Unspecified)
+    .ok_or_else(|| {
+        format!(
+            "unknown state `{text}`; use ACTIVE, SUSPENDED, PENDING_DELETION, DELETED \
                                 or MERGED"
-            )
-        })
+        )
+    })
 }
 
 /// The name of a kind of change without its prefix. Empty if it is unspecified.
@@ -61,20 +64,23 @@ pub(super) fn change_kind_name(kind: v1::ChangeKind) -> &'static str {
 
 /// Parses a kind of change, such as `identifiers-changed`.
 pub fn change_kind(text: &str) -> Result<v1::ChangeKind, String> {
-    v1::ChangeKind::from_str_name(&format!("CHANGE_KIND_{}", plain(text, "CHANGE_KIND_")))
-        .filter(|kind| !matches!(kind, v1::ChangeKind::Unspecified | v1::ChangeKind::Snapshot))
-        .ok_or_else(|| {
-            format!(
-                "unknown kind `{text}`; use created, updated, identifiers-changed, identifier-displaced, \
+    v1::ChangeKind::from_str_name(&format!(
+        "CHANGE_KIND_{}",
+        strip_enum_prefix(text, "CHANGE_KIND_")
+    ))
+    .filter(|kind| !matches!(kind, v1::ChangeKind::Unspecified | v1::ChangeKind::Snapshot))
+    .ok_or_else(|| {
+        format!(
+            "unknown kind `{text}`; use created, updated, identifiers-changed, identifier-displaced, \
                  identifier-released, verification-requested, credentials-changed, deletion-requested, \
                  undeleted, purged, merged, merge-undone or items-changed"
-            )
-        })
+        )
+    })
 }
 
 /// Parses `VERIFIED` or `UNVERIFIED`.
-pub(super) fn verification(text: &str) -> Result<v1::VerificationState, String> {
-    match plain(text, "VERIFICATION_STATE_").as_str() {
+pub(super) fn parse_verification(text: &str) -> Result<v1::VerificationState, String> {
+    match strip_enum_prefix(text, "VERIFICATION_STATE_").as_str() {
         "VERIFIED" => Ok(v1::VerificationState::Verified),
         "UNVERIFIED" => Ok(v1::VerificationState::Unverified),
         _ => Err(format!("`{text}` is neither VERIFIED nor UNVERIFIED")),
@@ -108,7 +114,7 @@ mod tests {
             assert_eq!(state(state_name(read)), Ok(read));
         }
         assert_eq!(
-            verification("VERIFICATION_STATE_VERIFIED"),
+            parse_verification("VERIFICATION_STATE_VERIFIED"),
             Ok(v1::VerificationState::Verified)
         );
     }

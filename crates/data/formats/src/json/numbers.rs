@@ -12,9 +12,9 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 /// Number of digits that every float can hold.
-const DIGITS_SAFE: usize = 15;
+const EXACT_DIGITS_MAX: usize = 15;
 /// Maximum number of significant digits of a float.
-const DIGITS_MAX: usize = 767;
+const FLOAT_DIGITS_MAX: usize = 767;
 
 /// Checks the attributes of an account. An error begins with the field. Invalid JSON is ignored
 /// here, because the parser reports it.
@@ -39,7 +39,7 @@ pub(super) fn check_account(text: &str) -> Result<(), String> {
 /// Checks one attribute, bare or with its type.
 pub(super) fn check_attribute(text: &str) -> Result<(), String> {
     match text.trim_start().as_bytes() {
-        [b'-' | b'0'..=b'9', ..] => check(text.trim(), false),
+        [b'-' | b'0'..=b'9', ..] => check_precision(text.trim(), false),
         [b'{', ..] => {
             let fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).unwrap_or_default();
             for (name, value) in fields {
@@ -47,7 +47,7 @@ pub(super) fn check_attribute(text: &str) -> Result<(), String> {
                     .get()
                     .starts_with(['-', '0', '1', '2', '3', '4', '5', '6', '7', '8', '9'])
                 {
-                    check(value.get(), name == "double")?;
+                    check_precision(value.get(), name == "double")?;
                 }
             }
             Ok(())
@@ -58,7 +58,7 @@ pub(super) fn check_attribute(text: &str) -> Result<(), String> {
 
 /// The JSON text with quotation marks around the numbers that would lose digits. They are then read
 /// as text, with all their digits.
-pub(super) fn as_text(text: &str) -> Cow<'_, str> {
+pub(super) fn quote_lossy_numbers(text: &str) -> Cow<'_, str> {
     if !has_long_number(text) {
         return Cow::Borrowed(text);
     }
@@ -75,7 +75,7 @@ pub(super) fn as_text(text: &str) -> Cow<'_, str> {
             rest.find(is_behind).unwrap_or(rest.len())
         };
         let (token, behind) = rest.split_at(length);
-        if is_string || check(token, false).is_ok() {
+        if is_string || check_precision(token, false).is_ok() {
             kept.push_str(token);
         } else {
             kept.push('"');
@@ -114,7 +114,7 @@ fn has_long_number(text: &str) -> bool {
             b'-' if matches!(before, b'e' | b'E') => return true,
             _ => digits = 0,
         }
-        if digits > DIGITS_SAFE {
+        if digits > EXACT_DIGITS_MAX {
             return true;
         }
         before = byte;
@@ -124,7 +124,7 @@ fn has_long_number(text: &str) -> bool {
 
 /// Checks a number. An integer must fit into 64 bits, unless its type is float, because JavaScript
 /// writes floats up to 1e21 without a decimal point. A float must keep all digits.
-pub(super) fn check(text: &str, float: bool) -> Result<(), String> {
+pub(super) fn check_precision(text: &str, float: bool) -> Result<(), String> {
     let remedy = "write it as a string, in quotation marks";
     if !float && !text.contains(['.', 'e', 'E']) {
         return match text.parse::<i64>() {
@@ -134,14 +134,14 @@ pub(super) fn check(text: &str, float: bool) -> Result<(), String> {
             )),
         };
     }
-    let digits = significant(text);
+    let digits = significant_digits(text);
     let Ok(value) = text.parse::<f64>() else {
         return Ok(());
     };
     let kept = match digits.len() {
         0 => return Ok(()),
-        count if count > DIGITS_MAX => false,
-        count => value.is_finite() && significant(&format!("{value:.*e}", count - 1)) == digits,
+        count if count > FLOAT_DIGITS_MAX => false,
+        count => value.is_finite() && significant_digits(&format!("{value:.*e}", count - 1)) == digits,
     };
     if kept {
         Ok(())
@@ -153,7 +153,7 @@ pub(super) fn check(text: &str, float: bool) -> Result<(), String> {
 }
 
 /// The digits of a number without leading and trailing zeros.
-fn significant(text: &str) -> String {
+fn significant_digits(text: &str) -> String {
     let mantissa = text.split(['e', 'E']).next().unwrap_or(text);
     let digits: String = mantissa.chars().filter(char::is_ascii_digit).collect();
     digits.trim_matches('0').to_owned()
@@ -223,7 +223,7 @@ mod tests {
                 r#"{"a":"\"12345678901234567890123","b":"3.14159265358979323846"}"#,
             ),
         ] {
-            assert_eq!(as_text(text), kept);
+            assert_eq!(quote_lossy_numbers(text), kept);
         }
     }
 

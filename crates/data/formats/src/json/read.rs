@@ -14,21 +14,21 @@ pub(crate) fn account(text: &str) -> Result<AccountJson, String> {
         return Err("this is not a JSON object, as in {\"account_id\":\"ada\"}".to_owned());
     }
     numbers::check_account(text).map_err(|why| of_field(&why))?;
-    // Tracking the path copies each name, so only a text with an error is read that way.
-    let mut account = serde_json::from_str(text).or_else(|_| with_paths(text))?;
-    check_name(&mut account).map_err(|why| of_field(&why))?;
+    // Tracking the JSON path copies each field name, so it is used only after a parse error.
+    let mut account = serde_json::from_str(text).or_else(|_| parse_with_paths(text))?;
+    check_resource_name(&mut account).map_err(|why| of_field(&why))?;
     Ok(account)
 }
 
-fn with_paths(text: &str) -> Result<AccountJson, String> {
+fn parse_with_paths(text: &str) -> Result<AccountJson, String> {
     let mut parser = serde_json::Deserializer::from_str(text);
     let account =
         serde_path_to_error::deserialize(&mut parser).map_err(|error| parser_message(&error, false))?;
-    parser.end().map_err(|error| not_json(&error))?;
+    parser.end().map_err(|error| syntax_error_message(&error))?;
     Ok(account)
 }
 
-/// The entries of a JSON array in a cell. An error repeats no value.
+/// Parses a JSON array in a table cell. An error message contains no value.
 pub(crate) fn list<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
     let mut parser = serde_json::Deserializer::from_str(text);
     // An outer join gives `[null]` for no entries.
@@ -37,7 +37,7 @@ pub(crate) fn list<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
             .replace("field ``: ", "")
             .replace('`', "")
     })?;
-    parser.end().map_err(|error| not_json(&error))?;
+    parser.end().map_err(|error| syntax_error_message(&error))?;
     Ok(list.into_iter().flatten().flatten().collect())
 }
 
@@ -47,13 +47,13 @@ pub(crate) fn object(text: &str) -> Result<Map<String, Value>, String> {
     if !text.trim_start().starts_with('{') {
         return Err("this is not a JSON object".to_owned());
     }
-    serde_json::from_str(&numbers::as_text(text)).map_err(|error| not_json(&error))
+    serde_json::from_str(&numbers::quote_lossy_numbers(text)).map_err(|error| syntax_error_message(&error))
 }
 
 /// Checks that `name` is a resource name, because any other text in it would be lost. If there is
 /// no `account_id`, the id is taken from `name`. Otherwise `name` is ignored, so an exported line
 /// can be imported under another id.
-fn check_name(account: &mut AccountJson) -> Result<(), String> {
+fn check_resource_name(account: &mut AccountJson) -> Result<(), String> {
     if account.name.is_empty() {
         return Ok(());
     }
@@ -72,11 +72,11 @@ fn check_name(account: &mut AccountJson) -> Result<(), String> {
     Ok(())
 }
 
-/// The message for an error of the parser.
+/// Rewrites a serde error in JSON's terms, with the path of the field.
 fn parser_message(error: &serde_path_to_error::Error<serde_json::Error>, hides_values: bool) -> String {
     let inner = error.inner();
     if inner.classify() != Category::Data {
-        return not_json(inner);
+        return syntax_error_message(inner);
     }
     let path = match error.path().to_string() {
         root if root == "." => String::new(),
@@ -84,19 +84,19 @@ fn parser_message(error: &serde_path_to_error::Error<serde_json::Error>, hides_v
     };
     let message = inner.to_string();
     let message = message.split(" at line ").next().unwrap_or(&message);
-    if let Some((name, known)) = named(message, "unknown field ") {
+    if let Some((name, known)) = split_field_name(message, "unknown field ") {
         let known: Vec<&str> = known.split('`').skip(1).step_by(2).collect();
         return format!(
             "unknown field `{}`; valid fields are {}",
-            below(&path, name),
+            join_path(&path, name),
             known.join(", ")
         );
     }
-    if let Some((name, _)) = named(message, "missing field ") {
-        return format!("field `{}` is missing", below(&path, name));
+    if let Some((name, _)) = split_field_name(message, "missing field ") {
+        return format!("field `{}` is missing", join_path(&path, name));
     }
-    if let Some((name, _)) = named(message, "duplicate field ") {
-        return format!("field `{}` occurs twice", below(&path, name));
+    if let Some((name, _)) = split_field_name(message, "duplicate field ") {
+        return format!("field `{}` occurs twice", join_path(&path, name));
     }
     let expectation = message
         .strip_prefix("invalid type: ")
@@ -105,19 +105,19 @@ fn parser_message(error: &serde_path_to_error::Error<serde_json::Error>, hides_v
     let is_secret = path.starts_with("credentials") || path.starts_with("consent_keys");
     match expectation {
         Some((_, expected)) if hides_values || is_secret => {
-            format!("field `{path}`: expected {}", expected_form(expected))
+            format!("field `{path}`: expected {}", describe_expected(expected))
         }
         Some((found, expected)) => format!(
             "field `{path}`: expected {}, found {}",
-            expected_form(expected),
-            found_form(found)
+            describe_expected(expected),
+            describe_found(found)
         ),
         None => of_field(&format!("{path}: {message}")),
     }
 }
 
 /// The message for text that is truncated or not JSON.
-fn not_json(error: &serde_json::Error) -> String {
+fn syntax_error_message(error: &serde_json::Error) -> String {
     // The text is a single line, so its line number is always 1.
     let message = error.to_string().replace(" at line 1 column", " at column");
     format!("not valid JSON: {message}")
@@ -132,12 +132,12 @@ pub fn of_field(why: &str) -> String {
 }
 
 /// The name in a message such as "unknown field `name`, ...", and the rest of the message.
-fn named<'a>(message: &'a str, what: &str) -> Option<(&'a str, &'a str)> {
+fn split_field_name<'a>(message: &'a str, what: &str) -> Option<(&'a str, &'a str)> {
     message.strip_prefix(what)?.strip_prefix('`')?.split_once('`')
 }
 
 /// The path of the field `name` in the object at `path`. `path` may already include the field.
-fn below(path: &str, name: &str) -> String {
+fn join_path(path: &str, name: &str) -> String {
     if path.is_empty() || path == name || path.ends_with(&format!(".{name}")) {
         if path.is_empty() { name } else { path }.to_owned()
     } else {
@@ -145,7 +145,7 @@ fn below(path: &str, name: &str) -> String {
     }
 }
 
-fn expected_form(expected: &str) -> &str {
+fn describe_expected(expected: &str) -> &str {
     match expected {
         "a sequence" => "an array",
         "a map" => "an object",
@@ -157,7 +157,7 @@ fn expected_form(expected: &str) -> &str {
     }
 }
 
-fn found_form(found: &str) -> String {
+fn describe_found(found: &str) -> String {
     let (kind, value) = found.split_once(' ').unwrap_or((found, ""));
     match kind {
         "sequence" => "an array".to_owned(),
@@ -179,7 +179,7 @@ mod tests {
     use crate::json::Take;
 
     /// Lines that are refused, and how the message begins.
-    const REFUSED: &[(&str, &str)] = &[
+    const INVALID_LINES: &[(&str, &str)] = &[
         (
             r#"{"identifiers":[{"kind":"mail","value":"a@b.example"}]}"#,
             r#"field `identifiers[0].kind`: unknown kind "mail"; use email, phone, username or external"#,
@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn errors_use_the_terms_of_json() {
-        for (line, words) in REFUSED {
+        for (line, words) in INVALID_LINES {
             let why = match account(line) {
                 Err(why) => why,
                 Ok(account) => of_field(&account.into_account(Take::State).unwrap_err()),

@@ -15,13 +15,13 @@ use v1::credential::Value;
 use super::{AccountJson, strict, time, time_text};
 use crate::binary;
 
-/// The JSON form of a value of the API.
-trait Form<Api> {
+/// Converts between an API value and its JSON representation.
+trait JsonForm<Api> {
     fn of(api: Api) -> Self;
     fn api(self) -> Api;
 }
 
-impl<Api, F: Form<Api>> Form<Option<Api>> for Option<F> {
+impl<Api, F: JsonForm<Api>> JsonForm<Option<Api>> for Option<F> {
     fn of(api: Option<Api>) -> Self {
         api.map(F::of)
     }
@@ -30,7 +30,7 @@ impl<Api, F: Form<Api>> Form<Option<Api>> for Option<F> {
     }
 }
 
-impl<Api, F: Form<Api>> Form<Vec<Api>> for Vec<F> {
+impl<Api, F: JsonForm<Api>> JsonForm<Vec<Api>> for Vec<F> {
     fn of(api: Vec<Api>) -> Self {
         api.into_iter().map(F::of).collect()
     }
@@ -41,7 +41,7 @@ impl<Api, F: Form<Api>> Form<Vec<Api>> for Vec<F> {
 
 macro_rules! unchanged {
     ($($plain:ty),*) => {$(
-        impl Form<$plain> for $plain {
+        impl JsonForm<$plain> for $plain {
             fn of(api: $plain) -> Self {
                 api
             }
@@ -53,7 +53,7 @@ macro_rules! unchanged {
 }
 unchanged!(String, bool, u32, u64);
 
-/// Declares a value that JSON has as a text, with the functions that write and read it.
+/// Declares a type that is a string in JSON, with the functions that format and parse it.
 macro_rules! text {
     ($name:ident($api:ty), $write:expr, $read:expr, $expected:literal) => {
         #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -73,7 +73,7 @@ macro_rules! text {
             }
         }
 
-        impl<Api: From<$api> + Into<$api>> Form<Api> for $name {
+        impl<Api: From<$api> + Into<$api>> JsonForm<Api> for $name {
             fn of(api: Api) -> Self {
                 $name(api.into())
             }
@@ -86,7 +86,7 @@ macro_rules! text {
 text!(
     Binary(Vec<u8>),
     |bytes| STANDARD.encode(bytes),
-    bytes,
+    decode_bytes,
     "must be Base64"
 );
 text!(
@@ -104,31 +104,35 @@ text!(
 text!(
     Algorithm(i32),
     algorithm_name,
-    algorithm,
+    parse_algorithm,
     "must be SHA1, SHA256 or SHA512"
 );
 
 /// PostgreSQL writes bytes as `\x00ff`, and breaks the lines of Base64.
-fn bytes(text: &str) -> Option<Vec<u8>> {
+fn decode_bytes(text: &str) -> Option<Vec<u8>> {
     match text.strip_prefix("\\x") {
         Some(digits) => hex::decode(digits).ok(),
         None => binary::base64(&text.replace('\n', "")),
     }
 }
 
-const ALGORITHM: &str = "TOTP_ALGORITHM_";
+const ALGORITHM_PREFIX: &str = "TOTP_ALGORITHM_";
 
-/// The algorithm of a later release keeps its number, so that no import takes it for SHA-1.
+/// The name of a TOTP algorithm. An algorithm of a later release is written as its number, so that
+/// no import mistakes it for SHA-1.
 fn algorithm_name(number: i32) -> String {
     let known = v1::TotpAlgorithm::try_from(number);
     known.map_or_else(
         |_| number.to_string(),
-        |known| known.as_str_name().replace(ALGORITHM, ""),
+        |known| known.as_str_name().replace(ALGORITHM_PREFIX, ""),
     )
 }
 
-fn algorithm(name: &str) -> Option<i32> {
-    let name = format!("{ALGORITHM}{}", name.to_uppercase().trim_start_matches(ALGORITHM));
+fn parse_algorithm(name: &str) -> Option<i32> {
+    let name = format!(
+        "{ALGORITHM_PREFIX}{}",
+        name.to_uppercase().trim_start_matches(ALGORITHM_PREFIX)
+    );
     v1::TotpAlgorithm::from_str_name(&name).map(Into::into)
 }
 
@@ -136,8 +140,8 @@ fn is_unset<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// Declares the form of a message: its required fields, and then its optional ones. A new field of
-/// the API does not compile until it is listed, so an export cannot lose it.
+/// Declares the JSON type of an API message: its required fields, then its optional ones. A new
+/// field of the API does not compile until it is listed, so an export cannot lose it.
 macro_rules! message {
     ($name:ident($api:ident) { $($needed:ident: $of_needed:ty),* ; $($field:ident: $form:ty),* }) => {
         #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -150,9 +154,9 @@ macro_rules! message {
             )*
         }
 
-        impl Form<v1::$api> for $name {
+        impl JsonForm<v1::$api> for $name {
             fn of(api: v1::$api) -> Self {
-                $name { $($needed: Form::of(api.$needed),)* $($field: Form::of(api.$field),)* }
+                $name { $($needed: JsonForm::of(api.$needed),)* $($field: JsonForm::of(api.$field),)* }
             }
             fn api(self) -> v1::$api {
                 v1::$api { $($needed: self.$needed.api(),)* $($field: self.$field.api(),)* }
@@ -221,22 +225,22 @@ impl CredentialJson {
         let mut json = CredentialJson {
             credential_id: api.credential_id,
             display_name: api.display_name,
-            create_time: Form::of(api.create_time),
-            update_time: Form::of(api.update_time),
-            last_use_time: Form::of(api.last_use_time),
+            create_time: JsonForm::of(api.create_time),
+            update_time: JsonForm::of(api.update_time),
+            last_use_time: JsonForm::of(api.last_use_time),
             ..CredentialJson::default()
         };
         match api.value {
-            Some(Value::PasswordHash(value)) => json.password_hash = Some(Form::of(value)),
-            Some(Value::Passkey(value)) => json.passkey = Some(Form::of(value)),
-            Some(Value::Totp(value)) => json.totp = Some(Form::of(value)),
-            Some(Value::RecoveryCodes(value)) => json.recovery_codes = Some(Form::of(value)),
+            Some(Value::PasswordHash(value)) => json.password_hash = Some(JsonForm::of(value)),
+            Some(Value::Passkey(value)) => json.passkey = Some(JsonForm::of(value)),
+            Some(Value::Totp(value)) => json.totp = Some(JsonForm::of(value)),
+            Some(Value::RecoveryCodes(value)) => json.recovery_codes = Some(JsonForm::of(value)),
             None => {}
         }
         json
     }
 
-    /// The API's message. It always has a value.
+    /// Converts the credential to its API message, whose `value` is always set.
     pub(crate) fn into_message(self) -> Result<v1::Credential, &'static str> {
         let values = [
             self.password_hash.map(|one| Value::PasswordHash(one.api())),
@@ -270,15 +274,15 @@ impl AccountJson {
 
     pub(crate) fn set_secrets(&mut self, secrets: v1::AccountSecrets) {
         self.credentials = Some(secrets.credentials.into_iter().map(CredentialJson::of).collect());
-        self.activity = Form::of(secrets.activity.filter(|activity| !is_unset(activity)));
-        self.consents = Form::of(secrets.consents);
-        self.consent_keys = Form::of(secrets.consent_keys);
+        self.activity = JsonForm::of(secrets.activity.filter(|activity| !is_unset(activity)));
+        self.consents = JsonForm::of(secrets.consents);
+        self.consent_keys = JsonForm::of(secrets.consent_keys);
     }
 
     /// Sets the last login, of which another program knows only the time.
     pub(crate) fn set_last_login(&mut self, time: Timestamp) {
         let (method, time) = ("import".to_owned(), Some(time));
-        self.activity = Some(Form::of(v1::LoginActivity {
+        self.activity = Some(JsonForm::of(v1::LoginActivity {
             last_success: Some(v1::LoginAttempt { method, time }),
             ..v1::LoginActivity::default()
         }));

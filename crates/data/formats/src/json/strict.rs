@@ -36,7 +36,7 @@ where
             let number = text.trim();
             let value = number.parse();
             let value = value.map_err(|_| D::Error::invalid_type(Unexpected::Str(&text), &wanted))?;
-            numbers::check(number, wanted == "f64").map_err(D::Error::custom)?;
+            numbers::check_precision(number, wanted == "f64").map_err(D::Error::custom)?;
             Ok(Some(value))
         }
         Some(value) => serde_json::from_value(value).map(Some).map_err(D::Error::custom),

@@ -4,13 +4,13 @@
 use serde_json::Value;
 
 use super::Service;
-use super::draft::{Draft, with_plus};
+use super::draft::{AccountDraft, restore_plus_prefix};
 use super::fields::{self, Fields};
 use super::names;
-use super::password::Parts;
+use super::password::HashParts;
 
 /// Fields that Auth0 keeps only for its own use.
-const BOOKKEEPING: [&str; 11] = [
+const INTERNAL_FIELDS: [&str; 11] = [
     "updated_at",
     "last_ip",
     "logins_count",
@@ -24,8 +24,8 @@ const BOOKKEEPING: [&str; 11] = [
     "_tmp_is_unique",
 ];
 
-/// The fields of `custom_password_hash`, with the parts of a password that they are.
-const CUSTOM_HASH: [(&str, &str); 14] = [
+/// The fields of `custom_password_hash`, each with the hash setting that it maps to.
+const CUSTOM_HASH_FIELDS: [(&str, &str); 14] = [
     ("algorithm", "algorithm"),
     ("hash.value", "hash"),
     ("hash.encoding", "hash_encoding"),
@@ -41,8 +41,8 @@ const CUSTOM_HASH: [(&str, &str); 14] = [
     ("blockSize", "block_size"),
     ("parallelization", "parallelism"),
 ];
-/// What Auth0 assumes for the parts that are absent.
-const USUAL_PARTS: [(&str, &str); 6] = [
+/// Auth0's defaults for hash settings that are absent.
+const DEFAULT_HASH_SETTINGS: [(&str, &str); 6] = [
     ("salt_encoding", "utf8"),
     ("key_encoding", "utf8"),
     ("salt_position", "prefix"),
@@ -51,140 +51,140 @@ const USUAL_PARTS: [(&str, &str); 6] = [
     ("parallelism", "1"),
 ];
 
-pub(super) fn read(draft: &mut Draft, mut fields: Fields) -> Result<(), String> {
-    fields.remove_marks();
+pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), String> {
+    fields.strip_apostrophes();
     draft.take_mapped(&mut fields)?;
     let id = user_id(&mut fields)?;
     if let Some(id) = &id {
-        draft.id(Service::Auth0, id);
+        draft.set_id(Service::Auth0, id);
     }
-    if fields.truth("deleted")? == Some(true) {
-        return draft.deleted().map_err(|why| format!("deleted: {why}"));
+    if fields.take_bool("deleted")? == Some(true) {
+        return draft.mark_deleted().map_err(|why| format!("deleted: {why}"));
     }
     draft.take_email(&mut fields)?;
-    let verified = fields.truth("phone_verified")? == Some(true);
-    if let Some(phone) = fields.text("phone_number")? {
-        draft.phone(&with_plus(phone), verified, true);
+    let verified = fields.take_bool("phone_verified")? == Some(true);
+    if let Some(phone) = fields.take_text("phone_number")? {
+        draft.add_phone(&restore_plus_prefix(phone), verified, true);
     }
-    if let Some(name) = fields.text("username")? {
-        draft.username(&name);
+    if let Some(name) = fields.take_text("username")? {
+        draft.add_username(&name);
     }
     take_identifiers(draft, &mut fields)?;
     take_identities(draft, &mut fields, id.as_deref())?;
-    if fields.truth("blocked")? == Some(true) {
+    if fields.take_bool("blocked")? == Some(true) {
         draft.restrict("blocked", "blocked");
     }
-    // Auth0 has blocked some addresses after many failed logins, and a restriction is for all.
+    // Auth0 has blocked some IP addresses after failed logins. A restriction blocks all of them.
     if fields.take("blocked_for").is_some_and(|list| list != "[]") {
         draft.restrict("blocked_for", "brute_force");
     }
-    draft.created(fields.take("created_at"));
-    draft.moment("last_login_at", fields.take("last_login"));
+    draft.set_create_time(fields.take("created_at"));
+    draft.add_time_attribute("last_login_at", fields.take("last_login"));
     take_credentials(draft, &mut fields)?;
     draft.take_profile(&mut fields);
-    // The remaining fields are metadata, and what other providers said about the user.
-    draft.take_remaining(fields, &BOOKKEEPING)
+    // The remaining fields are metadata, and profile data from other identity providers.
+    draft.take_remaining(fields, &INTERNAL_FIELDS)
 }
 
 /// The user's id as in Auth0's tokens, such as `auth0|64b7…`. An export of password hashes has only
 /// the part after `|`.
 fn user_id(fields: &mut Fields) -> Result<Option<String>, String> {
-    if let Some(id) = fields.text("user_id")? {
+    if let Some(id) = fields.take_text("user_id")? {
         return Ok(Some(id));
     }
-    let chosen = fields.text("alt_id")?;
+    let chosen = fields.take_text("alt_id")?;
     Ok(match fields.take("id") {
         Some(Value::Object(id)) => {
-            let id = chosen.or_else(|| id.get("$oid").and_then(fields::text));
+            let id = chosen.or_else(|| id.get("$oid").and_then(fields::scalar_text));
             id.map(|id| format!("auth0|{id}"))
         }
-        id => id.as_ref().and_then(fields::text),
+        id => id.as_ref().and_then(fields::scalar_text),
     })
 }
 
 /// Takes the list of identifiers with which the user can log in.
-fn take_identifiers(draft: &mut Draft, fields: &mut Fields) -> Result<(), String> {
-    for mut identifier in fields.objects("identifiers")? {
-        let verified = identifier.truth("verified")? == Some(true);
-        let Some(value) = identifier.text("value")? else {
+fn take_identifiers(draft: &mut AccountDraft, fields: &mut Fields) -> Result<(), String> {
+    for mut identifier in fields.take_objects("identifiers")? {
+        let verified = identifier.take_bool("verified")? == Some(true);
+        let Some(value) = identifier.take_text("value")? else {
             continue;
         };
-        match identifier.text("type")?.as_deref() {
-            Some("email") => draft.email(&value, verified),
-            Some("phone" | "phone_number") => draft.phone(&value, verified, true),
-            _ => draft.username(&value),
+        match identifier.take_text("type")?.as_deref() {
+            Some("email") => draft.add_email(&value, verified),
+            Some("phone" | "phone_number") => draft.add_phone(&value, verified, true),
+            _ => draft.add_username(&value),
         }
     }
     Ok(())
 }
 
-/// Takes the user's logins at other providers. A CSV table has no list of them. But the user's id
-/// begins with the first provider and the subject there.
-fn take_identities(draft: &mut Draft, fields: &mut Fields, id: Option<&str>) -> Result<(), String> {
-    let identities = fields.objects("identities")?;
+/// Adds the user's identities at external providers. A CSV export has no list of them, but the
+/// user's id begins with the first provider and the subject there.
+fn take_identities(draft: &mut AccountDraft, fields: &mut Fields, id: Option<&str>) -> Result<(), String> {
+    let identities = fields.take_objects("identities")?;
     if identities.is_empty()
         && let Some((provider, subject)) = id.and_then(|id| id.split_once('|'))
     {
-        external(draft, provider, None, subject);
+        add_external_identity(draft, provider, None, subject);
     }
     for mut identity in identities {
-        let provider = identity.text("provider")?.unwrap_or_default();
-        let connection = identity.text("connection")?;
-        if let Some(subject) = identity.text("user_id")? {
-            external(draft, &provider, connection.as_deref(), &subject);
+        let provider = identity.take_text("provider")?.unwrap_or_default();
+        let connection = identity.take_text("connection")?;
+        if let Some(subject) = identity.take_text("user_id")? {
+            add_external_identity(draft, &provider, connection.as_deref(), &subject);
         }
         identity.take("isSocial");
-        draft.leave_out("identities.", identity)?;
+        draft.leave_out_fields("identities.", identity)?;
     }
     Ok(())
 }
 
-fn external(draft: &mut Draft, provider: &str, connection: Option<&str>, subject: &str) {
-    // These are Auth0's own logins. The account already has the same address and phone number.
+fn add_external_identity(draft: &mut AccountDraft, provider: &str, connection: Option<&str>, subject: &str) {
+    // These are Auth0's own login methods. The account already has their email and phone number.
     if matches!(provider, "" | "auth0" | "email" | "sms") {
         return;
     }
-    match (names::issuer(provider), subject.split_once('|')) {
-        (Some(issuer), _) => draft.external(issuer, subject),
+    match (names::known_issuer(provider), subject.split_once('|')) {
+        (Some(issuer), _) => draft.add_external(issuer, subject),
         // The provider is only a protocol such as `samlp`. The connection names the company.
-        (None, Some((connection, subject))) => draft.external(connection, subject),
-        (None, None) => draft.external(connection.unwrap_or(provider), subject),
+        (None, Some((connection, subject))) => draft.add_external(connection, subject),
+        (None, None) => draft.add_external(connection.unwrap_or(provider), subject),
     }
 }
 
-fn take_credentials(draft: &mut Draft, fields: &mut Fields) -> Result<(), String> {
-    if let Some(hash) = fields.text("password_hash")? {
-        draft.password_part("password_hash", "hash", hash);
+fn take_credentials(draft: &mut AccountDraft, fields: &mut Fields) -> Result<(), String> {
+    if let Some(hash) = fields.take_text("password_hash")? {
+        draft.add_password_part("password_hash", "hash", hash);
     }
-    for custom in fields.objects("custom_password_hash")? {
-        match custom_hash(custom) {
-            Ok(parts) => draft.password("custom_password_hash", parts),
-            Err(why) => draft.lose("custom_password_hash", &why),
+    for custom in fields.take_objects("custom_password_hash")? {
+        match parse_custom_hash(custom) {
+            Ok(parts) => draft.add_password("custom_password_hash", parts),
+            Err(why) => draft.lose_credential("custom_password_hash", &why),
         }
     }
-    for factor in fields.objects("mfa_factors")? {
-        for (kind, factor) in factor.rest() {
+    for factor in fields.take_objects("mfa_factors")? {
+        for (kind, factor) in factor.into_remaining() {
             let field = format!("mfa_factors.{kind}");
-            match factor.get("secret").and_then(fields::text) {
-                Some(secret) if kind == "totp" => draft.totp(&field, &secret),
+            match factor.get("secret").and_then(fields::scalar_text) {
+                Some(secret) if kind == "totp" => draft.add_totp(&field, &secret),
                 _ => draft.lose_factor(&field, "is a kind of second factor that Holdfast does not store"),
             }
         }
     }
     for name in ["multifactor", "guardian_authenticators"] {
         if fields.take(name).is_some_and(|list| list != "[]") {
-            draft.has_factor(name);
+            draft.mark_has_factor(name);
         }
     }
     Ok(())
 }
 
 /// Reads a hash in the form in which Auth0 imports the users of other systems.
-fn custom_hash(custom: Fields) -> Result<Parts, String> {
-    let mut parts = Parts::default();
-    let mut open: Vec<(String, Value)> = custom.rest().collect();
+fn parse_custom_hash(custom: Fields) -> Result<HashParts, String> {
+    let mut parts = HashParts::default();
+    let mut open: Vec<(String, Value)> = custom.into_remaining().collect();
     while let Some((path, value)) = open.pop() {
-        let known = CUSTOM_HASH.iter().find(|(known, _)| *known == path);
+        let known = CUSTOM_HASH_FIELDS.iter().find(|(known, _)| *known == path);
         match (value, known) {
             (Value::Object(inner), _) => {
                 open.extend(
@@ -194,15 +194,15 @@ fn custom_hash(custom: Fields) -> Result<Parts, String> {
                 );
             }
             (Value::Null, _) => {}
-            (value, Some((_, part))) if let Some(text) = fields::text(&value) => parts.set(part, text),
+            (value, Some((_, part))) if let Some(text) = fields::scalar_text(&value) => parts.set(part, text),
             _ => return Err(format!("has the field `{path}`, whose meaning is not known")),
         }
     }
     if let (Some(algorithm), Some(digest)) = (parts.get("algorithm"), parts.get("type")) {
         parts.set("algorithm", format!("{algorithm}-{digest}"));
     }
-    for (part, value) in USUAL_PARTS {
-        parts.assume(part, value);
+    for (part, value) in DEFAULT_HASH_SETTINGS {
+        parts.set_default(part, value);
     }
     Ok(parts)
 }
@@ -211,7 +211,7 @@ fn custom_hash(custom: Fields) -> Result<Parts, String> {
 mod tests {
     use serde_json::json;
 
-    use super::super::tests::{kinds, read};
+    use super::super::tests::{extra_data_labels, read};
     use super::*;
 
     const AUTH0: Service = Service::Auth0;
@@ -319,7 +319,7 @@ mod tests {
             ),
         ] {
             let user = json!({ "user_id": "u-1", "custom_password_hash": hash });
-            assert_eq!(kinds(AUTH0, user), [kind]);
+            assert_eq!(extra_data_labels(AUTH0, user), [kind]);
         }
     }
 

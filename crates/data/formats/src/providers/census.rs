@@ -1,27 +1,27 @@
-//! Counts what follows from the meaning of each column, and drafts the mapping file.
+//! Collects statistics on what the mapping does to each column, and drafts the mapping file.
 //!
-//! The file has names, counts and this program's own sentences. It never has a cell's value.
+//! The file has column names, counts and fixed sentences. It never has a cell's value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::keys::{Keys, OTHERS};
-use super::left_out::{RESTRICTED, Rest};
-use super::mapping::{MAPPED_MAX, Mapping, UNDECIDED, is_inside};
+use super::keys::{CATCH_ALL_SUFFIX, KeyCounts};
+use super::left_out::{ExtraData, RESTRICTED_REMARK};
+use super::mapping::{MAPPED_COLUMNS_MAX, Mapping, UNDECIDED, is_inside};
 use super::meaning::Meaning;
-use super::suspect::{self, Doubt, Suspicion};
+use super::suspect::{self, AmbiguousField, Suspicion};
 use super::{fields, names};
 use crate::table::cell;
 
-/// With fewer rows, it says nothing that most of them are restricted.
-const ROWS_MIN: u64 = 10;
+/// The minimum number of rows for the warning that a column would restrict most users.
+const WARNING_ROWS_MIN: u64 = 10;
 
 const HAS_HIDDEN_KEYS: &str =
     "has keys that are not shown, because they may be secrets. Look at them in the data";
 
-const INTRODUCTION: &str = "\
+const MAPPING_FILE_HEADER: &str = "\
 # What each column means. These are guesses: check every line, and replace each \"undecided\".
 # An attribute never bars a login, and all who read the account can see it.
 #
@@ -36,35 +36,35 @@ const INTRODUCTION: &str = "\
 #
 ";
 
-/// What follows from a mapping for all rows so far.
+/// Statistics on what a mapping does to each column of the rows so far.
 pub struct Census {
     mapping: Arc<Mapping>,
-    /// The columns, and then the fields inside them about which there is something to say.
-    entries: Vec<Entry>,
+    /// The columns, followed by the nested fields that need a line in the mapping file.
+    entries: Vec<FieldStats>,
     columns: usize,
     rows: u64,
-    keys: Keys,
-    /// What belongs to no single column.
-    facts: Facts,
+    keys: KeyCounts,
+    /// The counts that belong to no single column.
+    facts: OutcomeCounts,
 }
 
 #[derive(Default)]
-struct Facts(BTreeMap<String, u64>);
+struct OutcomeCounts(BTreeMap<String, u64>);
 
-struct Entry {
+struct FieldStats {
     name: String,
     meaning: Meaning,
-    facts: Facts,
+    facts: OutcomeCounts,
     is_secret: bool,
-    /// The column in whose values the name was found.
+    /// For a nested field: the position of the column that contains it.
     found_in: Option<usize>,
-    /// Why a person has to decide.
+    /// Why the user must choose this field's meaning.
     doubt: Option<String>,
 }
 
-/// All that a census learns about a value.
-pub(super) fn shape(value: &Value) -> &'static str {
-    match fields::text(value).map(|text| cell::truth(&text)) {
+/// Classifies a value as empty, true, false or other. The statistics see nothing else of it.
+pub(super) fn classify_value(value: &Value) -> &'static str {
+    match fields::scalar_text(value).map(|text| cell::parse_bool(&text)) {
         _ if fields::is_empty(value) => "empty",
         Some(Ok(true)) => "true or 1",
         Some(Ok(false)) => "false or 0",
@@ -72,7 +72,7 @@ pub(super) fn shape(value: &Value) -> &'static str {
     }
 }
 
-impl Facts {
+impl OutcomeCounts {
     fn add(&mut self, fact: &str) {
         match self.0.get_mut(fact) {
             Some(count) => *count += 1,
@@ -80,28 +80,28 @@ impl Facts {
         }
     }
 
-    fn comments(&self) -> String {
+    fn to_comments(&self) -> String {
         self.0
             .iter()
-            .map(|(fact, count)| comment(&format!("{count} x {fact}")))
+            .map(|(fact, count)| toml_comment(&format!("{count} x {fact}")))
             .collect()
     }
 }
 
-impl Entry {
+impl FieldStats {
     fn new(name: &str, meaning: Meaning) -> Self {
-        // The mapping will also serve rows that do not exist yet, so the name alone counts.
-        let suspicion = suspect::of_name(name).filter(|_| matches!(meaning, Meaning::Unknown(_)));
+        // The mapping will also apply to future rows, so a suspicious name suffices without values.
+        let suspicion = suspect::classify_name(name).filter(|_| matches!(meaning, Meaning::Unknown(_)));
         let doubt = suspicion.filter(|suspicion| *suspicion != Suspicion::Secret);
-        let has_others = name.ends_with(OTHERS) && matches!(meaning, Meaning::Unknown(_));
-        Entry {
+        let has_others = name.ends_with(CATCH_ALL_SUFFIX) && matches!(meaning, Meaning::Unknown(_));
+        FieldStats {
             found_in: None,
             name: name.to_owned(),
             meaning,
-            facts: Facts::default(),
+            facts: OutcomeCounts::default(),
             is_secret: suspicion == Some(Suspicion::Secret),
             doubt: doubt
-                .map(|suspicion| Doubt::of(name, suspicion).what)
+                .map(|suspicion| AmbiguousField::from_suspicion(name, suspicion).what)
                 .or_else(|| has_others.then(|| HAS_HIDDEN_KEYS.to_owned())),
         }
     }
@@ -109,29 +109,31 @@ impl Entry {
 
 impl Census {
     pub(super) fn new(mapping: Arc<Mapping>, names: &[String], meanings: &[Meaning]) -> Self {
-        let inner = mapping.inner(names).map(|(meaning, name)| (name, meaning));
+        let inner = mapping
+            .nested_fields(names)
+            .map(|(meaning, name)| (name, meaning));
         let all = names.iter().zip(meanings).chain(inner);
         let entries = all
-            .map(|(name, meaning)| Entry::new(name, meaning.clone()))
+            .map(|(name, meaning)| FieldStats::new(name, meaning.clone()))
             .collect();
         Census {
             entries,
             columns: names.len(),
             rows: 0,
-            keys: Keys::default(),
-            facts: Facts::default(),
+            keys: KeyCounts::default(),
+            facts: OutcomeCounts::default(),
             mapping,
         }
     }
 
     /// Counts a row, or the reason why it was rejected.
-    pub fn add(&mut self, row: Result<&Rest, &str>) {
+    pub fn add(&mut self, row: Result<&ExtraData, &str>) {
         self.rows += 1;
         let rest = match row {
             Ok(rest) => rest,
             Err(why) => {
                 let column = why.split_once(": ").map_or("", |(column, _)| column);
-                return self.facts_of(column).add("the row is rejected");
+                return self.counts_of(column).add("the row is rejected");
             }
         };
         for (entry, shape) in self.entries.iter_mut().zip(&rest.shapes) {
@@ -146,7 +148,7 @@ impl Census {
                 _ => drop(
                     entry
                         .doubt
-                        .get_or_insert_with(|| Doubt::of(field, *suspicion).what),
+                        .get_or_insert_with(|| AmbiguousField::from_suspicion(field, *suspicion).what),
                 ),
             }
         }
@@ -157,10 +159,10 @@ impl Census {
             }
         }
         for remark in &rest.remarks {
-            self.facts_of(&remark.field).add(&remark.why);
+            self.counts_of(&remark.field).add(&remark.why);
         }
         for lost in &rest.lost {
-            self.facts_of(&lost.field).add("a credential is lost");
+            self.counts_of(&lost.field).add("a credential is lost");
         }
         if !rest.shapes.is_empty() {
             rest.credentials
@@ -169,8 +171,8 @@ impl Census {
         }
     }
 
-    /// The entry of a field, or else that of its column.
-    fn position(&self, field: &str) -> Option<usize> {
+    /// The position of a field's entry, or else that of its column's entry.
+    fn entry_index(&self, field: &str) -> Option<usize> {
         let own = self.entries.iter().position(|entry| entry.name == field);
         own.or_else(|| {
             self.entries[..self.columns]
@@ -179,16 +181,16 @@ impl Census {
         })
     }
 
-    fn facts_of(&mut self, field: &str) -> &mut Facts {
-        match self.position(field) {
+    fn counts_of(&mut self, field: &str) -> &mut OutcomeCounts {
+        match self.entry_index(field) {
             Some(at) => &mut self.entries[at].facts,
             None => &mut self.facts,
         }
     }
 
-    /// A field inside a column gets an entry of its own, unless its name may be a person's value.
-    fn entry_for(&mut self, field: &str) -> Option<&mut Entry> {
-        let known = self.entries[self.position(field)?].name.len();
+    /// The entry of a field. A nested field gets its own, unless its name may be personal data.
+    fn entry_for(&mut self, field: &str) -> Option<&mut FieldStats> {
+        let known = self.entries[self.entry_index(field)?].name.len();
         let ends = field
             .match_indices('.')
             .map(|(end, _)| end)
@@ -197,12 +199,14 @@ impl Census {
             .map(|end| &field[..end])
             .find(|outer| suspect::has_secret_keys(outer))
             .unwrap_or(field);
-        let mut at = self.position(field)?;
+        let mut at = self.entry_index(field)?;
         let inner = field[self.entries[at].name.len()..].strip_prefix('.');
-        if inner.is_some_and(|inner| inner.split('.').all(names::is_key)) && self.entries.len() < MAPPED_MAX {
-            self.entries.push(Entry {
+        if inner.is_some_and(|inner| inner.split('.').all(names::looks_like_field_name))
+            && self.entries.len() < MAPPED_COLUMNS_MAX
+        {
+            self.entries.push(FieldStats {
                 found_in: Some(at),
-                ..Entry::new(field, Meaning::Unknown(names::attribute(field)))
+                ..FieldStats::new(field, Meaning::Unknown(names::to_attribute_name(field)))
             });
             at = self.entries.len() - 1;
         }
@@ -212,27 +216,30 @@ impl Census {
         self.entries.get_mut(at)
     }
 
-    /// Many programs have a column such as `approved`, and use it only if that is switched on.
-    fn restricts_most(&self, entry: &Entry) -> Option<Doubt> {
-        let count = *entry.facts.0.get(RESTRICTED)?;
-        let is_guess = matches!(entry.meaning, Meaning::Bar(_)) && self.mapping.given(&entry.name).is_none();
-        (is_guess && self.rows >= ROWS_MIN && count > self.rows / 2).then(|| {
+    /// Reports a guessed column that would restrict most users. Many programs have a column such as
+    /// `approved`, but use it only if that feature is enabled.
+    fn restricts_most(&self, entry: &FieldStats) -> Option<AmbiguousField> {
+        let count = *entry.facts.0.get(RESTRICTED_REMARK)?;
+        let is_guess = matches!(entry.meaning, Meaning::LoginBlock(_))
+            && self.mapping.assigned_meaning(&entry.name).is_none();
+        (is_guess && self.rows >= WARNING_ROWS_MIN && count > self.rows / 2).then(|| {
             let what = format!("would restrict {count} of {} users", self.rows);
-            Doubt::of_guess(&entry.name, &what, &entry.meaning.name(), "if that is right")
+            AmbiguousField::from_guess(&entry.name, &what, &entry.meaning.name(), "if that is right")
         })
     }
 
-    /// The doubts that only all rows together raise.
-    pub fn doubts(&self) -> impl Iterator<Item = Doubt> {
+    /// The columns whose guessed meaning would restrict most users.
+    pub fn doubts(&self) -> impl Iterator<Item = AmbiguousField> {
         self.entries.iter().filter_map(|entry| self.restricts_most(entry))
     }
 
-    /// The entries of the file, each with its doubt. A column stands for its hidden fields.
-    fn shown(&self) -> impl Iterator<Item = (&Entry, Option<String>)> {
-        let hidden_in = |entry: &Entry| {
+    /// The entries of the mapping file, each with the reason why it needs a decision. Nested fields
+    /// whose names are hidden are reported under their column.
+    fn visible_entries(&self) -> impl Iterator<Item = (&FieldStats, Option<String>)> {
+        let hidden_in = |entry: &FieldStats| {
             entry.found_in.filter(|at| {
                 self.keys
-                    .hiding(&entry.name, self.entries[*at].name.len())
+                    .hidden_prefix(&entry.name, self.entries[*at].name.len())
                     .is_some()
             })
         };
@@ -265,17 +272,21 @@ impl Census {
         })
     }
 
-    /// The columns for which the file has no meaning.
+    /// The columns that the drafted mapping file marks as undecided.
     pub fn undecided(&self) -> Vec<&str> {
-        let entries = self.shown().filter(|(_, doubt)| doubt.is_some());
+        let entries = self.visible_entries().filter(|(_, doubt)| doubt.is_some());
         entries.map(|(entry, _)| entry.name.as_str()).collect()
     }
 
-    /// The mapping file.
+    /// The text of the drafted mapping file.
     pub fn text(&self) -> String {
-        let mut text = format!("{INTRODUCTION}# Rows: {}\n{}", self.rows, self.facts.comments());
+        let mut text = format!(
+            "{MAPPING_FILE_HEADER}# Rows: {}\n{}",
+            self.rows,
+            self.facts.to_comments()
+        );
         if let Some(list) = &self.mapping.users_in {
-            text += &line("users_in", list);
+            text += &toml_line("users_in", list);
         }
         if self.mapping.omits_plus {
             text += "phones_lack_plus = true\n";
@@ -284,32 +295,39 @@ impl Census {
         for (setting, value) in self.mapping.hash.settings() {
             text += &match setting {
                 "key" | "salt" | "parameters" => {
-                    comment(&format!("{setting} may be a secret: give it with --hash again"))
+                    toml_comment(&format!("{setting} may be a secret: give it with --hash again"))
                 }
-                _ => line(setting, value),
+                _ => toml_line(setting, value),
             };
         }
         text += "\n[columns]\n";
-        for (entry, doubt) in self.shown().filter(|(entry, _)| !entry.name.is_empty()) {
+        for (entry, doubt) in self.visible_entries().filter(|(entry, _)| !entry.name.is_empty()) {
             let guess = entry.meaning.name();
             let (why, meaning) = match doubt {
-                Some(doubt) => (comment(&format!("It {doubt}. The guess is {guess}")), UNDECIDED),
+                Some(doubt) => (
+                    toml_comment(&format!("It {doubt}. The guess is {guess}")),
+                    UNDECIDED,
+                ),
                 None if entry.is_secret => (
-                    comment(&format!("It may be a secret. If not, write {guess}")),
+                    toml_comment(&format!("It may be a secret. If not, write {guess}")),
                     "ignore",
                 ),
                 None => (String::new(), guess.as_str()),
             };
-            text += &format!("\n{}{why}{}", entry.facts.comments(), line(&entry.name, meaning));
+            text += &format!(
+                "\n{}{why}{}",
+                entry.facts.to_comments(),
+                toml_line(&entry.name, meaning)
+            );
         }
         text
     }
 }
 
-fn comment(text: &str) -> String {
+fn toml_comment(text: &str) -> String {
     format!("# {}\n", text.replace(char::is_control, " "))
 }
 
-fn line(key: &str, value: &str) -> String {
+fn toml_line(key: &str, value: &str) -> String {
     toml::Table::from_iter([(key.to_owned(), value.into())]).to_string()
 }

@@ -2,72 +2,75 @@
 //! imports. Neither has passwords.
 
 use super::Service;
-use super::bar::{self, Effect};
-use super::draft::{Draft, with_plus};
+use super::draft::{AccountDraft, restore_plus_prefix};
 use super::fields::{self, Fields};
+use super::login_block::{self, LoginEffect};
 use super::names;
 
 /// Fields that Cognito keeps only for its own use.
-const BOOKKEEPING: [&str; 2] = ["UserLastModifiedDate", "updated_at"];
+const INTERNAL_FIELDS: [&str; 2] = ["UserLastModifiedDate", "updated_at"];
 /// Fields that show that the user has a second factor. Cognito never exports its secret.
-const FACTORS: [&str; 4] = [
+const MFA_FIELDS: [&str; 4] = [
     "cognito:mfa_enabled",
     "MFAOptions",
     "UserMFASettingList",
     "PreferredMfaSetting",
 ];
 
-pub(super) fn read(draft: &mut Draft, mut fields: Fields) -> Result<(), String> {
-    spread_attributes(&mut fields)?;
+pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), String> {
+    flatten_attributes(&mut fields)?;
     draft.take_mapped(&mut fields)?;
-    let username = match fields.text("cognito:username")? {
+    let username = match fields.take_text("cognito:username")? {
         Some(name) => Some(name),
-        None => fields.text("username")?,
+        None => fields.take_text("username")?,
     };
     let username_as_id = username.clone().filter(|name| is_uuid(name));
-    if let Some(id) = fields.text("sub")?.or(username_as_id) {
-        draft.id(Service::Cognito, &id);
+    if let Some(id) = fields.take_text("sub")?.or(username_as_id) {
+        draft.set_id(Service::Cognito, &id);
     }
     draft.take_email(&mut fields)?;
-    let verified = fields.truth("phone_number_verified")? == Some(true);
-    if let Some(phone) = fields.text("phone_number")? {
-        draft.phone(&with_plus(phone), verified, true);
+    let verified = fields.take_bool("phone_number_verified")? == Some(true);
+    if let Some(phone) = fields.take_text("phone_number")? {
+        draft.add_phone(&restore_plus_prefix(phone), verified, true);
     }
     let subjects = take_identities(draft, &mut fields)?;
     // For users of other providers, Cognito generates a name such as `google_107691`. Leave it out.
     let is_made_up = |name: &str| is_uuid(name) || subjects.iter().any(|subject| name.ends_with(subject));
     if let Some(name) = username.filter(|name| !is_made_up(name)) {
-        draft.username(&name);
+        draft.add_username(&name);
     }
-    if fields.truth("enabled")? == Some(false) {
+    if fields.take_bool("enabled")? == Some(false) {
         draft.restrict("Enabled", "disabled");
     }
-    if let Some(status) = fields.text("UserStatus")? {
-        match bar::status(&status) {
-            Effect::None => {}
-            Effect::Restrict(code, _) => draft.restrict("UserStatus", &code),
-            Effect::Deleted | Effect::Unknown => draft.restrict("UserStatus", "unknown_status"),
+    if let Some(status) = fields.take_text("UserStatus")? {
+        match login_block::status_effect(&status) {
+            LoginEffect::None => {}
+            LoginEffect::Restrict(code, _) => draft.restrict("UserStatus", &code),
+            LoginEffect::Deleted | LoginEffect::Unknown => draft.restrict("UserStatus", "unknown_status"),
         }
         if !matches!(status.as_str(), "CONFIRMED" | "EXTERNAL_PROVIDER") {
-            draft.attribute("user_status", status.into());
+            draft.add_attribute("user_status", status.into());
         }
     }
-    for name in FACTORS {
+    for name in MFA_FIELDS {
         if let Some(value) = fields.take(name) {
-            draft.second_factor(name, &fields::text(&value).unwrap_or_else(|| value.to_string()));
+            draft.add_factor_flag(
+                name,
+                &fields::scalar_text(&value).unwrap_or_else(|| value.to_string()),
+            );
         }
     }
-    draft.created(fields.take("UserCreateDate"));
+    draft.set_create_time(fields.take("UserCreateDate"));
     draft.take_profile(&mut fields);
-    draft.take_remaining(fields, &BOOKKEEPING)
+    draft.take_remaining(fields, &INTERNAL_FIELDS)
 }
 
-/// Turns the list of names and values into fields, so that JSON has the same fields as CSV.
-fn spread_attributes(fields: &mut Fields) -> Result<(), String> {
-    let mut attributes = fields.objects("Attributes")?;
-    attributes.extend(fields.objects("UserAttributes")?);
+/// Turns Cognito's list of attributes into fields, so that JSON has the same fields as CSV.
+fn flatten_attributes(fields: &mut Fields) -> Result<(), String> {
+    let mut attributes = fields.take_objects("Attributes")?;
+    attributes.extend(fields.take_objects("UserAttributes")?);
     for mut attribute in attributes {
-        let name = attribute.text("Name")?;
+        let name = attribute.take_text("Name")?;
         if let (Some(name), Some(value)) = (name, attribute.take("Value")) {
             fields.add(name, value);
         }
@@ -75,22 +78,22 @@ fn spread_attributes(fields: &mut Fields) -> Result<(), String> {
     Ok(())
 }
 
-/// Takes the logins at other providers. Returns their subjects.
-fn take_identities(draft: &mut Draft, fields: &mut Fields) -> Result<Vec<String>, String> {
+/// Adds the user's identities at external providers. Returns their subjects.
+fn take_identities(draft: &mut AccountDraft, fields: &mut Fields) -> Result<Vec<String>, String> {
     let mut subjects = Vec::new();
-    for mut identity in fields.objects("identities")? {
-        let provider = identity.text("providerName")?.unwrap_or_default();
-        let kind = identity.text("providerType")?.unwrap_or_default();
-        let issuer = identity.text("issuer")?;
-        let Some(subject) = identity.text("userId")? else {
+    for mut identity in fields.take_objects("identities")? {
+        let provider = identity.take_text("providerName")?.unwrap_or_default();
+        let kind = identity.take_text("providerType")?.unwrap_or_default();
+        let issuer = identity.take_text("issuer")?;
+        let Some(subject) = identity.take_text("userId")? else {
             continue;
         };
-        let issuer = match (names::issuer(&kind), issuer) {
+        let issuer = match (names::known_issuer(&kind), issuer) {
             (Some(known), _) => known.to_owned(),
             (None, Some(issuer)) => issuer,
             (None, None) => provider,
         };
-        draft.external(&issuer, &subject);
+        draft.add_external(&issuer, &subject);
         subjects.push(subject);
     }
     Ok(subjects)

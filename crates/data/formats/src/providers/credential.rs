@@ -15,9 +15,9 @@ use crate::{binary, otpauth};
 pub struct Credential {
     /// The name by which the user knows the credential, or empty.
     pub(crate) display_name: String,
-    /// The value that a login is compared with.
+    /// The password hash, passkey, TOTP secret or recovery codes.
     pub(crate) value: Value,
-    /// Its id and times, if it was given as in an export of Holdfast.
+    /// The credential's original id and timestamps, if it came in Holdfast's export format.
     pub(super) past: Option<Box<v1::Credential>>,
 }
 
@@ -38,11 +38,11 @@ impl From<Value> for Credential {
 }
 
 impl Credential {
-    pub(super) fn of_password(hash: String) -> Self {
+    pub(super) fn from_password_hash(hash: String) -> Self {
         Value::PasswordHash(v1::PasswordHash { hash }).into()
     }
 
-    pub(super) fn of_recovery_codes(hashes: Vec<String>) -> Self {
+    pub(super) fn from_recovery_codes(hashes: Vec<String>) -> Self {
         let code = |hash| v1::RecoveryCode {
             hash,
             ..v1::RecoveryCode::default()
@@ -53,8 +53,8 @@ impl Credential {
 
     /// Sets the credential's name, on one line, and cuts off the end of a very long one.
     #[must_use]
-    pub(super) fn named(mut self, name: String) -> Self {
-        let mut name = names::on_one_line(&name).unwrap_or(name);
+    pub(super) fn with_name(mut self, name: String) -> Self {
+        let mut name = names::strip_control_chars(&name).unwrap_or(name);
         name.truncate(name.floor_char_boundary(CREDENTIAL_NAME_BYTES_MAX));
         self.display_name = name;
         self
@@ -84,23 +84,23 @@ impl Credential {
     }
 }
 
-/// Reads the secret of an authenticator app: an `otpauth://` address, or Base32 with the settings
-/// `digits`, `period` and `algorithm`.
-pub(super) fn totp(text: &str, settings: &[(&str, String)]) -> Result<v1::Totp, String> {
+/// Parses a TOTP secret: an `otpauth://` URI, or Base32 with the settings `digits`, `period` and
+/// `algorithm`.
+pub(super) fn parse_totp(text: &str, settings: &[(&str, String)]) -> Result<v1::Totp, String> {
     if text.starts_with("otpauth://") {
         return otpauth::read(text);
     }
-    let secret = binary::base32(text).ok_or_else(|| match bytes(text, "hex") {
+    let secret = binary::base32(text).ok_or_else(|| match decode_bytes(text, "hex") {
         Some(_) => {
             "is hexadecimal, not Base32; unless it is encrypted, name it with --map totp_secret_hex=COLUMN"
         }
         None => "is not a secret in Base32; it may be encrypted",
     })?;
-    totp_of(secret, settings)
+    build_totp(secret, settings)
 }
 
-/// The secret of an authenticator app with its settings.
-pub(super) fn totp_of(secret: Vec<u8>, settings: &[(&str, String)]) -> Result<v1::Totp, String> {
+/// Builds a TOTP credential from a decoded secret and its settings.
+pub(super) fn build_totp(secret: Vec<u8>, settings: &[(&str, String)]) -> Result<v1::Totp, String> {
     let mut totp = v1::Totp {
         secret: secret.into(),
         ..v1::Totp::default()
@@ -108,7 +108,7 @@ pub(super) fn totp_of(secret: Vec<u8>, settings: &[(&str, String)]) -> Result<v1
     for (setting, value) in settings {
         let unknown = || format!("has an unknown value for `{setting}`");
         let number = || value.parse::<u32>().map_err(|_| unknown());
-        match (*setting, names::plain(value).trim_start_matches("hmac")) {
+        match (*setting, names::normalize(value).trim_start_matches("hmac")) {
             ("digits", _) => totp.digits = number()?,
             ("period", _) => {
                 let seconds = number()?.into();
@@ -124,11 +124,11 @@ pub(super) fn totp_of(secret: Vec<u8>, settings: &[(&str, String)]) -> Result<v1
 }
 
 /// Decodes the bytes of a text. `encoding` is `base64`, `hex` or `utf8`.
-pub(super) fn bytes(text: &str, encoding: &str) -> Option<Vec<u8>> {
+pub(super) fn decode_bytes(text: &str, encoding: &str) -> Option<Vec<u8>> {
     match encoding.to_lowercase().as_str() {
         "utf8" => Some(text.as_bytes().to_vec()),
         "hex" => {
-            // Databases mark bytes in one of these ways.
+            // Databases write hexadecimal bytes with the prefix `\x` or `0x`.
             let digits = text
                 .strip_prefix("\\x")
                 .or(text.strip_prefix("0x"))
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_credential_names_its_kind_but_never_its_secret() {
-        let password = |hash: &str| Credential::of_password(hash.to_owned());
+        let password = |hash: &str| Credential::from_password_hash(hash.to_owned());
         for (credential, kind) in [
             (
                 password("$pbkdf2-sha256$i=5$c2FsdA$aGFzaA"),
@@ -154,7 +154,10 @@ mod tests {
             ),
             (password("$2b$10$abcdefghijklmnopqrstuu"), "password (bcrypt)"),
             (password("$ecret$pass$word"), "password"),
-            (Value::Totp(totp("MZXW6", &[]).unwrap()).into(), "one-time codes"),
+            (
+                Value::Totp(parse_totp("MZXW6", &[]).unwrap()).into(),
+                "one-time codes",
+            ),
         ] {
             assert_eq!(credential.kind(), kind);
             assert_eq!(format!("{credential:?}"), format!("Credential({kind})"));
@@ -163,16 +166,16 @@ mod tests {
 
     #[test]
     fn a_long_name_is_cut_between_characters() {
-        let credential = Credential::of_recovery_codes(Vec::new());
-        let name = credential.named("é".repeat(200)).display_name;
+        let credential = Credential::from_recovery_codes(Vec::new());
+        let name = credential.with_name("é".repeat(200)).display_name;
         assert_eq!(name, "é".repeat(128));
     }
 
     #[test]
     fn bytes_are_read_in_every_encoding() {
-        assert_eq!(bytes("c2FsdA==", "base64").as_deref(), Some(&b"salt"[..]));
-        assert_eq!(bytes("00fF", "hex"), Some(vec![0, 255]));
-        assert_eq!(bytes("00f", "hex"), None);
-        assert_eq!(bytes("a", "rot13"), None);
+        assert_eq!(decode_bytes("c2FsdA==", "base64").as_deref(), Some(&b"salt"[..]));
+        assert_eq!(decode_bytes("00fF", "hex"), Some(vec![0, 255]));
+        assert_eq!(decode_bytes("00f", "hex"), None);
+        assert_eq!(decode_bytes("a", "rot13"), None);
     }
 }

@@ -1,12 +1,12 @@
 //! Builds an account from the fields that another program has about a user.
 //!
-//! A flaw in an unimportant field does not cost the account: the value is changed or becomes an
-//! attribute, and the summary says so. A lost credential rejects the line.
+//! An invalid value in an unimportant field does not reject the account: the value is changed or
+//! becomes an attribute, and the summary says so. A lost credential rejects the line.
 
 mod attributes;
-mod bars;
 mod credentials;
 mod identifiers;
+mod restrictions;
 mod yaml;
 
 use std::sync::Arc;
@@ -15,74 +15,75 @@ use holdfast_accounts::limits::{DISPLAY_NAME_BYTES_MAX, DISPLAY_NAME_CHARACTERS_
 use serde_json::Value;
 use unicode_segmentation::UnicodeSegmentation;
 
-use self::credentials::Factors;
-use super::bar::Bar;
+use self::credentials::SecondFactors;
 use super::fields::{self, Fields};
-use super::left_out::Rest;
+use super::left_out::ExtraData;
+use super::login_block::LoginBlock;
 use super::mapping::Mapping;
 use super::meaning::Meaning;
 use super::names;
-use super::password::Parts;
-use super::suspect::{Doubt, Suspicion};
+use super::password::HashParts;
+use super::suspect::{AmbiguousField, Suspicion};
 use crate::json::{self, AccountJson, AttributeForm, IdentifierJson};
 use crate::table::Column;
 
-pub(super) use self::identifiers::with_plus;
+pub(super) use self::identifiers::restore_plus_prefix;
 
-const NO_TIME: &str = "it is no time with a zone, and became an attribute";
+const INVALID_TIME_REMARK: &str = "it is no time with a zone, and became an attribute";
 
 /// An account that is still being built.
 #[derive(Default)]
-pub(super) struct Draft {
+pub(super) struct AccountDraft {
     mapping: Arc<Mapping>,
     pub(super) account: AccountJson,
-    pub(super) rest: Rest,
+    pub(super) rest: ExtraData,
     /// The first identifier that became an attribute because it is not valid.
     demoted: Option<IdentifierJson>,
-    /// The parts of a password that are in fields of their own, and the field of its hash.
-    password: (Parts, String),
-    factors: Factors,
-    /// Fields of unknown meaning that matter unless other fields settle the same question.
+    /// The hash and settings of a password, collected from separate fields, and the hash's field.
+    password: (HashParts, String),
+    factors: SecondFactors,
+    /// Suspicious fields of unknown meaning. Each is reported as ambiguous, unless a known field
+    /// already supplies that password, second factor or restriction.
     suspects: Vec<(String, Suspicion)>,
     /// The fields that restrict the account.
-    signs: Vec<bars::Sign>,
+    signs: Vec<restrictions::RestrictionField>,
     /// A field which says that the user logs in at another provider.
     provider: Option<String>,
-    /// Whether the value that is being examined has an assigned meaning.
+    /// True while the current value has a mapped meaning, so its content is not treated as suspect.
     is_trusting: bool,
 }
 
-impl Draft {
+impl AccountDraft {
     pub(super) fn new(mapping: Arc<Mapping>) -> Self {
-        Draft {
+        AccountDraft {
             mapping,
-            ..Draft::default()
+            ..AccountDraft::default()
         }
     }
 
-    /// Takes the fields whose meaning the user has given.
+    /// Adds the fields that `--map` or the mapping file names.
     pub(super) fn take_mapped(&mut self, fields: &mut Fields) -> Result<(), String> {
         let mapping = self.mapping.clone();
-        let mapped = fields.take_named(|name| mapping.given(name).is_some());
+        let mapped = fields.take_named(|name| mapping.assigned_meaning(name).is_some());
         mapped
             .into_iter()
-            .try_for_each(|(name, value)| self.field(&name, value))
+            .try_for_each(|(name, value)| self.add_field(&name, value))
     }
 
     /// Adds the value of a field with a known meaning.
-    pub(super) fn take(&mut self, meaning: &Meaning, name: &str, value: Value) -> Result<(), String> {
-        let text = fields::whole_text(&value);
+    pub(super) fn add_value(&mut self, meaning: &Meaning, name: &str, value: Value) -> Result<(), String> {
+        let text = fields::value_text(&value);
         match meaning {
-            Meaning::Bar(bar) => self.bar(bar, name, text.trim())?,
+            Meaning::LoginBlock(bar) => self.add_login_block(bar, name, text.trim())?,
             _ if text.is_empty() => {}
             Meaning::Field(Column::Attribute(attribute, of_type))
                 if self.mapping.is_confirmed && of_type == "string" =>
             {
-                let value = self.without_mapped(name, value)?;
-                self.attribute(attribute, value);
+                let value = self.extract_mapped(name, value)?;
+                self.add_attribute(attribute, value);
             }
-            Meaning::Field(Column::Identifier("external", issuer)) => self.external_of_table(issuer, &text),
-            Meaning::Field(Column::Identifier(kind, _)) => self.identifier_of_table(kind, &text, false),
+            Meaning::Field(Column::Identifier("external", issuer)) => self.add_table_external(issuer, &text),
+            Meaning::Field(Column::Identifier(kind, _)) => self.add_table_identifier(kind, &text, false),
             Meaning::Field(Column::Verified(_) | Column::Identifiers(_) | Column::RestrictionEnds)
             | Meaning::VerifiedList(_) => {
                 return Err(format!(
@@ -90,7 +91,7 @@ impl Draft {
                     meaning.name()
                 ));
             }
-            // The usual message shows the number that does not fit.
+            // The usual error message would contain the value, which a move must not store or log.
             Meaning::Field(column @ Column::Attribute(_, of_type)) if self.mapping.is_view => {
                 let form = if of_type == "string_list" {
                     "JSON array of texts"
@@ -102,47 +103,47 @@ impl Draft {
                     .map_err(|_| format!("is no valid {form}"))?;
             }
             Meaning::Field(column) => column.set(&mut self.account, text)?,
-            Meaning::Unknown(attribute) => self.unknown(name, attribute, value)?,
+            Meaning::Unknown(attribute) => self.add_unknown(name, attribute, value)?,
             Meaning::Ignore => {
-                let value = self.without_mapped(name, value)?;
+                let value = self.extract_mapped(name, value)?;
                 self.rest.ignore(name, &value);
             }
-            Meaning::LastLogin => match fields::time(&value) {
+            Meaning::LastLogin => match fields::parse_time(&value) {
                 Some(time) => self.account.set_last_login(json::time(&time)?),
-                None => self.demote("last_login_at", &text, NO_TIME),
+                None => self.demote_to_attribute("last_login_at", &text, INVALID_TIME_REMARK),
             },
-            Meaning::Identifiers => self.listed_identifiers(&text)?,
-            Meaning::Credentials => self.listed_credentials(name, &text)?,
+            Meaning::Identifiers => self.add_identifier_list(&text)?,
+            Meaning::Credentials => self.add_credential_list(name, &text)?,
             Meaning::Consents => self.account.consents.append(&mut json::list(&text)?),
-            Meaning::Password(setting) => self.password_part(name, setting, text),
-            Meaning::Totp(part) => self.totp_part(name, part, text),
-            Meaning::RecoveryCodes => self.recovery_codes(name, &text),
-            Meaning::SecondFactor => self.second_factor(name, &text),
-            Meaning::FactorStatus if self.factor_status(&text) => {}
-            Meaning::FactorStatus => self.bar(&Bar::Status, name, &text)?,
+            Meaning::Password(setting) => self.add_password_part(name, setting, text),
+            Meaning::Totp(part) => self.add_totp_part(name, part, text),
+            Meaning::RecoveryCodes => self.add_recovery_codes(name, &text),
+            Meaning::SecondFactor => self.add_factor_flag(name, &text),
+            Meaning::FactorStatus if self.add_factor_status(&text) => {}
+            Meaning::FactorStatus => self.add_login_block(&LoginBlock::Status, name, &text)?,
         }
         Ok(())
     }
 
-    /// Takes the name, the language and the time zone.
+    /// Adds the display name, the locale and the time zone.
     pub(super) fn take_profile(&mut self, fields: &mut Fields) {
         for field in ["display_name", "name"] {
-            if let Some(name) = fields.take_single(field) {
+            if let Some(name) = fields.take_scalar(field) {
                 self.account.display_name = name;
             }
         }
-        if let Some(locale) = fields.take_single("locale") {
-            self.locale(locale);
+        if let Some(locale) = fields.take_scalar("locale") {
+            self.set_locale(locale);
         }
-        if let Some(zone) = fields.take_single("zoneinfo") {
-            self.time_zone(zone);
+        if let Some(zone) = fields.take_scalar("zoneinfo") {
+            self.set_time_zone(zone);
         }
     }
 
-    pub(super) fn locale(&mut self, locale: String) {
+    pub(super) fn set_locale(&mut self, locale: String) {
         match names::language_tag(&locale) {
             Some(tag) => self.account.locale = tag,
-            None => self.demote(
+            None => self.demote_to_attribute(
                 "locale",
                 &locale,
                 "it is no language tag, and became an attribute",
@@ -150,10 +151,10 @@ impl Draft {
         }
     }
 
-    pub(super) fn time_zone(&mut self, zone: String) {
+    pub(super) fn set_time_zone(&mut self, zone: String) {
         match names::time_zone(&zone) {
             Some(name) => name.clone_into(&mut self.account.time_zone),
-            None => self.demote(
+            None => self.demote_to_attribute(
                 "zoneinfo",
                 &zone,
                 "it is no known time zone, and became an attribute",
@@ -162,39 +163,41 @@ impl Draft {
     }
 
     /// Keeps a value as an attribute, because the account's own field does not allow it.
-    fn demote(&mut self, name: &str, value: &str, why: &'static str) {
-        self.rest.spoil(name, why);
-        self.attribute(name, Value::from(value));
+    fn demote_to_attribute(&mut self, name: &str, value: &str, why: &'static str) {
+        self.rest.note_loss(name, why);
+        self.add_attribute(name, Value::from(value));
     }
 
     /// Sets when the user was created.
-    pub(super) fn created(&mut self, time: Option<Value>) {
+    pub(super) fn set_create_time(&mut self, time: Option<Value>) {
         let Some(value) = time else { return };
-        match fields::time(&value) {
+        match fields::parse_time(&value) {
             Some(time) => self.rest.create_time = Some(time),
-            None if self.mapping.mirrors => self.demote("created_at", &fields::whole_text(&value), NO_TIME),
-            None => self.attribute("created_at", value),
+            None if self.mapping.mirrors => {
+                self.demote_to_attribute("created_at", &fields::value_text(&value), INVALID_TIME_REMARK)
+            }
+            None => self.add_attribute("created_at", value),
         }
     }
 
     /// Adds a time as an attribute. A value that cannot be read as a time is added unchanged.
-    pub(super) fn moment(&mut self, name: &str, time: Option<Value>) {
+    pub(super) fn add_time_attribute(&mut self, name: &str, time: Option<Value>) {
         let Some(value) = time else { return };
-        match fields::time(&value) {
+        match fields::parse_time(&value) {
             Some(time) => {
                 let time = AttributeForm::timestamp(time);
                 self.account.attributes.insert(name.to_owned(), time);
             }
-            None => self.attribute(name, value),
+            None => self.add_attribute(name, value),
         }
     }
 
-    /// The account, and the data that is not part of it.
-    pub(super) fn finish(mut self) -> (AccountJson, Rest) {
+    /// Returns the account, and the record's other data, such as credentials.
+    pub(super) fn finish(mut self) -> (AccountJson, ExtraData) {
         self.finish_identifiers();
-        complete_name(&mut self.account);
-        self.clean_name();
-        self.finish_bars();
+        derive_display_name(&mut self.account);
+        self.sanitize_display_name();
+        self.finish_restrictions();
         let is_external = |one: &IdentifierJson| one.kind == "external";
         if let Some(field) = self
             .provider
@@ -209,22 +212,26 @@ impl Draft {
             .restrictions
             .iter()
             .any(|one| one.expire_time.is_none());
-        // The restriction for a lost factor settles nothing, because it is meant to be lifted.
+        // Decide this before the credentials add their restriction for a lost second factor. That
+        // one is meant to be lifted, so it does not excuse a field that may block the login.
         let settled = self.finish_credentials();
-        self.finish_bars();
+        self.finish_restrictions();
         for (field, suspicion) in &self.suspects {
-            let is_settled = settled.contains(suspicion) || (is_barred && *suspicion == Suspicion::Bar);
+            let is_settled =
+                settled.contains(suspicion) || (is_barred && *suspicion == Suspicion::LoginBlock);
             if !is_settled {
-                self.rest.doubts.push(Doubt::of(field, *suspicion));
+                self.rest
+                    .doubts
+                    .push(AmbiguousField::from_suspicion(field, *suspicion));
             }
         }
         (self.account, self.rest)
     }
 
-    /// Changes a display name that would cost the account.
-    fn clean_name(&mut self) {
+    /// Removes control characters from the display name and truncates it, so that it is valid.
+    fn sanitize_display_name(&mut self) {
         let name = &mut self.account.display_name;
-        if let Some(clean) = names::on_one_line(name) {
+        if let Some(clean) = names::strip_control_chars(name) {
             *name = clean;
             let why = "line ends, tabs and other control characters became spaces";
             self.rest.note("display_name", why);
@@ -240,14 +247,14 @@ impl Draft {
         if end < name.len() {
             name.truncate(end);
             self.rest
-                .spoil("display_name", "it was too long, and has lost its end");
+                .note_loss("display_name", "it was too long, and has lost its end");
         }
     }
 }
 
 /// Forms a missing display name from the given name and the family name. A display name that is the
 /// email address counts as missing, because some services fill it in this way.
-fn complete_name(account: &mut AccountJson) {
+fn derive_display_name(account: &mut AccountJson) {
     let is_email = |identifier: &IdentifierJson| {
         identifier.kind == "email" && identifier.value.eq_ignore_ascii_case(&account.display_name)
     };

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use prost_types::Timestamp;
 use serde_json::{Map, Value};
 
-use super::names::plain;
+use super::names::normalize;
 use crate::json;
 use crate::table::cell;
 
@@ -27,63 +27,62 @@ impl Fields {
 
     /// Adds a field. Two fields whose names differ only in spelling are both kept.
     pub(super) fn add(&mut self, name: String, value: Value) {
-        let mut key = plain(&name);
+        let mut key = normalize(&name);
         while self.0.contains_key(&key) {
-            // Names in this form contain no spaces, so the new key is unique.
+            // Normalized names contain no spaces, so the new key is unique.
             key.push(' ');
         }
         self.0.insert(key, (name, value));
     }
 
-    /// Takes a field. An empty one counts as absent.
+    /// Removes a field and returns its value. An empty value counts as absent.
     pub(super) fn take(&mut self, name: &str) -> Option<Value> {
-        let (_, value) = self.0.remove(&plain(name))?;
+        let (_, value) = self.0.remove(&normalize(name))?;
         (!is_empty(&value)).then_some(value)
     }
 
-    /// Takes the fields whose original names are wanted, also empty ones.
+    /// Removes and returns the fields whose original names match, including empty fields.
     pub(super) fn take_named(&mut self, is_wanted: impl Fn(&str) -> bool) -> Vec<(String, Value)> {
         let taken = self.0.extract_if(.., |_, (name, _)| is_wanted(name));
         taken.map(|(_, field)| field).collect()
     }
 
-    /// Takes the first of several names for the same field.
-    pub(super) fn text_of(&mut self, names: [&str; 2]) -> Result<Option<String>, String> {
-        self.text(names[0])?
-            .map_or_else(|| self.text(names[1]), |text| Ok(Some(text)))
+    /// Removes a field that may have either of two names, and returns its text.
+    pub(super) fn take_either_text(&mut self, names: [&str; 2]) -> Result<Option<String>, String> {
+        self.take_text(names[0])?
+            .map_or_else(|| self.take_text(names[1]), |text| Ok(Some(text)))
     }
 
-    /// Takes a text or a number.
-    pub(super) fn text(&mut self, name: &str) -> Result<Option<String>, String> {
+    /// Removes a string or number field, and returns it as text.
+    pub(super) fn take_text(&mut self, name: &str) -> Result<Option<String>, String> {
         let Some(value) = self.take(name) else {
             return Ok(None);
         };
-        match text(&value) {
+        match scalar_text(&value) {
             Some(text) => Ok(Some(text.trim().to_owned())),
             None => Err(format!("{name}: expected text")),
         }
     }
 
-    /// Takes a field if it has a single value. A list is not taken, so that it becomes an
-    /// attribute.
-    pub(super) fn take_single(&mut self, name: &str) -> Option<String> {
-        let (_, value) = self.0.get(&plain(name))?;
-        let text = text(value)?;
+    /// Removes a field if it is a scalar. A list stays, so that it becomes an attribute.
+    pub(super) fn take_scalar(&mut self, name: &str) -> Option<String> {
+        let (_, value) = self.0.get(&normalize(name))?;
+        let text = scalar_text(value)?;
         self.take(name).map(|_| text)
     }
 
-    /// Takes true or false.
-    pub(super) fn truth(&mut self, name: &str) -> Result<Option<bool>, String> {
-        let Some(text) = self.text(name)? else {
+    /// Removes a field, and parses it as a boolean.
+    pub(super) fn take_bool(&mut self, name: &str) -> Result<Option<bool>, String> {
+        let Some(text) = self.take_text(name)? else {
             return Ok(None);
         };
-        cell::truth(&text)
+        cell::parse_bool(&text)
             .map(Some)
             .map_err(|why| format!("{name}: {why}"))
     }
 
-    /// Takes a list of objects, or a single one. It may also be JSON in a text.
-    pub(super) fn objects(&mut self, name: &str) -> Result<Vec<Fields>, String> {
+    /// Removes a field that is an object or a list of objects, also as JSON in a string.
+    pub(super) fn take_objects(&mut self, name: &str) -> Result<Vec<Fields>, String> {
         let value = match self.take(name) {
             None => return Ok(Vec::new()),
             Some(Value::String(text)) => {
@@ -103,8 +102,8 @@ impl Fields {
     }
 
     /// Removes the apostrophe that Auth0 writes before every text of a CSV file, so that no
-    /// spreadsheet calculates it.
-    pub(super) fn remove_marks(&mut self) {
+    /// spreadsheet evaluates it as a formula.
+    pub(super) fn strip_apostrophes(&mut self) {
         let is_marked = |name: &str| {
             let text = self.0.get(name).and_then(|(_, value)| value.as_str());
             text.is_some_and(|text| text.starts_with('\''))
@@ -122,7 +121,7 @@ impl Fields {
     }
 
     /// The fields that were not taken, with their original names.
-    pub(super) fn rest(self) -> impl Iterator<Item = (String, Value)> {
+    pub(super) fn into_remaining(self) -> impl Iterator<Item = (String, Value)> {
         self.0.into_values().filter(|(_, value)| !is_empty(value))
     }
 }
@@ -138,8 +137,8 @@ pub(super) fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// A single value as text.
-pub(super) fn text(value: &Value) -> Option<String> {
+/// A string, number or boolean as text. `None` for other values.
+pub(super) fn scalar_text(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Number(number) => Some(number.to_string()),
@@ -149,29 +148,28 @@ pub(super) fn text(value: &Value) -> Option<String> {
 }
 
 /// Any value as text: lists and objects as JSON. Empty if the value counts as absent.
-pub(super) fn whole_text(value: &Value) -> String {
+pub(super) fn value_text(value: &Value) -> String {
     match is_empty(value) {
         true => String::new(),
-        false => text(value).unwrap_or_else(|| value.to_string()),
+        false => scalar_text(value).unwrap_or_else(|| value.to_string()),
     }
 }
 
-/// A time in RFC 3339. The services write it in this form, as seconds or milliseconds since 1970,
-/// as an object of MongoDB (`{"$date":…}`), as a database, LDAP or Windows does, or as in the
-/// header of an email.
-pub(super) fn time(value: &Value) -> Option<String> {
+/// Converts a timestamp to RFC 3339. Accepts RFC 3339, seconds or milliseconds since 1970,
+/// MongoDB's `{"$date":…}`, and the formats of SQL databases, LDAP, Windows and email headers.
+pub(super) fn parse_time(value: &Value) -> Option<String> {
     match value {
-        Value::Object(fields) => time(fields.get("$date").or_else(|| fields.get("$numberLong"))?),
-        Value::Number(number) => since_epoch(number.as_f64()?),
+        Value::Object(fields) => parse_time(fields.get("$date").or_else(|| fields.get("$numberLong"))?),
+        Value::Number(number) => parse_epoch_time(number.as_f64()?),
         Value::String(text) => match text.trim().parse() {
-            Ok(number) => since_epoch(number),
-            Err(_) => written_time(text).map(json::time_text),
+            Ok(number) => parse_epoch_time(number),
+            Err(_) => parse_time_text(text).map(json::time_text),
         },
         Value::Null | Value::Bool(_) | Value::Array(_) => None,
     }
 }
 
-fn written_time(text: &str) -> Option<Timestamp> {
+fn parse_time_text(text: &str) -> Option<Timestamp> {
     if text.len() == 15
         && let Ok(ldap) = jiff::civil::DateTime::strptime("%Y%m%d%H%M%SZ", text)
     {
@@ -184,20 +182,20 @@ fn written_time(text: &str) -> Option<Timestamp> {
     })
 }
 
-fn since_epoch(number: f64) -> Option<String> {
+fn parse_epoch_time(number: f64) -> Option<String> {
     /// A larger number counts milliseconds. In seconds, it would be a time after the year 5000.
-    const SECONDS_MAX: f64 = 1e11;
-    /// In 1973. A smaller number is a spreadsheet's date: 45352 means 2024-03-01.
-    const SECONDS_MIN: f64 = 1e8;
+    const EPOCH_SECONDS_MAX: f64 = 1e11;
+    /// A time in 1973. A smaller number is a spreadsheet's date: 45352 means 2024-03-01.
+    const EPOCH_SECONDS_MIN: f64 = 1e8;
     /// Windows counts tenths of microseconds since 1601. These are the years 1981 to 2234.
-    const WINDOWS: std::ops::Range<f64> = 1.2e17..2e17;
-    if WINDOWS.contains(&number) {
-        return since_epoch(number / 1e7 - 11_644_473_600.0);
+    const WINDOWS_FILETIMES: std::ops::Range<f64> = 1.2e17..2e17;
+    if WINDOWS_FILETIMES.contains(&number) {
+        return parse_epoch_time(number / 1e7 - 11_644_473_600.0);
     }
-    if number.abs() < SECONDS_MIN {
+    if number.abs() < EPOCH_SECONDS_MIN {
         return None;
     }
-    let ms = if number.abs() < SECONDS_MAX {
+    let ms = if number.abs() < EPOCH_SECONDS_MAX {
         number * 1_000.0
     } else {
         number
@@ -210,7 +208,7 @@ fn since_epoch(number: f64) -> Option<String> {
         seconds: ms.div_euclid(1_000),
         nanos: ms.rem_euclid(1_000) as i32 * 1_000_000,
     });
-    // Outside the years 1 to 9999, the text is a number of seconds.
+    // Outside the years 1 to 9999, `time_text` prints seconds, which is not RFC 3339.
     text.ends_with('Z').then_some(text)
 }
 
@@ -247,7 +245,7 @@ mod tests {
             (json!(1_601_998_535), "2020-10-06T15:35:35Z"),
             (json!(1_601_998_535.683), "2020-10-06T15:35:35.683Z"),
         ] {
-            assert_eq!(time(&value).as_deref(), Some(expected), "{value}");
+            assert_eq!(parse_time(&value).as_deref(), Some(expected), "{value}");
         }
         for value in [
             json!("06.10.2020"),
@@ -256,7 +254,7 @@ mod tests {
             json!(1e300),
             json!(true),
         ] {
-            assert_eq!(time(&value), None, "{value}");
+            assert_eq!(parse_time(&value), None, "{value}");
         }
     }
 
@@ -265,22 +263,22 @@ mod tests {
         let mut fields = fields(json!({
             "Email Verified": "TRUE", "createdAt": 5, "plan": "a", "Plan": "b", "none": "", "list": [],
         }));
-        assert_eq!(fields.truth("email_verified"), Ok(Some(true)));
-        assert_eq!(fields.text("created_at"), Ok(Some("5".to_owned())));
-        assert_eq!(fields.truth("absent"), Ok(None));
-        let rest: Vec<_> = fields.rest().map(|(name, _)| name).collect();
+        assert_eq!(fields.take_bool("email_verified"), Ok(Some(true)));
+        assert_eq!(fields.take_text("created_at"), Ok(Some("5".to_owned())));
+        assert_eq!(fields.take_bool("absent"), Ok(None));
+        let rest: Vec<_> = fields.into_remaining().map(|(name, _)| name).collect();
         assert_eq!(rest, ["Plan", "plan"], "no value is lost");
     }
 
     #[test]
     fn a_wrong_type_is_reported_with_the_field() {
         let mut fields = fields(json!({ "email": ["a"], "blocked": "maybe", "identities": "a,b" }));
-        assert_eq!(fields.text("email").unwrap_err(), "email: expected text");
-        let why = fields.truth("blocked").unwrap_err();
+        assert_eq!(fields.take_text("email").unwrap_err(), "email: expected text");
+        let why = fields.take_bool("blocked").unwrap_err();
         assert!(
             why.starts_with("blocked: `maybe` is neither true nor false"),
             "{why}"
         );
-        assert!(fields.objects("identities").is_err());
+        assert!(fields.take_objects("identities").is_err());
     }
 }

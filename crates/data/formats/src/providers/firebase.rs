@@ -7,9 +7,9 @@
 
 use serde_json::{Map, Value};
 
-use super::draft::{Draft, with_plus};
+use super::draft::{AccountDraft, restore_plus_prefix};
 use super::fields::{self, Fields};
-use super::password::{self, Parts};
+use super::password::{self, HashParts};
 use super::{Service, names};
 use crate::table::cell;
 use crate::{binary, json};
@@ -27,11 +27,11 @@ const COLUMNS: [(usize, &str); 12] = [
     (24, "lastSignedInAt"),
     (25, "phoneNumber"),
     (26, "disabled"),
-    (CLAIMS, "customAttributes"),
+    (CLAIMS_COLUMN, "customAttributes"),
 ];
-/// The column of the custom claims.
-pub(crate) const CLAIMS: usize = 27;
-/// The providers, with the first of their four columns.
+/// The position of the column with the custom claims.
+pub(crate) const CLAIMS_COLUMN: usize = 27;
+/// The external identity providers, each with the position of the first of its four columns.
 const PROVIDERS: [(&str, usize); 10] = [
     ("google.com", 7),
     ("facebook.com", 11),
@@ -46,19 +46,19 @@ const PROVIDERS: [(&str, usize); 10] = [
 ];
 const PROVIDER_COLUMNS: [&str; 4] = ["rawId", "email", "displayName", "photoUrl"];
 /// The number of columns with all providers.
-const COUNT: usize = 52;
+const COLUMN_COUNT: usize = 52;
 /// The length of a hash of Firebase's own scrypt, in bytes.
 const HASH_BYTES: usize = 64;
 
 /// The names of the columns, if these cells are a row of a CSV file.
-pub(crate) fn columns(cells: &[String]) -> Option<Vec<String>> {
-    let is_row = cells.len() > CLAIMS
+pub(crate) fn detect_columns(cells: &[String]) -> Option<Vec<String>> {
+    let is_row = cells.len() > CLAIMS_COLUMN
         && !cells[0].is_empty()
         && matches!(cells[2].to_lowercase().as_str(), "true" | "false");
     if !is_row {
         return None;
     }
-    let mut names = vec![String::new(); COUNT];
+    let mut names = vec![String::new(); COLUMN_COUNT];
     for (at, name) in COLUMNS {
         name.clone_into(&mut names[at]);
     }
@@ -75,8 +75,8 @@ pub(crate) fn columns(cells: &[String]) -> Option<Vec<String>> {
 pub(crate) fn check_row(cells: &[String]) -> Result<(), String> {
     let advice = "a value may contain a comma or a line end; put it in quotation marks, or export JSON";
     // Each provider has four columns, and an empty cell may follow the last one.
-    let further = cells.len().checked_sub(CLAIMS + 1);
-    if further.is_none_or(|further| further % PROVIDER_COLUMNS.len() > 1) || cells.len() > COUNT + 1 {
+    let further = cells.len().checked_sub(CLAIMS_COLUMN + 1);
+    if further.is_none_or(|further| further % PROVIDER_COLUMNS.len() > 1) || cells.len() > COLUMN_COUNT + 1 {
         return Err(format!(
             "the row has {} cells instead of 28 or 29: {advice}",
             cells.len()
@@ -84,9 +84,9 @@ pub(crate) fn check_row(cells: &[String]) -> Result<(), String> {
     }
     for (at, name) in COLUMNS {
         let text = cells[at].as_str();
-        let is_time = || fields::time(&Value::from(text)).is_some();
+        let is_time = || fields::parse_time(&Value::from(text)).is_some();
         let fits = match name {
-            "emailVerified" | "disabled" => cell::truth(text).is_ok(),
+            "emailVerified" | "disabled" => cell::parse_bool(text).is_ok(),
             "createdAt" => is_time(),
             "lastSignedInAt" => is_time() && !cells[at - 1].is_empty(),
             "customAttributes" => text.starts_with('{'),
@@ -114,89 +114,94 @@ pub(crate) fn split_claims(row: &str) -> Option<(String, &str)> {
     is_bare.then(|| (format!("{}{}", &row[..begin], &row[end..]), claims))
 }
 
-pub(super) fn read(draft: &mut Draft, mut fields: Fields) -> Result<(), String> {
+pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), String> {
     draft.take_mapped(&mut fields)?;
-    if let Some(id) = fields.text_of(["localId", "uid"])? {
-        draft.id(Service::Firebase, &id);
+    if let Some(id) = fields.take_either_text(["localId", "uid"])? {
+        draft.set_id(Service::Firebase, &id);
     }
     draft.take_email(&mut fields)?;
-    if let Some(phone) = fields.text("phoneNumber")? {
+    if let Some(phone) = fields.take_text("phoneNumber")? {
         // A user must enter a code that was sent to the number, so it is verified.
-        draft.phone(&with_plus(phone), true, true);
+        draft.add_phone(&restore_plus_prefix(phone), true, true);
     }
-    for mut provider in providers(&mut fields)? {
-        let name = provider.text("providerId")?.unwrap_or_default();
-        let subject = provider.text_of(["rawId", "uid"])?;
+    for mut provider in take_providers(&mut fields)? {
+        let name = provider.take_text("providerId")?.unwrap_or_default();
+        let subject = provider.take_either_text(["rawId", "uid"])?;
         // `password` and `phone` are Firebase's own logins. The account already has the same
         // address and number.
         if let Some(subject) = subject.filter(|_| !matches!(name.as_str(), "password" | "phone")) {
-            draft.external(names::issuer(&name).unwrap_or(&name), &subject);
-            draft.leave_out("providerUserInfo.", provider)?;
+            draft.add_external(names::known_issuer(&name).unwrap_or(&name), &subject);
+            draft.leave_out_fields("providerUserInfo.", provider)?;
         }
     }
-    if fields.truth("disabled")? == Some(true) {
+    if fields.take_bool("disabled")? == Some(true) {
         draft.restrict("disabled", "disabled");
     }
-    for metadata in fields.objects("metadata")? {
-        metadata.rest().for_each(|(name, value)| fields.add(name, value));
+    for metadata in fields.take_objects("metadata")? {
+        metadata
+            .into_remaining()
+            .for_each(|(name, value)| fields.add(name, value));
     }
-    draft.created(fields.take("createdAt").or_else(|| fields.take("creationTime")));
+    draft.set_create_time(fields.take("createdAt").or_else(|| fields.take("creationTime")));
     for name in ["lastSignedInAt", "lastLoginAt", "lastSignInTime"] {
-        draft.moment("last_login_at", fields.take(name));
+        draft.add_time_attribute("last_login_at", fields.take(name));
     }
     draft.take_profile(&mut fields);
     if let Some(picture) = fields.take("photoUrl") {
-        draft.attribute("picture", picture);
+        draft.add_attribute("picture", picture);
     }
     for name in ["customAttributes", "customClaims"] {
         if let Some(claims) = fields.take(name) {
-            draft.field("custom_claims", parsed(claims))?;
+            draft.add_field("custom_claims", parse_claims(claims))?;
         }
     }
-    let salt = fields.text_of(["salt", "passwordSalt"])?;
-    if let Some(hash) = fields.text("passwordHash")? {
+    let salt = fields.take_either_text(["salt", "passwordSalt"])?;
+    if let Some(hash) = fields.take_text("passwordHash")? {
         take_password(draft, hash, salt);
     }
     if fields.take("mfaInfo").is_some() {
-        draft.has_factor("mfaInfo");
+        draft.mark_has_factor("mfaInfo");
     }
-    for mut factors in fields.objects("multiFactor")? {
+    for mut factors in fields.take_objects("multiFactor")? {
         if factors.take("enrolledFactors").is_some() {
-            draft.has_factor("multiFactor");
+            draft.mark_has_factor("multiFactor");
         }
     }
-    draft.leave_out("", fields)
+    draft.leave_out_fields("", fields)
 }
 
 /// Adds a hash of Firebase's own scrypt, or one that was imported into Firebase.
-fn take_password(draft: &mut Draft, hash: String, salt: Option<String>) {
-    const FIELD: &str = "passwordHash";
-    let hash = password::unwrapped(hash);
+fn take_password(draft: &mut AccountDraft, hash: String, salt: Option<String>) {
+    const HASH_FIELD: &str = "passwordHash";
+    let hash = password::decode_byte_string(hash);
     let bytes = binary::base64(&hash).unwrap_or_default();
     if bytes == b"REDACTED" {
-        return draft.lose(
-            FIELD,
+        return draft.lose_credential(
+            HASH_FIELD,
             "was withheld; export with the permission firebaseauth.configs.getHashConfig",
         );
     }
     if bytes.len() == HASH_BYTES {
         return match salt.and_then(|salt| binary::base64(&salt)) {
-            Some(salt) => draft.password_hash(FIELD, password::phc("firebase-scrypt", &[], &salt, &bytes)),
-            None => draft.lose(FIELD, "has no salt in Base64 beside it"),
+            Some(salt) => draft.add_password_hash(
+                HASH_FIELD,
+                password::format_phc("firebase-scrypt", &[], &salt, &bytes),
+            ),
+            None => draft.lose_credential(HASH_FIELD, "has no salt in Base64 beside it"),
         };
     }
-    let mut parts = Parts::default();
+    let mut parts = HashParts::default();
     parts.set("hash", hash);
     parts.set("hash_encoding", "base64");
     parts.set("salt", salt.unwrap_or_default());
     parts.set("salt_encoding", "base64");
-    draft.password(FIELD, parts);
+    draft.add_password(HASH_FIELD, parts);
 }
 
-/// Takes the logins at other providers: a list in JSON, or columns in CSV.
-fn providers(fields: &mut Fields) -> Result<Vec<Fields>, String> {
-    let mut providers = fields.objects("providerUserInfo")?;
-    providers.extend(fields.objects("providerData")?);
+/// Collects the identities at external providers: a list in JSON, or columns in CSV.
+fn take_providers(fields: &mut Fields) -> Result<Vec<Fields>, String> {
+    let mut providers = fields.take_objects("providerUserInfo")?;
+    providers.extend(fields.take_objects("providerData")?);
     for (provider, _) in PROVIDERS {
         let mut info = Map::new();
         for name in PROVIDER_COLUMNS {
@@ -213,7 +218,7 @@ fn providers(fields: &mut Fields) -> Result<Vec<Fields>, String> {
 }
 
 /// Parses the claims, which Firebase stores as a text with JSON.
-fn parsed(claims: Value) -> Value {
+fn parse_claims(claims: Value) -> Value {
     let object = claims.as_str().and_then(|text| json::object(text).ok());
     object.map_or(claims, Value::Object)
 }
@@ -312,9 +317,9 @@ mod tests {
     fn a_row_without_a_header_is_recognized() {
         let mut cells = vec![String::new(); 29];
         cells[0] = "Zk3Q".to_owned();
-        assert_eq!(columns(&cells), None);
+        assert_eq!(detect_columns(&cells), None);
         cells[2] = "false".to_owned();
-        let names = columns(&cells).unwrap();
+        let names = detect_columns(&cells).unwrap();
         assert_eq!(names[7], "google.com/rawId");
         assert_eq!(names[51], "yahoo.com/photoUrl");
         let (account, _) = read(

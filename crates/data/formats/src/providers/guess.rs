@@ -5,21 +5,21 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::meaning::Meaning;
-use super::names::{self, plain};
+use super::names::{self, normalize};
 use crate::table::Column;
 
-/// What may stand before the word of a bar: `is_blocked`, `account_status`.
-const WHOSE: &str = "(?:is|has|user|account|login|signin|access|member|customer|konto)*";
-/// What may follow it: `blocked_at`, `deleted_flag`.
-const SINCE: &str = "(?:at|on|date|time|since|utc|flag|user|account|yn|am)*";
-/// Names of second factors.
-const FACTOR: &str = "(?:t?otp|mfa|2fa|tfa|twofa|twofactor|multifactor|google2fa|googleauth|gauth|authenticator)\
+/// A regex for the prefixes of a column name that blocks logins: `is_blocked`, `account_status`.
+const BLOCK_NAME_PREFIX: &str = "(?:is|has|user|account|login|signin|access|member|customer|konto)*";
+/// A regex for the suffixes of such a name: `blocked_at`, `deleted_flag`.
+const BLOCK_NAME_SUFFIX: &str = "(?:at|on|date|time|since|utc|flag|user|account|yn|am)*";
+/// A regex for the names of second factors.
+const FACTOR_NAME_PATTERN: &str = "(?:t?otp|mfa|2fa|tfa|twofa|twofactor|multifactor|google2fa|googleauth|gauth|authenticator)\
                       (?:auth|authentication|authenticator)?";
 
-/// Fields of `--map`, each with a pattern for the [`plain`] names that other programs give it. `$1`
-/// is the group of the pattern. The first match counts.
+/// Fields of `--map`, each with a pattern for the [`normalize`] names that other programs give it.
+/// `$1` is the group of the pattern. The first match counts.
 #[rustfmt::skip]
-const NAMES: &[(&str, &str)] = &[
+const NAME_PATTERNS: &[(&str, &str)] = &[
     ("account_id", "userid|uid|uuid|customerid|customernumber|kundennummer"),
     ("email", "(?:user|primary|login|account)e?mail(?:address)?|mail|emailaddresses|emailadresse|courriel|correo"),
     ("phone", "primaryphone(?:number)?|mobile(?:phone)?(?:number)?|cellphone|telephone|tel|telefon(?:nummer|o)?|handy"),
@@ -34,7 +34,7 @@ const NAMES: &[(&str, &str)] = &[
     ("display_name", "name|fullname"),
     ("attributes.given_name", "firstname|givenname|vorname|prenom|nombre"),
     ("attributes.family_name", "lastname|surname|familyname|nachname|nom|apellidos?"),
-    // Rails counts the changes of a row in it.
+    // Rails' counter for optimistic locking, which is not an account lock.
     ("attributes.lock_version", "lockversion"),
     ("time_zone", "zoneinfo|tz"),
     ("create_time", "created(?:at)?|creationdate|registered(?:at)?|signupdate"),
@@ -60,44 +60,48 @@ const NAMES: &[(&str, &str)] = &[
     ("second_factor", "(?:is|has|uses?|requires?|enable)<FACTOR>(?:enabled)?|<FACTOR>(?:enabled|required|requiredforlogin|active|enrolled|confirmed|method|type)(?:at)?|factortype"),
 ];
 
-static PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
+static COMPILED_PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
     let compiled = |(field, pattern): &(&'static str, &str)| {
         let pattern = pattern
-            .replace("<WHOSE>", WHOSE)
-            .replace("<SINCE>", SINCE)
-            .replace("<FACTOR>", FACTOR);
-        (*field, names::pattern(&format!("^(?:{pattern})$")))
+            .replace("<WHOSE>", BLOCK_NAME_PREFIX)
+            .replace("<SINCE>", BLOCK_NAME_SUFFIX)
+            .replace("<FACTOR>", FACTOR_NAME_PATTERN);
+        (*field, names::compile_regex(&format!("^(?:{pattern})$")))
     };
-    NAMES.iter().map(compiled).collect()
+    NAME_PATTERNS.iter().map(compiled).collect()
 });
 
 /// What a column with this name means, if the name is known.
-pub(super) fn meaning(name: &str) -> Option<Meaning> {
-    match Column::named(name) {
-        // Only an export of Holdfast has this column beside a state that says the same.
+pub(super) fn from_name(name: &str) -> Option<Meaning> {
+    match Column::parse(name) {
+        // `delete_time` is a plain timestamp only in Holdfast's exports, which also have a state.
+        // In other tables it marks a deleted user.
         Ok(Column::Time("delete_time")) | Err(_) => {}
         Ok(column) => return Some(Meaning::Field(column)),
     }
-    let name = plain(name);
-    PATTERNS.iter().find_map(|(field, pattern)| {
+    let name = normalize(name);
+    COMPILED_PATTERNS.iter().find_map(|(field, pattern)| {
         let mut named = String::new();
         pattern.captures(&name)?.expand(field, &mut named);
-        Meaning::named(&named).ok()
+        Meaning::parse(&named).ok()
     })
 }
 
-/// Whether the whole name is one of [`NAMES`].
-pub(super) fn is_listed(name: &str) -> bool {
-    let name = plain(name);
-    PATTERNS.iter().any(|(_, pattern)| pattern.is_match(&name))
+/// Whether the whole name is one of [`NAME_PATTERNS`].
+pub(super) fn is_known_name(name: &str) -> bool {
+    let name = normalize(name);
+    COMPILED_PATTERNS
+        .iter()
+        .any(|(_, pattern)| pattern.is_match(&name))
 }
 
-/// A view is written for Holdfast, so its columns may have the names of their meanings.
-pub(super) fn in_view(name: &str) -> Option<Meaning> {
-    match plain(name).as_str() {
+/// Guesses a column of a database view. A view is written for Holdfast, so its columns may be named
+/// like the fields of `--map`.
+pub(super) fn from_view_column(name: &str) -> Option<Meaning> {
+    match normalize(name).as_str() {
         "lastlogin" | "lastloginat" | "lastsigninat" => Some(Meaning::LastLogin),
         "passkeys" => Some(Meaning::Credentials),
-        _ => Meaning::named(name)
+        _ => Meaning::parse(name)
             .ok()
             .filter(|meaning| !matches!(meaning, Meaning::Field(_))),
     }
@@ -105,9 +109,14 @@ pub(super) fn in_view(name: &str) -> Option<Meaning> {
 
 /// Corrects the guesses for columns whose meaning depends on other columns. `is_guessed` says
 /// whether a column has its meaning only from its name.
-pub(super) fn in_context(names: &[String], meanings: &mut [Meaning], is_guessed: impl Fn(&str) -> bool) {
+pub(super) fn refine_by_context(
+    names: &[String],
+    meanings: &mut [Meaning],
+    is_guessed: impl Fn(&str) -> bool,
+) {
     let is_secret = |meaning: &Meaning| matches!(meaning, Meaning::Totp("secret" | "secret_hex"));
-    // A flag such as `mfa_enabled` is a column of the users. The type is one of their factors.
+    // A column with the factor's type marks where a joined table of factors begins. A flag such as
+    // `mfa_enabled` does not, because it belongs to the users' table.
     let joined_at = names.iter().position(|name| is_factor_type(name));
     for (at, name) in names.iter().enumerate().filter(|(_, name)| is_guessed(name)) {
         let is_joined = joined_at.is_some_and(|joined_at| joined_at < at);
@@ -116,7 +125,7 @@ pub(super) fn in_context(names: &[String], meanings: &mut [Meaning], is_guessed:
             .filter(|one| is_secret(one) || **one == Meaning::Password("hash"));
         let follows_secret = secrets_before.next_back().is_some_and(is_secret);
         let has_secret = meanings.iter().any(is_secret);
-        let meaning = match plain(name).as_str() {
+        let meaning = match normalize(name).as_str() {
             "secret" if joined_at.is_some() && !has_secret => Meaning::Totp("secret"),
             "status" if is_joined => Meaning::FactorStatus,
             "algorithm" if follows_secret => Meaning::Totp("algorithm"),
@@ -132,7 +141,7 @@ pub(super) fn in_context(names: &[String], meanings: &mut [Meaning], is_guessed:
 
 /// Whether the column says of which type a factor is, in a table that was joined with the users.
 pub(super) fn is_factor_type(name: &str) -> bool {
-    plain(name) == "factortype"
+    normalize(name) == "factortype"
 }
 
 #[cfg(test)]
@@ -141,8 +150,8 @@ mod tests {
 
     #[test]
     fn every_pattern_is_for_a_field() {
-        for (field, _) in PATTERNS.iter() {
-            assert!(Meaning::named(&field.replace("$1", "digits")).is_ok(), "{field}");
+        for (field, _) in COMPILED_PATTERNS.iter() {
+            assert!(Meaning::parse(&field.replace("$1", "digits")).is_ok(), "{field}");
         }
     }
 
@@ -180,7 +189,7 @@ mod tests {
         ] {
             for name in names {
                 assert_eq!(
-                    meaning(name).map(|one| one.name()).as_deref(),
+                    from_name(name).map(|one| one.name()).as_deref(),
                     Some(field),
                     "{name}"
                 );
@@ -192,7 +201,7 @@ mod tests {
             "password_changed_at",
             "last_active",
         ] {
-            assert_eq!(meaning(name), None, "{name}");
+            assert_eq!(from_name(name), None, "{name}");
         }
     }
 }

@@ -1,13 +1,13 @@
-//! Joins an account and the rest of its record to an item of an import.
+//! Combines an account and its record's other data into an import item.
 
 use holdfast_wire::v1;
 
-use super::{Credential, Rest};
+use super::{Credential, ExtraData};
 use crate::json::{AccountJson, Take};
 
-impl Rest {
-    /// The item, with the index 0. It takes the credentials out of the rest. `mirrors` says whether
-    /// it is for the modes MIRROR and COMPARE.
+impl ExtraData {
+    /// Builds the import item, with the index 0, and moves the credentials into it. `mirrors` says
+    /// whether it is for the modes MIRROR and COMPARE.
     ///
     /// # Errors
     /// `field: why`.
@@ -24,12 +24,13 @@ impl Rest {
         };
         if mirrors && account.is_gone() {
             item.set_source_row(v1::SourceRow::Absent);
-            *self = Rest::default();
+            *self = ExtraData::default();
             return Ok(item);
         }
-        self.store_time(&mut account, take);
+        self.store_create_time(&mut account, take);
         item.secrets = account.take_secrets()?;
-        // `secrets` needs a further role, but only it keeps ids, times and the use of codes.
+        // `item.secrets` needs an additional role, but only it keeps the ids and timestamps of
+        // credentials, and which recovery codes were used.
         let place = match mirrors
             || item.secrets.is_some()
             || self.credentials.iter().any(|one| one.past.is_some())

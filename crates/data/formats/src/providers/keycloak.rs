@@ -6,14 +6,14 @@ mod credentials;
 use serde_json::Value;
 
 use super::Service;
-use super::draft::Draft;
+use super::draft::AccountDraft;
 use super::fields::Fields;
 use super::names;
 
 /// Fields that Keycloak calculates from others.
-const DERIVED: [&str; 3] = ["disableableCredentialTypes", "access", "self"];
+const DERIVED_FIELDS: [&str; 3] = ["disableableCredentialTypes", "access", "self"];
 /// Fields that decide what a user may do, each with the name of its attribute.
-const ROLES: [(&str, &str); 5] = [
+const ROLE_FIELDS: [(&str, &str); 5] = [
     ("realmRoles", "realm_roles"),
     ("clientRoles", "client_roles"),
     ("groups", "groups"),
@@ -21,62 +21,66 @@ const ROLES: [(&str, &str); 5] = [
     ("serviceAccountClientId", "service_account"),
 ];
 
-pub(super) fn read(draft: &mut Draft, mut fields: Fields) -> Result<(), String> {
+pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), String> {
     draft.take_mapped(&mut fields)?;
-    let id = fields.text("id")?;
+    let id = fields.take_text("id")?;
     if let Some(id) = &id {
         if id.starts_with("f:") {
             let why = "this user belongs to another user store, such as LDAP, and only the roles and attributes \
                        are in this file; export the user from there";
             return Err(format!("id: {why}"));
         }
-        draft.id(Service::Keycloak, id);
+        draft.set_id(Service::Keycloak, id);
     }
     draft.take_email(&mut fields)?;
-    if let Some(name) = fields.text("username")? {
-        draft.username(&name);
+    if let Some(name) = fields.take_text("username")? {
+        draft.add_username(&name);
     }
-    // Keycloak itself takes a user without this field for disabled.
-    if fields.truth("enabled")? != Some(true) {
+    // Keycloak itself treats a user without `enabled` as disabled.
+    if fields.take_bool("enabled")? != Some(true) {
         draft.restrict("enabled", "disabled");
     }
-    draft.created(fields.take("createdTimestamp"));
-    for mut identity in fields.objects("federatedIdentities")? {
-        let provider = identity.text("identityProvider")?.unwrap_or_default();
-        if let Some(subject) = identity.text("userId")? {
-            draft.external(names::issuer(&provider).unwrap_or(&provider), &subject);
+    draft.set_create_time(fields.take("createdTimestamp"));
+    for mut identity in fields.take_objects("federatedIdentities")? {
+        let provider = identity.take_text("identityProvider")?.unwrap_or_default();
+        if let Some(subject) = identity.take_text("userId")? {
+            draft.add_external(names::known_issuer(&provider).unwrap_or(&provider), &subject);
         }
-        draft.leave_out("federatedIdentities.", identity)?;
+        draft.leave_out_fields("federatedIdentities.", identity)?;
     }
-    for credential in fields.objects("credentials")? {
-        credentials::take(draft, credential, id.as_deref())?;
+    for credential in fields.take_objects("credentials")? {
+        credentials::add_credential(draft, credential, id.as_deref())?;
     }
-    if fields.truth("totp")? == Some(true) {
-        draft.has_factor("totp");
+    if fields.take_bool("totp")? == Some(true) {
+        draft.mark_has_factor("totp");
     }
-    for (field, attribute) in ROLES
+    for (field, attribute) in ROLE_FIELDS
         .into_iter()
         .chain([("firstName", "given_name"), ("lastName", "family_name")])
     {
         if let Some(value) = fields.take(field) {
-            draft.field(attribute, value)?;
+            draft.add_field(attribute, value)?;
         }
     }
     take_attributes(draft, &mut fields)?;
-    for name in DERIVED {
+    for name in DERIVED_FIELDS {
         fields.take(name);
     }
-    draft.leave_out("", fields)
+    draft.leave_out_fields("", fields)
 }
 
 /// Takes the attributes that the realm defines. Keycloak keeps each of them as a list.
-fn take_attributes(draft: &mut Draft, fields: &mut Fields) -> Result<(), String> {
+fn take_attributes(draft: &mut AccountDraft, fields: &mut Fields) -> Result<(), String> {
     let single = |value: Value| match value {
         Value::Array(mut list) if list.len() == 1 => list.remove(0),
         value => value,
     };
     let mut attributes = Fields::default();
-    for (name, value) in fields.objects("attributes")?.into_iter().flat_map(Fields::rest) {
+    for (name, value) in fields
+        .take_objects("attributes")?
+        .into_iter()
+        .flat_map(Fields::into_remaining)
+    {
         attributes.add(name, single(value));
     }
     draft.take_mapped(&mut attributes)?;
@@ -84,19 +88,19 @@ fn take_attributes(draft: &mut Draft, fields: &mut Fields) -> Result<(), String>
         matches!(attributes.take("phone_number_verified"), Some(Value::String(text)) if text == "true");
     match attributes.take("phone_number") {
         // Keycloak does not use the phone number for logins.
-        Some(Value::String(number)) => draft.phone(&number, verified, false),
-        number => draft.attribute("phone_number", number.unwrap_or_default()),
+        Some(Value::String(number)) => draft.add_phone(&number, verified, false),
+        number => draft.add_attribute("phone_number", number.unwrap_or_default()),
     }
     draft.take_profile(&mut attributes);
-    for (name, value) in attributes.rest() {
+    for (name, value) in attributes.into_remaining() {
         // Users may edit these attributes, so none of them may get the name of a role attribute.
-        let attribute = names::attribute(&name);
+        let attribute = names::to_attribute_name(&name);
         let first = attribute.split('.').next();
-        if ROLES.iter().any(|(_, role)| first == Some(*role)) {
+        if ROLE_FIELDS.iter().any(|(_, role)| first == Some(*role)) {
             let why = "the account's roles have this name";
             draft.rest.leave_out(&format!("attributes.{name}"), &value, why);
         } else {
-            draft.field(&name, value)?;
+            draft.add_field(&name, value)?;
         }
     }
     Ok(())
@@ -106,7 +110,7 @@ fn take_attributes(draft: &mut Draft, fields: &mut Fields) -> Result<(), String>
 mod tests {
     use serde_json::json;
 
-    use super::super::tests::{kinds, read};
+    use super::super::tests::{extra_data_labels, read};
     use super::*;
 
     #[test]
@@ -174,7 +178,7 @@ mod tests {
             { "type": "password-history", "hashedSaltedValue": "x" },
         ] });
         assert_eq!(
-            kinds(Service::Keycloak, user),
+            extra_data_labels(Service::Keycloak, user),
             [
                 "credentials.password-history",
                 "password (pbkdf2-sha256)",
@@ -206,7 +210,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                kinds(Service::Keycloak, json!({ "credentials": [credential] })),
+                extra_data_labels(Service::Keycloak, json!({ "credentials": [credential] })),
                 [expected]
             );
         }

@@ -8,61 +8,62 @@ use std::collections::HashMap;
 
 use super::{guess, names, suspect};
 
-/// Ends the path of the column that has all keys of an object without a column of their own.
-pub(super) const OTHERS: &str = ".*";
+/// The path suffix of the catch-all column, for an object's keys without a column of their own.
+pub(super) const CATCH_ALL_SUFFIX: &str = ".*";
 
-/// A key in fewer rows is rare. A join gives one user several rows.
-const ROWS_MIN: u64 = 10;
+/// The number of rows in which a key must occur to count as common. One user may have several rows
+/// after a join.
+const COMMON_KEY_ROWS_MIN: u64 = 10;
 
 /// Usual words in the names of fields, besides the names whose meaning can be guessed.
-const WORDS: &str = "access account address admin age api app assigned at auth avatar ban bio birth birthday city code codes \
+const COMMON_NAME_WORDS: &str = "access account address admin age api app assigned at auth avatar ban bio birth birthday city code codes \
     company count country created data date email end expires first gender group groups has hash id identity in is \
     issuer key keys label language last locale login metadata middle name nickname note number password phone picture plan \
     postal primary profile provider providers reason refresh region reset role roles secret session sessions \
     settings sign start state street sub subject tags team theme tier time title token tokens type until updated url user \
     username value verification verified website zip";
 
-/// For each key, the number of rows that have it, and the last of them.
+/// For each JSON key, the number of rows that have it, and the number of the last such row.
 #[derive(Default)]
-pub(super) struct Keys(HashMap<String, (u64, u64)>);
+pub(super) struct KeyCounts(HashMap<String, (u64, u64)>);
 
 /// The keys after the first `start` bytes of a path, each with the path of its object.
-fn inner(path: &str, start: usize) -> impl Iterator<Item = (&str, &str)> {
+fn nested_keys(path: &str, start: usize) -> impl Iterator<Item = (&str, &str)> {
     let dots = path.match_indices('.').filter(move |(at, _)| *at >= start);
     dots.filter_map(|(at, _)| Some((&path[..at], path[at + 1..].split(['.', '[']).next()?)))
 }
 
-impl Keys {
+impl KeyCounts {
     /// Counts the keys after the first `start` bytes of a path. Rows count from 1.
     pub(super) fn add(&mut self, path: &str, start: usize, row: u64) {
-        for (_, key) in inner(path, start) {
+        for (_, key) in nested_keys(path, start) {
             let (rows, last) = self.0.entry(key.to_lowercase()).or_default();
             *rows += u64::from(std::mem::replace(last, row) != row);
         }
     }
 
     /// The path of the first object after `start` bytes whose key must not be shown.
-    pub(super) fn hiding<'p>(&self, path: &'p str, start: usize) -> Option<&'p str> {
+    pub(super) fn hidden_prefix<'p>(&self, path: &'p str, start: usize) -> Option<&'p str> {
         let is_common = |key: &str| {
             self.0
                 .get(&key.to_lowercase())
-                .is_some_and(|(rows, _)| *rows >= ROWS_MIN)
+                .is_some_and(|(rows, _)| *rows >= COMMON_KEY_ROWS_MIN)
         };
-        let is_shown = |key: &str| is_known(key) || (is_common(key) && !suspect::is_token(key));
-        inner(path, start)
+        let is_shown = |key: &str| is_known_key(key) || (is_common(key) && !suspect::looks_like_token(key));
+        nested_keys(path, start)
             .find(|(_, key)| !is_shown(key))
             .map(|(outer, _)| outer)
     }
 }
 
-fn is_known(key: &str) -> bool {
-    let is_listed = |word: &str| WORDS.split(' ').any(|listed| listed == word);
-    guess::is_listed(key) || names::spelled(key).split('_').all(is_listed)
+fn is_known_key(key: &str) -> bool {
+    let is_listed = |word: &str| COMMON_NAME_WORDS.split(' ').any(|listed| listed == word);
+    guess::is_known_name(key) || names::to_snake_case(key).split('_').all(is_listed)
 }
 
 /// A path up to its first key that looks like a token. This is for messages about a single row.
-pub(super) fn before_token(path: &str) -> &str {
-    inner(path, 0)
-        .find(|(_, key)| suspect::is_token(key))
+pub(super) fn truncate_at_token(path: &str) -> &str {
+    nested_keys(path, 0)
+        .find(|(_, key)| suspect::looks_like_token(key))
         .map_or(path, |(outer, _)| outer)
 }

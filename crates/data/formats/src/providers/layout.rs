@@ -4,35 +4,35 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::census::{Census, shape};
-use super::draft::Draft;
-use super::left_out::Rest;
+use super::census::{Census, classify_value};
+use super::draft::AccountDraft;
+use super::left_out::ExtraData;
 use super::mapping::{Mapping, is_inside};
 use super::meaning::Meaning;
 use super::programs::Program;
-use super::{bar, fields, suspect};
+use super::{fields, login_block, suspect};
 use crate::json::AccountJson;
 use crate::table::cell::{self, Content};
 use crate::table::{Column, column, restriction_ends};
 
-/// What programs other than databases write for a missing value. As an attribute, such a word may
-/// be the value.
-const PLACEHOLDERS: [&str; 7] = ["None", "NaN", "nan", "NaT", "nil", "undefined", "N/A"];
+/// What programs other than databases write for a missing value. In a text attribute, such a word
+/// is kept, because it may be the real value.
+const NULL_PLACEHOLDERS: [&str; 7] = ["None", "NaN", "nan", "NaT", "nil", "undefined", "N/A"];
 
 /// The columns of a table, with their meanings.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Layout {
-    /// With the program that wrote the table, if it is known.
+    /// The user's mapping, completed with the program that wrote the table, if that is known.
     pub(crate) mapping: Arc<Mapping>,
     names: Vec<String>,
     meanings: Vec<Meaning>,
-    /// The columns of the identifiers that `email_verified` and its like are about.
+    /// The columns of the primary identifiers, to which flags such as `email_verified` apply.
     primaries: Vec<usize>,
     /// The order in which the columns are read.
     order: Vec<usize>,
 }
 
-/// How a table is read. People should see this, because some meanings are guessed.
+/// The meaning of each column of a table. It is shown to the user, because some are guessed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ColumnMeanings {
     /// The name of the [`Program`] whose table this is, if it is known.
@@ -48,26 +48,26 @@ impl Layout {
         let mut mapping = mapping.clone();
         mapping.program = mapping
             .program
-            .or_else(|| Program::of(names))
+            .or_else(|| Program::detect(names))
             .filter(|_| !mapping.is_confirmed);
         mapping.omits_plus |= mapping.program.is_some_and(|program| program.omits_plus);
         for (setting, value) in mapping.program.map_or(&[][..], |program| program.hash) {
-            mapping.hash.assume(setting, value);
+            mapping.hash.set_default(setting, value);
         }
         let meanings = mapping.meanings(names, mapping.program);
         let columns = names.iter().zip(&meanings).map(|(name, meaning)| match meaning {
             Meaning::Field(column) => (name.as_str(), Some(column)),
             _ => (name.as_str(), None),
         });
-        let primaries = column::primaries(columns);
-        // Primary identifiers come first, and a user name after the address that it may repeat.
-        // Restrictions come before their ends, and attributes that were named before all others.
+        let primaries = column::primary_positions(columns);
+        // Primary identifiers come first, and a user name after the email that it may duplicate.
+        // Restrictions come before their end times, and mapped attributes before unknown columns.
         let mut order: Vec<usize> = (0..names.len()).collect();
         order.sort_by_key(|at| match &meanings[*at] {
             Meaning::Field(Column::Identifier("username", _)) => 2 + u8::from(!primaries.contains(at)),
             Meaning::Field(Column::Identifier(..)) => u8::from(!primaries.contains(at)),
             Meaning::Field(Column::RestrictionEnds) | Meaning::Unknown(_) => 5,
-            Meaning::Bar(_) => 6,
+            Meaning::LoginBlock(_) => 6,
             _ => 4,
         });
         Layout {
@@ -80,9 +80,9 @@ impl Layout {
     }
 
     /// The program that seems to have written the table, if the user has named another one.
-    pub(crate) fn other_writer(&self) -> Option<&'static str> {
-        let is_mistaken = !self.mapping.program?.wrote(&self.names);
-        let writer = Program::of(&self.names).filter(|_| is_mistaken);
+    pub(crate) fn other_detected_program(&self) -> Option<&'static str> {
+        let is_mistaken = !self.mapping.program?.matches_columns(&self.names);
+        let writer = Program::detect(&self.names).filter(|_| is_mistaken);
         writer.map(|writer| writer.name)
     }
 
@@ -103,7 +103,7 @@ impl Layout {
     }
 
     /// What each column becomes.
-    pub(crate) fn shown(&self) -> ColumnMeanings {
+    pub(crate) fn column_meanings(&self) -> ColumnMeanings {
         let row = |(name, meaning): (&String, &Meaning)| {
             let becomes = match meaning {
                 Meaning::Field(Column::Nameless) => return None,
@@ -127,10 +127,10 @@ impl Layout {
         }
     }
 
-    /// Whether a row may have these cells, although they are fewer or more than the columns. Some
-    /// spreadsheets omit or add empty cells at the end. But so does a line end or a separator in a
-    /// value, and then a bar or a credential would be lost.
-    pub(crate) fn tolerates(&self, cells: &[String]) -> bool {
+    /// Whether a row is accepted although it has fewer or more cells than the header. Some
+    /// spreadsheets omit or add empty cells at the end. But a line end or a separator in a value
+    /// has the same effect, and then a ban or a credential would be lost.
+    pub(crate) fn allows_cell_count(&self, cells: &[String]) -> bool {
         let sure = if cells.len() > self.names.len() {
             0
         } else {
@@ -138,8 +138,8 @@ impl Layout {
         };
         let mut doubtful = self.names.iter().zip(&self.meanings).skip(sure);
         let matters = |(name, meaning): (&String, &Meaning)| match meaning {
-            Meaning::Unknown(_) => suspect::may_protect(name),
-            meaning => meaning.protects(),
+            Meaning::Unknown(_) => suspect::may_affect_login(name),
+            meaning => meaning.is_security_relevant(),
         };
         let has_identifier = self.meanings.iter().zip(cells).any(|(meaning, text)| {
             matches!(meaning, Meaning::Field(Column::Identifier(..))) && !text.is_empty()
@@ -148,19 +148,20 @@ impl Layout {
     }
 
     /// The account in a row, and the data that is not part of it.
-    pub(crate) fn account(&self, cells: Vec<String>) -> Result<(AccountJson, Rest), String> {
-        let mut draft = Draft::new(self.mapping.clone());
+    pub(crate) fn convert_cells(&self, cells: Vec<String>) -> Result<(AccountJson, ExtraData), String> {
+        let mut draft = AccountDraft::new(self.mapping.clone());
         let mut cells = cells.into_iter();
         let mut values = Vec::with_capacity(self.names.len());
         for (name, meaning) in self.names.iter().zip(&self.meanings) {
-            let text = value_of(&mut draft, name, meaning, cells.next().unwrap_or_default());
+            let text = clean_cell(&mut draft, name, meaning, cells.next().unwrap_or_default());
             values.push(text.map_err(|why| format!("{name}: {why}"))?.into());
         }
-        self.build(draft, values)
+        self.build_account(draft, values)
     }
 
-    /// Like [`Layout::account`], for values that no spreadsheet has touched.
-    pub(super) fn exact(&self, values: Vec<Value>) -> Result<(AccountJson, Rest), String> {
+    /// Like [`Layout::convert_cells`], for JSON or SQL values, which need no check for spreadsheet
+    /// damage.
+    pub(super) fn convert_values(&self, values: Vec<Value>) -> Result<(AccountJson, ExtraData), String> {
         if values.len() != self.names.len() {
             return Err(format!(
                 "the row has {} values for {} columns",
@@ -168,36 +169,42 @@ impl Layout {
                 self.names.len()
             ));
         }
-        self.build(Draft::new(self.mapping.clone()), values)
+        self.build_account(AccountDraft::new(self.mapping.clone()), values)
     }
 
-    fn build(&self, mut draft: Draft, mut values: Vec<Value>) -> Result<(AccountJson, Rest), String> {
+    fn build_account(
+        &self,
+        mut draft: AccountDraft,
+        mut values: Vec<Value>,
+    ) -> Result<(AccountJson, ExtraData), String> {
         let mapping = &self.mapping;
         if mapping.drafts {
-            draft.rest.shapes = values.iter().map(shape).collect();
+            draft.rest.shapes = values.iter().map(classify_value).collect();
         }
         let mut read = Ok(());
         for &at in &self.order {
             let (name, known) = (&self.names[at], draft.rest.remarks.len());
-            let taken = self.take(&mut draft, at, &mut values);
+            let taken = self.add_cell(&mut draft, at, &mut values);
             read = read.and(taken.map_err(|why| format!("{name}: {why}")));
-            // A mapping file knows a value by its column, not by the field that it has become.
+            // A mapping file names columns, so report each remark under the column, not the account
+            // field.
             if mapping.drafts || mapping.is_confirmed || mapping.is_view {
                 let new = draft.rest.remarks[known..].iter_mut();
                 new.filter(|remark| !is_inside(&remark.field, name))
                     .for_each(|remark| remark.field.clone_from(name));
             }
         }
-        // Programs overwrite the values of a deleted user with anything.
+        // Ignore errors for a deleted user, whose values programs often overwrite with
+        // placeholders.
         if mapping.mirrors && draft.account.is_gone() {
-            return Ok((draft.account, Rest::default()));
+            return Ok((draft.account, ExtraData::default()));
         }
         read.map(|()| draft.finish())
     }
 
     /// Adds the value of a column to the account.
-    fn take(&self, draft: &mut Draft, at: usize, values: &mut [Value]) -> Result<(), String> {
-        let text = &fields::whole_text(&values[at])[..];
+    fn add_cell(&self, draft: &mut AccountDraft, at: usize, values: &mut [Value]) -> Result<(), String> {
+        let text = &fields::value_text(&values[at])[..];
         match &self.meanings[at] {
             Meaning::Field(Column::Verified(_)) => drop(is_verified(text)?),
             Meaning::Field(_) if text.is_empty() => {}
@@ -205,32 +212,32 @@ impl Layout {
                 let flag = Meaning::Field(Column::Verified(kind));
                 let flag = self.meanings.iter().position(|meaning| *meaning == flag);
                 let is_set =
-                    flag.is_some_and(|flag| is_verified(&fields::whole_text(&values[flag])) == Ok(true));
-                draft.identifier_of_table(kind, text, is_set && self.primaries.contains(&at));
+                    flag.is_some_and(|flag| is_verified(&fields::value_text(&values[flag])) == Ok(true));
+                draft.add_table_identifier(kind, text, is_set && self.primaries.contains(&at));
             }
             Meaning::Field(Column::Restrictions) if text.starts_with(['[', '{']) => {
-                Column::Restrictions.set(&mut draft.account, cell::list(text)?.join(" "))?;
+                Column::Restrictions.set(&mut draft.account, cell::parse_list(text)?.join(" "))?;
             }
-            // A column of a fixed width is filled up with blanks.
-            hash @ Meaning::Password("hash") => draft.take(hash, &self.names[at], text.trim().into())?,
-            Meaning::Field(Column::Identifiers(kind)) => identifiers(draft, kind, text, false)?,
-            Meaning::VerifiedList(kind) => identifiers(draft, kind, text, true)?,
-            Meaning::Field(Column::Locale) => draft.locale(text.to_owned()),
-            Meaning::Field(Column::TimeZone) => draft.time_zone(text.to_owned()),
-            Meaning::Field(Column::Time("create_time")) => draft.created(Some(Value::from(text))),
+            // A fixed-width column is padded with spaces.
+            hash @ Meaning::Password("hash") => draft.add_value(hash, &self.names[at], text.trim().into())?,
+            Meaning::Field(Column::Identifiers(kind)) => add_identifiers(draft, kind, text, false)?,
+            Meaning::VerifiedList(kind) => add_identifiers(draft, kind, text, true)?,
+            Meaning::Field(Column::Locale) => draft.set_locale(text.to_owned()),
+            Meaning::Field(Column::TimeZone) => draft.set_time_zone(text.to_owned()),
+            Meaning::Field(Column::Time("create_time")) => draft.set_create_time(Some(Value::from(text))),
             Meaning::Field(Column::RestrictionEnds) => {
-                restriction_ends::set(&mut draft.account.restrictions, &cell::list(text)?)?;
+                restriction_ends::apply_entries(&mut draft.account.restrictions, &cell::parse_list(text)?)?;
             }
-            meaning => draft.take(meaning, &self.names[at], values[at].take())?,
+            meaning => draft.add_value(meaning, &self.names[at], values[at].take())?,
         }
         Ok(())
     }
 }
 
-fn identifiers(draft: &mut Draft, kind: &str, list: &str, verified: bool) -> Result<(), String> {
-    // Clerk separates the items with bars.
-    for value in cell::list(&list.replace('|', ";"))? {
-        draft.identifier_of_table(kind, &value, verified);
+fn add_identifiers(draft: &mut AccountDraft, kind: &str, list: &str, verified: bool) -> Result<(), String> {
+    // Clerk separates list items with `|`.
+    for value in cell::parse_list(&list.replace('|', ";"))? {
+        draft.add_table_identifier(kind, &value, verified);
     }
     Ok(())
 }
@@ -239,40 +246,45 @@ fn is_verified(text: &str) -> Result<bool, String> {
     match text {
         "verified" => Ok(true),
         "unverified" => Ok(false),
-        _ => bar::is_set(text),
+        _ => login_block::parse_flag(text),
     }
 }
 
 /// The value in a cell. Empty if the cell has a word for "no value".
-fn value_of(draft: &mut Draft, name: &str, meaning: &Meaning, text: String) -> Result<String, String> {
+fn clean_cell(
+    draft: &mut AccountDraft,
+    name: &str,
+    meaning: &Meaning,
+    text: String,
+) -> Result<String, String> {
     let content = match meaning {
         Meaning::Field(column) => column.content(),
         Meaning::Unknown(_) => Content::Text,
-        Meaning::Bar(_) | Meaning::FactorStatus | Meaning::VerifiedList(_) => Content::Other,
-        // No message may repeat a secret.
-        _ if cell::is_null(&text) || PLACEHOLDERS.contains(&text.as_str()) => return Ok(String::new()),
+        Meaning::LoginBlock(_) | Meaning::FactorStatus | Meaning::VerifiedList(_) => Content::Other,
+        // The other columns hold secrets. Skip the checks, whose errors would contain the value.
+        _ if cell::is_null(&text) || NULL_PLACEHOLDERS.contains(&text.as_str()) => return Ok(String::new()),
         _ => return Ok(text),
     };
-    if let Some(text) = cell::marked(&text) {
+    if let Some(text) = cell::unescape(&text) {
         return Ok(text.to_owned());
     }
-    if cell::is_null(&text) || (content != Content::Text && PLACEHOLDERS.contains(&text.as_str())) {
+    if cell::is_null(&text) || (content != Content::Text && NULL_PLACEHOLDERS.contains(&text.as_str())) {
         draft.rest.note(name, "a word such as NULL was read as no value");
         return Ok(String::new());
     }
-    let Err(why) = cell::check(&text, content) else {
+    let Err(why) = cell::check_damage(&text, content) else {
         return Ok(text);
     };
     match meaning {
         Meaning::Unknown(_) if suspect::is_secret(name) => Ok(text),
-        Meaning::Unknown(_) if suspect::may_protect(name) => Err(why),
+        Meaning::Unknown(_) if suspect::may_affect_login(name) => Err(why),
         _ if content == Content::Text => {
             draft
                 .rest
                 .note(name, "a spreadsheet may have damaged it; it is kept as it is");
             Ok(text)
         }
-        // It is no valid number, and so becomes an attribute.
+        // This is not a valid phone number, so it becomes an attribute later.
         Meaning::Field(Column::Identifier("phone", _)) if cell::is_error(&text) => Ok(text),
         Meaning::Field(
             Column::Attribute(..)
@@ -283,7 +295,7 @@ fn value_of(draft: &mut Draft, name: &str, meaning: &Meaning, text: String) -> R
         ) => {
             draft
                 .rest
-                .spoil(name, "an error of a spreadsheet was read as no value");
+                .note_loss(name, "an error of a spreadsheet was read as no value");
             Ok(String::new())
         }
         _ => Err(why),

@@ -10,24 +10,24 @@ use serde_json::{Value, json};
 
 use super::credential::Credential;
 use super::fields::is_empty;
-use super::suspect::{Doubt, Suspicion, is_secret};
+use super::suspect::{AmbiguousField, Suspicion, is_secret};
 use crate::json::{AccountJson, AttributeForm, Take};
 
-/// The usual reason.
-pub(super) const NO_FIELD: &str = "Holdfast has no field for it";
-/// The remark about a field that bars the login.
-pub(super) const RESTRICTED: &str = "the account is restricted";
-/// The reason for what `--map ignore` names.
-pub(super) const IGNORED: &str = "it is ignored";
+/// The default reason why a value is left out.
+pub(super) const NO_FIELD_REASON: &str = "Holdfast has no field for it";
+/// The remark about a field that blocks the login.
+pub(super) const RESTRICTED_REMARK: &str = "the account is restricted";
+/// The reason given for a field that `--map ignore` names.
+pub(super) const IGNORED_REASON: &str = "it is ignored";
 
 /// Maximum number of fields that a report lists by name.
-const FIELDS_MAX: usize = 1_000;
+const LISTED_FIELDS_MAX: usize = 1_000;
 /// Name under which the report counts all further fields.
-const OTHERS: &str = "(other fields)";
-/// Maximum length of an example.
-const EXAMPLE_MAX: usize = 24;
+const OTHER_FIELDS_LABEL: &str = "(other fields)";
+/// Maximum length of a masked example value, in characters.
+const EXAMPLE_CHARS_MAX: usize = 24;
 /// Shown instead of a password or its hash.
-const SECRET: &str = "(secret)";
+const SECRET_PLACEHOLDER: &str = "(secret)";
 
 /// A value that was left out or changed.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -43,29 +43,29 @@ pub struct Remark {
 
 /// The data in a record that is not part of the account.
 #[derive(Debug, Default, PartialEq)]
-pub struct Rest {
+pub struct ExtraData {
     /// When the service created the user, in RFC 3339.
     pub(super) create_time: Option<String>,
     /// The credentials to store with the account.
     pub credentials: Vec<Credential>,
-    /// The column that the password's hash is from.
+    /// The column that the password hash came from.
     pub(super) password_field: Option<String>,
     /// The credentials that cannot be stored, by their fields.
     pub lost: Vec<FieldViolation>,
-    /// The fields that keep the account from being imported until their meaning is given.
-    pub doubts: Vec<Doubt>,
+    /// The ambiguous fields, which keep the account from being imported until they are mapped.
+    pub doubts: Vec<AmbiguousField>,
     /// What was left out or changed.
     pub remarks: Vec<Remark>,
-    /// The claim of each identifier of the account, in the same order. Equal claims mean the same
-    /// identifier. Empty if only the cluster can tell.
+    /// The claim (canonical bytes) of each identifier of the account, in the same order. Equal
+    /// claims mean the same identifier. A claim is empty if only the cluster can validate it.
     pub claims: Vec<Vec<u8>>,
-    /// The suspect fields, also those that raise no doubt for this user.
+    /// All suspicious fields, including those that are not reported as ambiguous for this user.
     pub(super) findings: Vec<(String, Suspicion)>,
     /// The kind of value in each column, if a mapping file is drafted.
     pub(super) shapes: Vec<&'static str>,
 }
 
-impl Rest {
+impl ExtraData {
     /// Adds a value that Holdfast cannot store. A value without information, such as `false`, is
     /// ignored.
     pub(super) fn leave_out(&mut self, field: &str, value: &Value, why: &'static str) {
@@ -77,17 +77,17 @@ impl Rest {
         };
         if !says_nothing && !is_empty(value) {
             let example = if is_secret(field) {
-                SECRET.to_owned()
+                SECRET_PLACEHOLDER.to_owned()
             } else {
-                form(value)
+                mask_value(value)
             };
-            self.remark(field, Some(example), why, why != IGNORED);
+            self.push_remark(field, Some(example), why, why != IGNORED_REASON);
         }
     }
 
-    /// Adds a value that the user does not want.
+    /// Records a value that `--map ignore` leaves out.
     pub(super) fn ignore(&mut self, field: &str, value: &Value) {
-        self.leave_out(field, value, IGNORED);
+        self.leave_out(field, value, IGNORED_REASON);
     }
 
     pub(super) fn leave_out_secret(&mut self, field: &str) {
@@ -95,32 +95,32 @@ impl Rest {
     }
 
     pub(super) fn leave_out_credential(&mut self, field: &str, why: &'static str) {
-        self.remark(field, Some(SECRET.to_owned()), why, false);
+        self.push_remark(field, Some(SECRET_PLACEHOLDER.to_owned()), why, false);
     }
 
-    /// Adds a credential that the user does not want. `is_any` says whether none is wanted.
-    pub(super) fn unwanted(&mut self, field: &str, is_any: bool) {
+    /// Records a credential that is left out on request. `is_any`: by `--without-credentials`.
+    pub(super) fn ignore_credential(&mut self, field: &str, is_any: bool) {
         self.leave_out_credential(
             field,
             if is_any {
                 "--without-credentials was given"
             } else {
-                IGNORED
+                IGNORED_REASON
             },
         );
     }
 
-    /// Adds what the import has done with a field.
+    /// Records a remark on how the import changed or used a field.
     pub fn note(&mut self, field: &str, what: &'static str) {
-        self.remark(field, None, what, false);
+        self.push_remark(field, None, what, false);
     }
 
-    /// Like [`Rest::note`], for a value that no longer serves its purpose.
-    pub(super) fn spoil(&mut self, field: &str, what: &'static str) {
-        self.remark(field, None, what, true);
+    /// Like [`ExtraData::note`], for a change that loses data, such as a truncated name.
+    pub(super) fn note_loss(&mut self, field: &str, what: &'static str) {
+        self.push_remark(field, None, what, true);
     }
 
-    fn remark(&mut self, field: &str, example: Option<String>, why: &'static str, is_loss: bool) {
+    fn push_remark(&mut self, field: &str, example: Option<String>, why: &'static str, is_loss: bool) {
         let field = field.to_owned();
         self.remarks.push(Remark {
             field,
@@ -131,7 +131,7 @@ impl Rest {
     }
 
     /// Adds the time of creation to the account: as an attribute, unless the import is a restore.
-    pub(super) fn store_time(&mut self, account: &mut AccountJson, take: Take) {
+    pub(super) fn store_create_time(&mut self, account: &mut AccountJson, take: Take) {
         match (self.create_time.take(), take) {
             (None, _) => {}
             (Some(time), Take::All) => account.create_time = Some(time),
@@ -143,8 +143,8 @@ impl Rest {
     }
 }
 
-/// The form of a value: `xxxx@xxxxxxx.xxx`, `0000-00-00`. It shows no personal data.
-fn form(value: &Value) -> String {
+/// Masks a value, as in `xxxx@xxxxxxx.xxx` or `0000-00-00`, so that it shows no personal data.
+fn mask_value(value: &Value) -> String {
     let text = match value {
         Value::String(text) => text.clone(),
         Value::Number(number) => number.to_string(),
@@ -154,13 +154,13 @@ fn form(value: &Value) -> String {
         }
         Value::Null | Value::Bool(_) => return value.to_string(),
     };
-    let masked = text.chars().take(EXAMPLE_MAX).map(|c| match c {
+    let masked = text.chars().take(EXAMPLE_CHARS_MAX).map(|c| match c {
         _ if c.is_ascii_digit() => '0',
         _ if c.is_ascii_punctuation() || c == ' ' => c,
         _ => 'x',
     });
     let mut form: String = masked.collect();
-    if text.chars().count() > EXAMPLE_MAX {
+    if text.chars().count() > EXAMPLE_CHARS_MAX {
         form.push('…');
     }
     form
@@ -168,8 +168,8 @@ fn form(value: &Value) -> String {
 
 /// Counts remarks by field and reason.
 #[derive(Default)]
-pub struct Tally {
-    /// Values that have no place in an account.
+pub struct RemarkTally {
+    /// Values that were not imported.
     pub left_out: Counts,
     /// Values that were changed, or had an effect on the account.
     pub changed: Counts,
@@ -181,7 +181,7 @@ pub struct Counts(BTreeMap<FieldAndReason, (u64, Option<String>)>);
 
 type FieldAndReason = (String, Cow<'static, str>);
 
-impl Tally {
+impl RemarkTally {
     /// Counts the remarks about one record.
     pub fn add(&mut self, remarks: &[Remark]) {
         for remark in remarks {
@@ -190,8 +190,8 @@ impl Tally {
                 None => &mut self.changed,
             };
             let mut key = (remark.field.clone(), remark.why.clone());
-            if counts.len() >= FIELDS_MAX && !counts.contains_key(&key) {
-                OTHERS.clone_into(&mut key.0);
+            if counts.len() >= LISTED_FIELDS_MAX && !counts.contains_key(&key) {
+                OTHER_FIELDS_LABEL.clone_into(&mut key.0);
             }
             counts.entry(key).or_insert_with(|| (0, remark.example.clone())).0 += 1;
         }
@@ -240,26 +240,26 @@ mod tests {
             (json!({ "name": "ann" }), "an object with 1 field"),
             (json!("a".repeat(25)), "xxxxxxxxxxxxxxxxxxxxxxxx…"),
         ] {
-            assert_eq!(form(&value), expected);
+            assert_eq!(mask_value(&value), expected);
         }
     }
 
     #[test]
     fn values_without_a_place_are_counted_by_field() {
-        let mut tally = Tally::default();
+        let mut tally = RemarkTally::default();
         assert_eq!(tally.left_out.table(), None);
         for address in ["198.51.100.7", "203.0.113.20"] {
-            let mut rest = Rest::default();
-            rest.leave_out("last_ip", &json!(address), NO_FIELD);
-            rest.leave_out("multifactor", &json!([]), NO_FIELD);
-            rest.leave_out("notBefore", &json!(0), NO_FIELD);
-            rest.unwanted("password_hash", false);
+            let mut rest = ExtraData::default();
+            rest.leave_out("last_ip", &json!(address), NO_FIELD_REASON);
+            rest.leave_out("multifactor", &json!([]), NO_FIELD_REASON);
+            rest.leave_out("notBefore", &json!(0), NO_FIELD_REASON);
+            rest.ignore_credential("password_hash", false);
             rest.note("name", "it was changed");
             tally.add(&rest.remarks);
         }
         let expected = json!([
-            { "field": "last_ip", "count": 2, "example": "000.00.000.0", "reason": NO_FIELD },
-            { "field": "password_hash", "count": 2, "example": "(secret)", "reason": IGNORED },
+            { "field": "last_ip", "count": 2, "example": "000.00.000.0", "reason": NO_FIELD_REASON },
+            { "field": "password_hash", "count": 2, "example": "(secret)", "reason": IGNORED_REASON },
         ]);
         assert_eq!(tally.left_out.to_json(), Some(expected));
         let changed = json!([{ "field": "name", "count": 2, "reason": "it was changed" }]);
@@ -269,27 +269,30 @@ mod tests {
 
     #[test]
     fn a_report_of_very_many_fields_stays_short() {
-        let mut tally = Tally::default();
-        for number in 0..FIELDS_MAX as u64 + 5 {
-            let mut rest = Rest::default();
-            rest.leave_out(&format!("field {number}"), &json!(1), NO_FIELD);
+        let mut tally = RemarkTally::default();
+        for number in 0..LISTED_FIELDS_MAX as u64 + 5 {
+            let mut rest = ExtraData::default();
+            rest.leave_out(&format!("field {number}"), &json!(1), NO_FIELD_REASON);
             tally.add(&rest.remarks);
         }
-        assert_eq!(tally.left_out.0.len(), FIELDS_MAX + 1);
-        assert_eq!(tally.left_out.0[&(OTHERS.to_owned(), NO_FIELD.into())].0, 5);
+        assert_eq!(tally.left_out.0.len(), LISTED_FIELDS_MAX + 1);
+        assert_eq!(
+            tally.left_out.0[&(OTHER_FIELDS_LABEL.to_owned(), NO_FIELD_REASON.into())].0,
+            5
+        );
     }
 
     #[test]
     fn the_time_of_creation_is_kept() {
-        let rest = || Rest {
+        let rest = || ExtraData {
             create_time: Some("2020-10-06T15:35:35Z".to_owned()),
-            ..Rest::default()
+            ..ExtraData::default()
         };
         let mut account = AccountJson::default();
-        rest().store_time(&mut account, Take::All);
+        rest().store_create_time(&mut account, Take::All);
         assert_eq!(account.create_time.as_deref(), Some("2020-10-06T15:35:35Z"));
         let mut account = AccountJson::default();
-        rest().store_time(&mut account, Take::State);
+        rest().store_create_time(&mut account, Take::State);
         assert!(account.attributes.contains_key("created_at") && account.create_time.is_none());
     }
 }

@@ -1,7 +1,7 @@
-//! What the user has said about a file of another program, and what its columns mean.
+//! The user's options for reading a file of another program, and what its columns mean.
 //!
-//! The user can assign columns (`--map email=E-Mail`). The meaning of the others is that which a
-//! known program gives them, or is guessed from their names. A mapping file assigns all columns.
+//! The user can assign columns (`--map email=E-Mail`). Other columns get their meaning from a known
+//! program, or it is guessed from their names. A mapping file assigns all columns.
 
 mod file;
 
@@ -12,11 +12,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use holdfast_types::RealmConfig;
 use holdfast_wire::v1;
 
-pub(crate) use self::file::MAPPED_MAX;
+pub(crate) use self::file::MAPPED_COLUMNS_MAX;
 pub(super) use self::file::UNDECIDED;
-use super::bar::Bar;
+use super::login_block::LoginBlock;
 use super::meaning::Meaning;
-use super::password::Parts;
+use super::password::HashParts;
 use super::programs::{PROGRAMS, Program};
 use super::{guess, names};
 use crate::Error;
@@ -25,10 +25,10 @@ use crate::table::Column;
 /// The options that decide how a file is read.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Mapping {
-    /// The meanings of columns or fields, with their names.
+    /// The meanings that the user has assigned, each with the name of its column or field.
     given: Vec<(Meaning, String)>,
-    /// The settings of hashes that do not state them.
-    pub(super) hash: Parts,
+    /// The hash settings from `--hash`, for password hashes that do not state their own.
+    pub(super) hash: HashParts,
     /// The program that wrote the table. `None`: it is recognized by its columns.
     pub program: Option<&'static Program>,
     /// Whether credentials are left out.
@@ -39,24 +39,24 @@ pub struct Mapping {
     pub mirrors: bool,
     /// Whether a mapping file is drafted, for which all values are counted.
     pub drafts: bool,
-    /// Whether this is a mapping file, so that nothing is guessed.
+    /// Whether the mapping was loaded from a mapping file, so that nothing is guessed.
     pub(super) is_confirmed: bool,
     pub(super) is_view: bool,
     /// Whether phone numbers have a country code, but no `+`.
     pub(super) omits_plus: bool,
     /// The realm's rules for identifiers.
     pub(super) rules: RealmConfig,
-    /// For each of `given`.
-    met: Vec<Met>,
+    /// For each entry of `given`, whether its column has occurred in the input.
+    met: Vec<SeenFlag>,
 }
 
-/// Whether a record has had a field. All threads and all copies of a mapping share it.
+/// Whether any record had a mapped field. All threads and all copies of a mapping share the flag.
 #[derive(Debug, Clone, Default)]
-struct Met(Arc<AtomicBool>);
+struct SeenFlag(Arc<AtomicBool>);
 
-impl PartialEq for Met {
-    /// It does not change what a mapping means.
-    fn eq(&self, _: &Met) -> bool {
+impl PartialEq for SeenFlag {
+    /// Always equal, because the flag does not change what a mapping means.
+    fn eq(&self, _: &SeenFlag) -> bool {
         true
     }
 }
@@ -66,25 +66,25 @@ impl Mapping {
     pub fn new(pairs: &[(String, String)]) -> Result<Self, String> {
         let mut mapping = Mapping::default();
         for (field, column) in pairs {
-            let meaning = Meaning::named(field).map_err(|why| format!("--map {field}: {why}"))?;
+            let meaning = Meaning::parse(field).map_err(|why| format!("--map {field}: {why}"))?;
             mapping
-                .give(meaning, column)
+                .assign(meaning, column)
                 .map_err(|why| format!("--map has {why}"))?;
         }
         Ok(mapping)
     }
 
-    fn give(&mut self, meaning: Meaning, column: &str) -> Result<(), String> {
+    fn assign(&mut self, meaning: Meaning, column: &str) -> Result<(), String> {
         // Some users may still have their password in an older column.
         let may_repeat = meaning == Meaning::Password("hash");
         if !may_repeat && self.given.iter().any(|(known, _)| known.collides(&meaning)) {
             return Err(format!("two columns for {}", meaning.name()));
         }
-        if self.given(column).is_some() {
+        if self.assigned_meaning(column).is_some() {
             return Err(format!("two fields for the column {column}"));
         }
         self.given.push((meaning, column.to_owned()));
-        self.met.push(Met::default());
+        self.met.push(SeenFlag::default());
         Ok(())
     }
 
@@ -97,25 +97,28 @@ impl Mapping {
         self.rules.username_issuer.clone_from(&rules.username_issuer);
     }
 
-    /// Whether this is a mapping file.
+    /// Whether the mapping was loaded from a mapping file.
     pub fn is_confirmed(&self) -> bool {
         self.is_confirmed
     }
 
-    /// Adds a setting of the hashes that do not state it.
+    /// Adds a setting from `--hash`, for password hashes that do not state their own.
     pub fn add_hash_setting(&mut self, name: &str, value: &str) -> Result<(), String> {
-        self.hash.say(name, value).map_err(|why| format!("--hash: {why}"))
+        self.hash
+            .set_by_name(name, value)
+            .map_err(|why| format!("--hash: {why}"))
     }
 
     /// Whether an assigned column can hold the end of the restriction with this code.
     pub fn has_end_of(&self, code: &str) -> bool {
         self.given.iter().any(|(meaning, _)| match meaning {
-            Meaning::Bar(Bar::Until(own)) => own == code,
+            Meaning::LoginBlock(LoginBlock::Until(own)) => own == code,
             meaning => matches!(meaning, Meaning::Field(Column::RestrictionEnds)),
         })
     }
 
-    /// An assigned field that only a table can have, because each service has its own place for it.
+    /// A mapped field that is allowed only for tables, because a provider's export has a fixed
+    /// field for it.
     pub fn field_of_tables(&self) -> Option<String> {
         let is_of_tables = |meaning: &&Meaning| match meaning {
             Meaning::Field(column) => !matches!(column, Column::Attribute(..) | Column::Label(_)),
@@ -125,18 +128,22 @@ impl Mapping {
         meanings.find(is_of_tables).map(Meaning::name)
     }
 
-    /// Whether this is the name of a column. A title above the table is not, nor is a value such as
-    /// `active`.
-    pub(crate) fn knows(&self, name: &str) -> bool {
-        let is_field = || matches!(guess::meaning(name), Some(Meaning::Field(_)));
-        let is_of_program = || PROGRAMS.iter().any(|program| program.field(name).is_some());
-        self.given(name).is_some() || (!name.is_empty() && (is_field() || is_of_program()))
+    /// Whether `name` is a known column name, which marks a header row. A title above the table is
+    /// not, nor is a value such as `active`.
+    pub(crate) fn is_known_column(&self, name: &str) -> bool {
+        let is_field = || matches!(guess::from_name(name), Some(Meaning::Field(_)));
+        let is_of_program = || {
+            PROGRAMS
+                .iter()
+                .any(|program| program.field_for_column(name).is_some())
+        };
+        self.assigned_meaning(name).is_some() || (!name.is_empty() && (is_field() || is_of_program()))
     }
 
     /// The assigned columns that the table does not have. A name such as `data.token` may be that
     /// of a field in the JSON of a column.
-    fn missing(&self, names: &[String]) -> Vec<&str> {
-        let has = |column: &str| names.iter().any(|name| is_same(name, column));
+    fn missing_columns(&self, names: &[String]) -> Vec<&str> {
+        let has = |column: &str| names.iter().any(|name| is_same_name(name, column));
         let is_inner =
             |column: &str| !column.contains('[') && names.iter().any(|name| is_inside(column, name));
         self.columns()
@@ -154,13 +161,13 @@ impl Mapping {
             let what = format!("{table} has two columns {name}, which a mapping cannot tell apart");
             return Err(Error::invalid(what).hint("rename one of them"));
         }
-        let missing = self.missing(names);
+        let missing = self.missing_columns(names);
         if !missing.is_empty() {
             let what = format!("{table} has no column {}", missing.join(", "));
             return Err(Error::invalid(what).hint(format!("its columns are {}", names.join(", "))));
         }
         let unknown: Vec<&str> = named()
-            .filter(|name| self.is_confirmed && self.given(name).is_none())
+            .filter(|name| self.is_confirmed && self.assigned_meaning(name).is_none())
             .collect();
         if !unknown.is_empty() {
             let what = format!(
@@ -177,22 +184,22 @@ impl Mapping {
         self.given.iter().map(|(_, column)| column.as_str())
     }
 
-    /// The assigned fields that are none of these columns.
-    pub(super) fn inner(&self, names: &[String]) -> impl Iterator<Item = &(Meaning, String)> {
+    /// The mapped fields that are not among the columns `names`, and so must be nested in one.
+    pub(super) fn nested_fields(&self, names: &[String]) -> impl Iterator<Item = &(Meaning, String)> {
         self.given
             .iter()
-            .filter(|(_, field)| !names.iter().any(|name| is_same(name, field)))
+            .filter(|(_, field)| !names.iter().any(|name| is_same_name(name, field)))
     }
 
-    /// Whether a field inside this one is assigned.
-    pub(super) fn looks_into(&self, name: &str) -> bool {
+    /// Whether a field nested in the field `name` is mapped.
+    pub(super) fn maps_nested_field(&self, name: &str) -> bool {
         self.columns().any(|field| is_inside(field, name))
     }
 
-    /// Like [`Mapping::given`], and records that the input has this field.
-    pub(crate) fn meet(&self, name: &str) -> Option<&Meaning> {
-        let at = self.columns().position(|column| is_same(column, name))?;
-        let Met(met) = &self.met[at];
+    /// Like [`Mapping::assigned_meaning`], and records that the input has this field.
+    pub(crate) fn mark_seen(&self, name: &str) -> Option<&Meaning> {
+        let at = self.columns().position(|column| is_same_name(column, name))?;
+        let SeenFlag(met) = &self.met[at];
         if !met.load(Ordering::Relaxed) {
             met.store(true, Ordering::Relaxed);
         }
@@ -204,7 +211,7 @@ impl Mapping {
         let unmet = self
             .columns()
             .zip(&self.met)
-            .filter(|(_, Met(met))| !met.load(Ordering::Relaxed));
+            .filter(|(_, SeenFlag(met))| !met.load(Ordering::Relaxed));
         unmet.map(|(column, _)| column).collect()
     }
 
@@ -214,8 +221,8 @@ impl Mapping {
     }
 
     /// The meaning that the user has given a column or field.
-    pub(super) fn given(&self, name: &str) -> Option<&Meaning> {
-        let given = self.given.iter().find(|(_, column)| is_same(column, name));
+    pub(super) fn assigned_meaning(&self, name: &str) -> Option<&Meaning> {
+        let given = self.given.iter().find(|(_, column)| is_same_name(column, name));
         given.map(|(meaning, _)| meaning)
     }
 
@@ -224,46 +231,50 @@ impl Mapping {
         let has = |wanted: &str| names.iter().any(|name| name == wanted);
         let mut meanings: Vec<Meaning> = Vec::with_capacity(names.len());
         for name in names {
-            let of_program = program.and_then(|program| Meaning::named(program.field(name)?).ok());
-            let of_view = self.is_view.then(|| guess::in_view(name)).flatten();
+            let of_program = program.and_then(|program| Meaning::parse(program.field_for_column(name)?).ok());
+            let of_view = self.is_view.then(|| guess::from_view_column(name)).flatten();
             let guessed = of_program
                 .or(of_view)
                 .or_else(|| guess_in_table(name, has("account_id"), has("state")));
-            // A bar is never displaced, or naming one column would let the people of another in.
+            // A mapped column never displaces a guessed one that blocks logins. Otherwise mapping
+            // one such column would let in the users that another one blocks.
             let is_free = |guessed: &Meaning| {
                 let displaces = |(given, _): &(Meaning, String)| {
                     given.collides(guessed) || (matches!(given, Meaning::Field(_)) && given == guessed)
                 };
                 !self.given.iter().any(displaces) && !meanings.iter().any(|other| other.collides(guessed))
             };
-            let meaning = match (self.given(name), guessed.filter(is_free)) {
+            let meaning = match (self.assigned_meaning(name), guessed.filter(is_free)) {
                 (Some(given), _) => given.clone(),
                 (None, Some(guessed)) => guessed,
-                (None, None) => Meaning::Unknown(self.free_attribute(name, &meanings)),
+                (None, None) => Meaning::Unknown(self.unused_attribute_name(name, &meanings)),
             };
             meanings.push(meaning);
         }
         let is_guessed = |name: &str| {
-            self.given(name).is_none() && program.is_none_or(|program| program.field(name).is_none())
+            self.assigned_meaning(name).is_none()
+                && program.is_none_or(|program| program.field_for_column(name).is_none())
         };
-        guess::in_context(names, &mut meanings, is_guessed);
-        // Without the secret that it would belong to, a column such as `rounds` is something else.
+        guess::refine_by_context(names, &mut meanings, is_guessed);
+        // Without a hash or TOTP column, a column such as `rounds` is an ordinary attribute.
         for (at, name) in names.iter().enumerate() {
             let secrets: &[Meaning] = match meanings[at] {
                 Meaning::Password(_) => &[Meaning::Password("hash")],
                 Meaning::Totp(_) => &[Meaning::Totp("secret"), Meaning::Totp("secret_hex")],
                 _ => continue,
             };
-            if !secrets.iter().any(|secret| meanings.contains(secret)) && self.given(name).is_none() {
-                meanings[at] = Meaning::Unknown(self.free_attribute(name, &meanings));
+            if !secrets.iter().any(|secret| meanings.contains(secret))
+                && self.assigned_meaning(name).is_none()
+            {
+                meanings[at] = Meaning::Unknown(self.unused_attribute_name(name, &meanings));
             }
         }
         meanings
     }
 
-    /// The attribute for a column. It gets a number if another column already has its name.
-    fn free_attribute(&self, column: &str, others: &[Meaning]) -> String {
-        let name = names::attribute(column);
+    /// An unused attribute name for a column. It gets a number if another column has that name.
+    fn unused_attribute_name(&self, column: &str, others: &[Meaning]) -> String {
+        let name = names::to_attribute_name(column);
         let is_free = |name: &String| {
             let mut all = others.iter().chain(self.given.iter().map(|(meaning, _)| meaning));
             !all.any(|other| match other {
@@ -271,7 +282,7 @@ impl Mapping {
                 _ => false,
             })
         };
-        let numbered = (2..).map(|number| names::attribute(&format!("{name}_{number}")));
+        let numbered = (2..).map(|number| names::to_attribute_name(&format!("{name}_{number}")));
         let mut candidates = std::iter::once(name.clone()).chain(numbered);
         candidates.find(is_free).unwrap_or_default()
     }
@@ -280,17 +291,17 @@ impl Mapping {
 /// Guesses the meaning of a column. Some names have their meaning only in an export of Holdfast,
 /// which has account ids. In most other tables, a state is a part of an address.
 fn guess_in_table(name: &str, is_export: bool, has_state: bool) -> Option<Meaning> {
-    match Column::named(name) {
+    match Column::parse(name) {
         Ok(Column::State | Column::Revision) if !is_export => None,
         Ok(column @ Column::Time(_)) if is_export && has_state => Some(Meaning::Field(column)),
         Ok(Column::Attribute(name, of_type)) if !is_export && of_type == "string" => {
             Some(Meaning::Unknown(name))
         }
-        _ => guess::meaning(name),
+        _ => guess::from_name(name),
     }
 }
 
-fn is_same(one: &str, other: &str) -> bool {
+fn is_same_name(one: &str, other: &str) -> bool {
     let (one, other) = (one.trim(), other.trim());
     match one.is_ascii() && other.is_ascii() {
         true => one.eq_ignore_ascii_case(other),
@@ -298,10 +309,10 @@ fn is_same(one: &str, other: &str) -> bool {
     }
 }
 
-/// Whether a path leads into the field `outer`.
+/// Whether `path` is that of a field nested in the field `outer`.
 pub(super) fn is_inside(path: &str, outer: &str) -> bool {
     let parts = path.split_at_checked(outer.len());
-    parts.is_some_and(|(head, tail)| tail.starts_with(['.', '[']) && is_same(head, outer))
+    parts.is_some_and(|(head, tail)| tail.starts_with(['.', '[']) && is_same_name(head, outer))
 }
 
 #[cfg(test)]
@@ -358,10 +369,14 @@ mod tests {
             "attributes.e_mail,email,attributes.tier:int64,ignore,password_hash,active,active"
         );
         assert_eq!(
-            mapping.missing(&["Plan".to_owned(), "Notes".to_owned()]),
+            mapping.missing_columns(&["Plan".to_owned(), "Notes".to_owned()]),
             ["Private Mail", "Hash", "Paid"]
         );
-        assert!(mapping.knows("Plan") && !mapping.knows("Our customers") && !mapping.knows("blocked"));
+        assert!(
+            mapping.is_known_column("Plan")
+                && !mapping.is_known_column("Our customers")
+                && !mapping.is_known_column("blocked")
+        );
     }
 
     #[test]

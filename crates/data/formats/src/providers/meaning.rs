@@ -1,18 +1,18 @@
 //! What a column or field of another program means. These are the fields of `--map`.
 
-use super::bar::Bar;
+use super::login_block::LoginBlock;
 use super::password;
 use crate::table::Column;
 use crate::table::column::COLUMN_NAMES;
 
 /// The fields of `--map` that a table of Holdfast does not have, for messages.
-const MORE_FIELDS: &str = "ignore, restrictions.CODE, restriction_ends.CODE, deleted, active, active:VALUES, \
+const EXTRA_MAP_FIELDS: &str = "ignore, restrictions.CODE, restriction_ends.CODE, deleted, active, active:VALUES, \
                            active_until, status, password_hash, password_salt, password_algorithm, \
                            password_iterations, password_parameters, totp_secret, totp_secret_hex, totp_digits, \
                            totp_period, totp_algorithm, recovery_codes, second_factor, second_factor_status, \
                            verified_emails, verified_phones, last_login_time, identifiers, credentials and consents";
 
-/// The parts of an authenticator app's secret.
+/// The `totp_*` fields of `--map`, without their prefix.
 const TOTP_PARTS: [&str; 5] = ["secret", "secret_hex", "digits", "period", "algorithm"];
 
 /// The meaning of a column or field.
@@ -25,7 +25,7 @@ pub(crate) enum Meaning {
     /// The values are left out.
     Ignore,
     /// The values say whether the person may log in.
-    Bar(Bar),
+    LoginBlock(LoginBlock),
     /// The password's hash, or one of its [settings](password::SETTINGS).
     Password(&'static str),
     /// The secret of an authenticator app, or one of its settings.
@@ -40,15 +40,15 @@ pub(crate) enum Meaning {
     LastLogin,
     /// A JSON array, as in an export of Holdfast.
     Identifiers,
-    /// Likewise.
+    /// A JSON array of credentials, as in an export of Holdfast.
     Credentials,
-    /// Likewise.
+    /// A JSON array of consents, as in an export of Holdfast.
     Consents,
 }
 
 impl Meaning {
-    /// The meaning with this name.
-    pub(super) fn named(field: &str) -> Result<Self, String> {
+    /// Parses a field name of `--map`.
+    pub(super) fn parse(field: &str) -> Result<Self, String> {
         let part = |prefix: &str, parts: &[&'static str]| {
             let name = field.strip_prefix(prefix)?;
             parts.iter().copied().find(|part| *part == name)
@@ -59,8 +59,8 @@ impl Meaning {
         if let Some(part) = part("totp_", &TOTP_PARTS) {
             return Ok(Meaning::Totp(part));
         }
-        if let Some(bar) = Bar::named(field) {
-            return bar.map(Meaning::Bar);
+        if let Some(bar) = LoginBlock::parse(field) {
+            return bar.map(Meaning::LoginBlock);
         }
         Ok(match field {
             "ignore" => Meaning::Ignore,
@@ -74,7 +74,7 @@ impl Meaning {
             "verified_emails" => Meaning::VerifiedList("email"),
             "verified_phones" => Meaning::VerifiedList("phone"),
             _ => Meaning::Field(Column::documented(field).map_err(|_| {
-                format!("this is no meaning; the meanings are {COLUMN_NAMES}; and also {MORE_FIELDS}")
+                format!("this is no meaning; the meanings are {COLUMN_NAMES}; and also {EXTRA_MAP_FIELDS}")
             })?),
         })
     }
@@ -89,7 +89,7 @@ impl Meaning {
             Meaning::Identifiers => "identifiers".to_owned(),
             Meaning::Credentials => "credentials".to_owned(),
             Meaning::Consents => "consents".to_owned(),
-            Meaning::Bar(bar) => bar.name(),
+            Meaning::LoginBlock(bar) => bar.name(),
             Meaning::Password(setting) => format!("password_{setting}"),
             Meaning::Totp(part) => format!("totp_{part}"),
             Meaning::RecoveryCodes => "recovery_codes".to_owned(),
@@ -112,8 +112,8 @@ impl Meaning {
         }
     }
 
-    /// Whether an account would be less protected without the value.
-    pub(super) fn protects(&self) -> bool {
+    /// Whether losing this column's value would leave an account less protected.
+    pub(super) fn is_security_relevant(&self) -> bool {
         match self {
             Meaning::Field(column) => matches!(column, Column::State | Column::Restrictions),
             Meaning::Unknown(_) | Meaning::Ignore | Meaning::VerifiedList(_) | Meaning::LastLogin => false,
@@ -128,9 +128,9 @@ mod tests {
 
     #[test]
     fn every_field_of_the_message_has_its_meaning() {
-        let fields = MORE_FIELDS.replace(" and ", ", ").to_lowercase();
+        let fields = EXTRA_MAP_FIELDS.replace(" and ", ", ").to_lowercase();
         for field in fields.split(", ") {
-            assert_eq!(Meaning::named(field).unwrap().name(), field);
+            assert_eq!(Meaning::parse(field).unwrap().name(), field);
         }
     }
 }

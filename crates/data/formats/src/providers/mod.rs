@@ -1,19 +1,19 @@
 //! Users in the files of other services: Auth0, Amazon Cognito, Firebase Authentication, Keycloak,
 //! and tables of any program.
 //!
-//! Each service has a file that takes the `Fields` of a user and builds a `Draft` of an
+//! Each service has a file that takes the `Fields` of a user and builds a `AccountDraft` of an
 //! account. A `Layout` does the same for the rows of any other table, whose columns get their
-//! meaning from the user's [`Mapping`], from a known [`Program`] or from their names. [`Rest`] has
-//! the user's other data, such as credentials.
+//! meaning from the user's [`Mapping`], from a known [`Program`] or from their names. [`ExtraData`]
+//! has the user's other data, such as credentials.
 //!
 //! [`Objects`] reads any JSON as such a table, and [`View`] the rows of a database. A [`Census`]
 //! drafts a mapping file. Once a person has confirmed that, nothing is guessed.
 //!
 //! Imports fail closed. A field that may stop a login or hold a credential is understood, or it is
-//! a [`Doubt`] that stops the import. All that is left out or changed is counted ([`Tally`]).
+//! a [`AmbiguousField`] that stops the import. All that is left out or changed is counted
+//! ([`RemarkTally`]).
 
 mod auth0;
-mod bar;
 mod census;
 mod cognito;
 mod credential;
@@ -26,6 +26,7 @@ mod keycloak;
 mod keys;
 mod layout;
 mod left_out;
+mod login_block;
 mod mapping;
 mod meaning;
 mod names;
@@ -39,7 +40,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
-use self::draft::Draft;
+use self::draft::AccountDraft;
 use self::fields::Fields;
 use crate::Error;
 use crate::json::{self, AccountJson};
@@ -49,13 +50,13 @@ pub use self::census::Census;
 pub use self::credential::Credential;
 pub use self::layout::ColumnMeanings;
 pub(crate) use self::layout::Layout;
-pub use self::left_out::{Counts, Remark, Rest, Tally};
-pub(crate) use self::mapping::MAPPED_MAX;
+pub use self::left_out::{Counts, ExtraData, Remark, RemarkTally};
+pub(crate) use self::mapping::MAPPED_COLUMNS_MAX;
 pub use self::mapping::Mapping;
 pub use self::objects::Objects;
-pub(crate) use self::objects::{Paths, USERS_IN};
+pub(crate) use self::objects::{JsonPaths, USERS_IN_HINT};
 pub use self::programs::{PROGRAMS, Program};
-pub use self::suspect::Doubt;
+pub use self::suspect::AmbiguousField;
 pub use self::view::{Converted, View};
 
 /// The program that wrote a file.
@@ -73,7 +74,7 @@ pub enum Origin {
 }
 
 impl Origin {
-    /// What the user has said about another program's file.
+    /// The user's mapping. `None` for a file in Holdfast's own format.
     pub fn mapping(&self) -> Option<&Mapping> {
         match self {
             Origin::Holdfast => None,
@@ -97,7 +98,7 @@ pub enum Service {
 }
 
 /// The services, each with the fields that only it writes.
-const SERVICES: [(Service, &[&str]); 4] = [
+const SERVICE_SIGNATURES: [(Service, &[&str]); 4] = [
     (
         Service::Auth0,
         &[
@@ -142,7 +143,7 @@ const SERVICES: [(Service, &[&str]); 4] = [
 ];
 
 /// Fields that many services write.
-const COMMON: [&str; 10] = [
+const COMMON_FIELDS: [&str; 10] = [
     "id",
     "sub",
     "email",
@@ -156,7 +157,7 @@ const COMMON: [&str; 10] = [
 ];
 
 /// Fields with ids and identifiers.
-const IDS: [&str; 8] = [
+const ID_FIELDS: [&str; 8] = [
     "userid",
     "altid",
     "localid",
@@ -183,14 +184,14 @@ impl Service {
         self,
         fields: Map<String, Value>,
         mapping: &Arc<Mapping>,
-    ) -> Result<(AccountJson, Rest), String> {
-        let mut draft = Draft::new(mapping.clone());
+    ) -> Result<(AccountJson, ExtraData), String> {
+        let mut draft = AccountDraft::new(mapping.clone());
         self.read(&mut draft, fields)
             .map_err(|why| json::of_field(&why))?;
         Ok(draft.finish())
     }
 
-    fn read(self, draft: &mut Draft, fields: Map<String, Value>) -> Result<(), String> {
+    fn read(self, draft: &mut AccountDraft, fields: Map<String, Value>) -> Result<(), String> {
         let read = match self {
             Service::Auth0 => auth0::read,
             Service::Cognito => cognito::read,
@@ -202,19 +203,20 @@ impl Service {
 
     /// The account's id for a user who cannot be converted, or an empty text.
     pub(crate) fn id(self, fields: Map<String, Value>) -> String {
-        let mut draft = Draft::default();
-        // The error is known already. Each service reads the id before the other fields.
+        let mut draft = AccountDraft::default();
+        // Ignore the error, which was reported already. Each reader sets the id before other
+        // fields.
         let _ = self.read(&mut draft, fields);
         draft.account.account_id
     }
 
     /// Like [`Service::account`], for an object of a file. A realm that was exported without its
     /// users, or an error that was saved instead of an export, must not become an account.
-    pub(crate) fn user(
+    pub(crate) fn convert_user(
         self,
         fields: Map<String, Value>,
         mapping: &Arc<Mapping>,
-    ) -> Result<(AccountJson, Rest), String> {
+    ) -> Result<(AccountJson, ExtraData), String> {
         let (account, rest) = self.account(fields, mapping)?;
         if account.account_id.is_empty() && account.identifiers.is_empty() {
             let why = "this is not a user, because it has neither an id nor an email address, phone number or \
@@ -225,12 +227,12 @@ impl Service {
     }
 
     /// Refuses a file if its fields show that another program wrote it.
-    pub(crate) fn check(self, file: &str, fields: &[String]) -> Result<(), Error> {
+    pub(crate) fn check_origin(self, file: &str, fields: &[String]) -> Result<(), Error> {
         if fields.iter().any(|field| field == "account_id") {
             let what = format!("{file} has the format of Holdfast, not of {}", self.name());
             return Err(Error::invalid(what).hint("leave out --from"));
         }
-        let writers = writers(fields);
+        let writers = candidate_services(fields);
         match writers.first() {
             Some(writer) if !writers.contains(&self) => {
                 let (writer, own) = (writer.name(), self.name());
@@ -242,34 +244,34 @@ impl Service {
     }
 }
 
-/// The service that seems to have written these fields. `None` if they are those of an account.
-pub(crate) fn writer(fields: &[String]) -> Option<Service> {
+/// The provider that seems to have written these fields. `None` for Holdfast's own format.
+pub(crate) fn detect_service(fields: &[String]) -> Option<Service> {
     match fields.iter().any(|field| field == "account_id") {
         true => None,
-        false => writers(fields).first().copied(),
+        false => candidate_services(fields).first().copied(),
     }
 }
 
 /// The services that may have written these fields, judging by fields that only one service writes.
-fn writers(fields: &[String]) -> Vec<Service> {
-    let fields: Vec<String> = fields.iter().map(|field| names::plain(field)).collect();
+fn candidate_services(fields: &[String]) -> Vec<Service> {
+    let fields: Vec<String> = fields.iter().map(|field| names::normalize(field)).collect();
     let wrote = |marks: &[&str]| fields.iter().any(|field| marks.contains(&field.as_str()));
-    let writers = SERVICES.iter().filter(|(_, marks)| wrote(marks));
+    let writers = SERVICE_SIGNATURES.iter().filter(|(_, marks)| wrote(marks));
     writers.map(|(service, _)| *service).collect()
 }
 
 /// Whether a service writes a field with this name.
-pub(crate) fn is_field(name: &str) -> bool {
-    let name = names::plain(name);
-    let marks = SERVICES.iter().flat_map(|(_, marks)| marks.iter());
-    COMMON.iter().chain(marks).any(|field| *field == name)
+pub(crate) fn is_service_field(name: &str) -> bool {
+    let name = names::normalize(name);
+    let marks = SERVICE_SIGNATURES.iter().flat_map(|(_, marks)| marks.iter());
+    COMMON_FIELDS.iter().chain(marks).any(|field| *field == name)
 }
 
-/// What a field with this name contains.
-pub(crate) fn content(name: &str) -> Content {
-    let name = names::plain(name);
+/// Whether a provider's field holds ids or free text, for the check of spreadsheet damage.
+pub(crate) fn field_content(name: &str) -> Content {
+    let name = names::normalize(name);
     // The subject of a login at another provider is in a column such as `google.com/rawId`.
-    match IDS.contains(&name.as_str()) || name.ends_with("/rawid") {
+    match ID_FIELDS.contains(&name.as_str()) || name.ends_with("/rawid") {
         true => Content::Ids,
         false => Content::Text,
     }
@@ -292,24 +294,24 @@ mod tests {
         let Value::Object(fields) = user else {
             panic!("an object")
         };
-        outcome(service.account(fields, &Arc::new(mapping(maps))).unwrap())
+        describe_result(service.account(fields, &Arc::new(mapping(maps))).unwrap())
     }
 
     pub(super) fn mapping(maps: &[&str]) -> Mapping {
-        let pairs: Vec<_> = maps.iter().copied().map(pair).collect();
+        let pairs: Vec<_> = maps.iter().copied().map(split_pair).collect();
         Mapping::new(&pairs).unwrap()
     }
 
     /// Splits `NAME=VALUE`.
-    pub(super) fn pair(text: &str) -> (String, String) {
+    pub(super) fn split_pair(text: &str) -> (String, String) {
         let (name, value) = text.split_once('=').unwrap();
         (name.to_owned(), value.to_owned())
     }
 
     /// The account as JSON, and a list of the fields that were left out, the kinds of the
     /// credentials, the lost ones and the doubts.
-    pub(super) fn outcome((mut account, mut rest): (AccountJson, Rest)) -> (Value, Vec<String>) {
-        rest.store_time(&mut account, Take::State);
+    pub(super) fn describe_result((mut account, mut rest): (AccountJson, ExtraData)) -> (Value, Vec<String>) {
+        rest.store_create_time(&mut account, Take::State);
         let left_out = rest.remarks.iter().filter(|one| one.example.is_some());
         let mut besides: Vec<String> = left_out.map(|one| one.field.clone()).collect();
         besides.extend(rest.credentials.iter().map(Credential::kind));
@@ -320,7 +322,7 @@ mod tests {
     }
 
     /// The data of a user that is not part of the account.
-    pub(super) fn kinds(service: Service, user: Value) -> Vec<String> {
+    pub(super) fn extra_data_labels(service: Service, user: Value) -> Vec<String> {
         read(service, user).1
     }
 
@@ -337,8 +339,8 @@ mod tests {
             (&["id", "username", "createdTimestamp"], Service::Keycloak),
         ] {
             let fields = fields(names);
-            for (other, _) in SERVICES {
-                let checked = other.check("f", &fields);
+            for (other, _) in SERVICE_SIGNATURES {
+                let checked = other.check_origin("f", &fields);
                 assert_eq!(checked.is_ok(), other == service, "{names:?}");
                 if let Err(failure) = checked {
                     let hint = failure.hint.unwrap();
@@ -346,12 +348,19 @@ mod tests {
                 }
             }
         }
-        assert!(Service::Auth0.check("f", &fields(&["email", "name"])).is_ok());
+        assert!(
+            Service::Auth0
+                .check_origin("f", &fields(&["email", "name"]))
+                .is_ok()
+        );
         let own = fields(&["account_id", "identifiers"]);
-        let refused = Service::Auth0.check("f", &own).unwrap_err();
+        let refused = Service::Auth0.check_origin("f", &own).unwrap_err();
         assert!(refused.message.contains("the format of Holdfast"));
-        assert_eq!(writer(&own), None);
-        assert_eq!(writer(&fields(&["email", "user_id"])), Some(Service::Auth0));
+        assert_eq!(detect_service(&own), None);
+        assert_eq!(
+            detect_service(&fields(&["email", "user_id"])),
+            Some(Service::Auth0)
+        );
     }
 
     #[test]

@@ -24,41 +24,41 @@ const ISSUERS: [(&str, &[&str]); 8] = [
     ("yahoo", &["yahoo", "yahoo.com"]),
 ];
 
-/// A name without the differences between `created_at`, `Created At` and `createdAt`, and in Latin
-/// letters without accents.
-pub(super) fn plain(name: &str) -> String {
+/// Normalizes a name to lowercase ASCII without separators, so that `created_at`, `Created At` and
+/// `createdAt` are equal.
+pub(super) fn normalize(name: &str) -> String {
     let mut plain = deunicode(name).to_ascii_lowercase();
     plain.retain(|c| !matches!(c, ' ' | '_' | '-' | '?'));
     plain
 }
 
-/// Compiles a regular expression of this program.
-pub(super) fn pattern(text: &str) -> Regex {
+/// Compiles a constant regular expression.
+pub(super) fn compile_regex(text: &str) -> Regex {
     Regex::new(text).expect("the patterns are constants, and tests compile them")
 }
 
 /// The valid name of an attribute that is closest to this name: `Marketing-Mail.Weekly` becomes
 /// `marketing_mail.weekly`, and `Größe` becomes `grosse`.
-pub(super) fn attribute(name: &str) -> String {
-    if is_attribute(name) {
+pub(super) fn to_attribute_name(name: &str) -> String {
+    if is_attribute_name(name) {
         return name.to_owned();
     }
     // Different words of other scripts often have the same spelling in Latin letters.
     let is_latin = name
         .chars()
         .all(|c| c < '\u{250}' || ('\u{1e00}'..'\u{1f00}').contains(&c));
-    let spelled = spelled(name);
-    match is_latin && is_attribute(&spelled) {
+    let spelled = to_snake_case(name);
+    match is_latin && is_attribute_name(&spelled) {
         true => spelled,
-        false => distinct_attribute(name),
+        false => suffixed_attribute_name(name),
     }
 }
 
-/// Like [`attribute`], with a suffix that tells names with the same spelling apart. It depends only
-/// on the name, so that the field becomes the same attribute for every user.
-pub(super) fn distinct_attribute(name: &str) -> String {
+/// Like [`to_attribute_name`], with a suffix that tells names with the same spelling apart. It
+/// depends only on the name, so that the field becomes the same attribute for every user.
+pub(super) fn suffixed_attribute_name(name: &str) -> String {
     let suffix = &blake3::hash(name.as_bytes()).to_hex()[..4];
-    let mut spelled = spelled(name);
+    let mut spelled = to_snake_case(name);
     spelled.truncate(NAME_BYTES_MAX - suffix.len() - 1);
     match spelled.is_empty() {
         true => format!("x_{suffix}"),
@@ -66,8 +66,8 @@ pub(super) fn distinct_attribute(name: &str) -> String {
     }
 }
 
-/// The name in the characters of attributes, with `_` between its words.
-pub(super) fn spelled(name: &str) -> String {
+/// Converts a name to the characters allowed in attribute names, with `_` between its words.
+pub(super) fn to_snake_case(name: &str) -> String {
     let mut found = String::with_capacity(name.len() + 4);
     let mut after_small = false;
     for c in deunicode(name).chars() {
@@ -92,9 +92,9 @@ pub(super) fn spelled(name: &str) -> String {
     }
 }
 
-/// A name for people without the characters that Holdfast does not allow in one. `None` if it has
-/// none of them.
-pub(super) fn on_one_line(name: &str) -> Option<String> {
+/// Removes the control and bidirectional characters that Holdfast does not allow in a display name.
+/// `None` if it has none of them.
+pub(super) fn strip_control_chars(name: &str) -> Option<String> {
     let reorders = |c: char| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     name.contains(|c: char| c.is_control() || reorders(c)).then(|| {
         let name = name.replace(reorders, "").replace(char::is_control, " ");
@@ -103,7 +103,7 @@ pub(super) fn on_one_line(name: &str) -> Option<String> {
 }
 
 /// Whether a key of an object looks like the name of a field, and not like an address, id or token.
-pub(super) fn is_key(key: &str) -> bool {
+pub(super) fn looks_like_field_name(key: &str) -> bool {
     (1..=40).contains(&key.len())
         && !key.starts_with(|c: char| c.is_ascii_digit())
         && key.chars().all(|c| c.is_alphanumeric() || "_-:$".contains(c))
@@ -111,7 +111,7 @@ pub(super) fn is_key(key: &str) -> bool {
 }
 
 /// Whether an attribute may have this name.
-fn is_attribute(name: &str) -> bool {
+fn is_attribute_name(name: &str) -> bool {
     name.len() <= NAME_BYTES_MAX
         && name.starts_with(|c: char| c.is_ascii_lowercase())
         && name
@@ -119,9 +119,9 @@ fn is_attribute(name: &str) -> bool {
             .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'.'))
 }
 
-/// The issuer of external identifiers from a provider that all services know.
-pub(super) fn issuer(provider: &str) -> Option<&'static str> {
-    let provider = plain(provider);
+/// The issuer for a well-known identity provider, such as Google.
+pub(super) fn known_issuer(provider: &str) -> Option<&'static str> {
+    let provider = normalize(provider);
     let known = ISSUERS
         .iter()
         .find(|(_, names)| names.contains(&provider.as_str()));
@@ -169,32 +169,35 @@ mod tests {
             ("2fa", "x_2fa"),
             ("Größe", "grosse"),
         ] {
-            assert_eq!(attribute(name), expected, "{name}");
+            assert_eq!(to_attribute_name(name), expected, "{name}");
         }
     }
 
     #[test]
     fn names_in_any_script_and_of_any_length_stay_distinct() {
-        assert!(attribute("data.город").starts_with("data.gorod_"));
+        assert!(to_attribute_name("data.город").starts_with("data.gorod_"));
         let (long, longer) = ("a".repeat(64), "a".repeat(65));
         // The first two have the same spelling in Latin letters.
         let names = ["公式", "工事", "会員番号", "#", "%", &long, &longer];
-        let attributes = std::collections::BTreeSet::from(names.map(attribute));
+        let attributes = std::collections::BTreeSet::from(names.map(to_attribute_name));
         assert_eq!(attributes.len(), names.len());
-        assert!(attributes.iter().all(|name| is_attribute(name)), "{attributes:?}");
+        assert!(
+            attributes.iter().all(|name| is_attribute_name(name)),
+            "{attributes:?}"
+        );
     }
 
     #[test]
     fn all_services_name_the_same_issuer() {
         for provider in ["google-oauth2", "Google", "google.com", "google"] {
             assert_eq!(
-                issuer(provider),
+                known_issuer(provider),
                 Some("https://accounts.google.com"),
                 "{provider}"
             );
         }
-        assert_eq!(issuer("SignInWithApple"), issuer("apple.com"));
-        assert_eq!(issuer("acme-saml"), None);
+        assert_eq!(known_issuer("SignInWithApple"), known_issuer("apple.com"));
+        assert_eq!(known_issuer("acme-saml"), None);
     }
 
     #[test]

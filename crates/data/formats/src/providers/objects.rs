@@ -10,43 +10,43 @@ use std::sync::Once;
 
 use serde_json::{Map, Value};
 
-use super::keys::{Keys, OTHERS};
+use super::keys::{CATCH_ALL_SUFFIX, KeyCounts};
 use super::layout::Layout;
-use super::left_out::Rest;
-use super::mapping::{MAPPED_MAX, Mapping, is_inside};
+use super::left_out::ExtraData;
+use super::mapping::{MAPPED_COLUMNS_MAX, Mapping, is_inside};
 use super::meaning::Meaning;
-use super::suspect::{self, Doubt};
+use super::suspect::{self, AmbiguousField};
 use super::{fields, names};
 use crate::json::AccountJson;
 
-/// What to do if a file's only object is not a user, but contains the users.
-pub(crate) const USERS_IN: &str = "if the users are in a list inside it, name that with --users-in";
+/// The hint for a file whose only object is not a user, but contains the users.
+pub(crate) const USERS_IN_HINT: &str = "if the users are in a list inside it, name that with --users-in";
 
 /// The paths of a file's objects, with their meanings.
 #[derive(Debug)]
 pub struct Objects {
     pub(crate) layout: Layout,
-    /// By path in lower case.
-    columns: HashMap<String, Place>,
+    /// The columns, keyed by their JSON path in lower case.
+    columns: HashMap<String, PathColumn>,
     /// The paths that are columns or lead to one, in lower case.
     named: HashSet<String>,
 }
 
 #[derive(Debug)]
-struct Place {
+struct PathColumn {
     at: usize,
-    /// Whether it is ignored. Paths inside it can then be columns, too.
+    /// Whether the column is ignored. Paths inside it can then be columns, too.
     is_ignored: bool,
     met: Once,
 }
 
-/// The values of an object.
+/// The values of a JSON object, arranged by column.
 #[derive(Default)]
-struct Row {
+struct ObjectRow {
     values: Vec<Value>,
     /// The paths that are no columns, and whether they have a value.
     unknown: Vec<(String, bool)>,
-    /// For each of them, the length of its first key, which may contain dots.
+    /// For each path in `unknown`, the length of its first key, which may contain dots.
     starts: Vec<usize>,
     /// A column that has two values.
     twice: Option<String>,
@@ -54,18 +54,19 @@ struct Row {
 
 /// The paths that were found in a file.
 #[derive(Default)]
-pub(crate) struct Paths {
-    /// By lower case: the path, the length of its first key, and whether it ever has a value.
+pub(crate) struct JsonPaths {
+    /// Keyed by the path in lower case: the path, the length of its first key, and whether it ever
+    /// has a value.
     all: BTreeMap<String, (String, usize, bool)>,
-    keys: Keys,
+    keys: KeyCounts,
     rows: u64,
 }
 
-impl Paths {
+impl JsonPaths {
     /// Adds the paths that `known` lacks. Returns false if there are too many.
     pub(crate) fn add(&mut self, known: &Objects, object: Map<String, Value>) -> bool {
         self.rows += 1;
-        let row = known.row(object);
+        let row = known.to_row(object);
         for ((path, has_value), start) in row.unknown.into_iter().zip(row.starts) {
             self.keys.add(&path, start, self.rows);
             self.all
@@ -73,15 +74,15 @@ impl Paths {
                 .or_insert((path, start, false))
                 .2 |= has_value;
         }
-        self.all.len() <= MAPPED_MAX
+        self.all.len() <= MAPPED_COLUMNS_MAX
     }
 
     /// The paths without the keys that may be secrets, and whether they ever have a value.
-    fn shown(&self) -> Vec<(String, bool)> {
+    fn visible_paths(&self) -> Vec<(String, bool)> {
         let mut shown = BTreeMap::new();
         for (path, start, has_value) in self.all.values() {
-            let outer = self.keys.hiding(path, *start);
-            let path = outer.map_or_else(|| path.clone(), |outer| format!("{outer}{OTHERS}"));
+            let outer = self.keys.hidden_prefix(path, *start);
+            let path = outer.map_or_else(|| path.clone(), |outer| format!("{outer}{CATCH_ALL_SUFFIX}"));
             shown.entry(path.to_lowercase()).or_insert((path, false)).1 |= *has_value;
         }
         shown.into_values().collect()
@@ -90,9 +91,10 @@ impl Paths {
 
 impl Objects {
     /// The columns are the paths that the user has named, and the `found` ones.
-    pub(crate) fn new(mapping: &Mapping, found: &Paths) -> Self {
-        let found = found.shown();
-        // Programs write `null` or `[]` for an object or list that other users have.
+    pub(crate) fn new(mapping: &Mapping, found: &JsonPaths) -> Self {
+        let found = found.visible_paths();
+        // Drop an always-empty path that has nested paths: programs write `null` or `[]` for an
+        // object or list that other users have.
         let all = || {
             found
                 .iter()
@@ -107,18 +109,18 @@ impl Objects {
             .columns()
             .chain(found.map(|(path, _)| path.as_str()))
             .collect();
-        let is_ignored = |path: &str| mapping.given(path) == Some(&Meaning::Ignore);
+        let is_ignored = |path: &str| mapping.assigned_meaning(path) == Some(&Meaning::Ignore);
         let is_column = |path: &&str| {
             !all.iter()
                 .any(|outer| is_inside(path, outer) && !is_ignored(outer))
         };
         let mut paths: Vec<String> = all.iter().copied().filter(is_column).map(str::to_owned).collect();
         // Of several names for the account's id, the first one counts.
-        paths.sort_by_key(|path| names::plain(path) != "id");
+        paths.sort_by_key(|path| names::normalize(path) != "id");
         let place = |(at, path): (usize, &String)| {
             (
                 path.to_lowercase(),
-                Place {
+                PathColumn {
                     at,
                     is_ignored: is_ignored(path),
                     met: Once::new(),
@@ -141,28 +143,29 @@ impl Objects {
     }
 
     /// The account in an object, and the data that is not part of it.
-    pub(crate) fn account(&self, object: Map<String, Value>) -> Result<(AccountJson, Rest), String> {
-        let row = self.row(object);
+    pub(crate) fn account(&self, object: Map<String, Value>) -> Result<(AccountJson, ExtraData), String> {
+        let row = self.to_row(object);
         let unknown = row.unknown.iter().filter(|(_, has_value)| *has_value);
-        let doubt =
-            |(path, _): &(String, bool)| Doubt::new(path, "is not in the mapping", "Give it a meaning there");
-        let doubts: Vec<Doubt> = unknown.map(doubt).collect();
+        let doubt = |(path, _): &(String, bool)| {
+            AmbiguousField::new(path, "is not in the mapping", "Give it a meaning there")
+        };
+        let doubts: Vec<AmbiguousField> = unknown.map(doubt).collect();
         if !doubts.is_empty() {
             return Ok((
                 AccountJson::default(),
-                Rest {
+                ExtraData {
                     doubts,
-                    ..Rest::default()
+                    ..ExtraData::default()
                 },
             ));
         }
         if let Some(path) = row.twice {
             return Err(format!("{path}: two fields have this path"));
         }
-        let (account, rest) = self.layout.exact(row.values)?;
+        let (account, rest) = self.layout.convert_values(row.values)?;
         if account.account_id.is_empty() && account.identifiers.is_empty() {
             return Err(format!(
-                "this object has neither an id nor an identifier; give a path that meaning, or {USERS_IN}"
+                "this object has neither an id nor an identifier; give a path that meaning, or {USERS_IN_HINT}"
             ));
         }
         Ok((account, rest))
@@ -170,39 +173,41 @@ impl Objects {
 
     /// The account's id in an object.
     pub(crate) fn id(&self, object: Map<String, Value>) -> Option<String> {
-        fields::text(&self.row(object).values[self.layout.id_column()?])
+        fields::scalar_text(&self.to_row(object).values[self.layout.id_column()?])
     }
 
-    fn row(&self, object: Map<String, Value>) -> Row {
-        let mut row = Row {
+    fn to_row(&self, object: Map<String, Value>) -> ObjectRow {
+        let mut row = ObjectRow {
             values: vec![Value::Null; self.columns.len()],
-            ..Row::default()
+            ..ObjectRow::default()
         };
         for (name, value) in object {
             let start = name.len();
-            self.spread(&mut row, name, value, false);
+            self.flatten_into(&mut row, name, value, false);
             row.starts.resize(row.unknown.len(), start);
         }
         row
     }
 
-    fn spread(&self, row: &mut Row, path: String, value: Value, mut is_ignored: bool) {
-        let value = unwrapped(value);
-        let others = value.is_object().then(|| format!("{path}{OTHERS}"));
+    fn flatten_into(&self, row: &mut ObjectRow, path: String, value: Value, mut is_ignored: bool) {
+        let value = unwrap_mongo_value(value);
+        let others = value.is_object().then(|| format!("{path}{CATCH_ALL_SUFFIX}"));
         let others = others.filter(|others| self.columns.contains_key(&others.to_lowercase()));
         let has_paths = match &value {
             _ if others.is_some() => true,
             Value::Object(fields) => {
-                let is_open = || self.layout.mapping.looks_into(&path) || !suspect::has_secret_keys(&path);
+                let is_open =
+                    || self.layout.mapping.maps_nested_field(&path) || !suspect::has_secret_keys(&path);
                 !fields.is_empty()
-                    && (is_ignored || (fields.keys().all(|key| names::is_key(key)) && is_open()))
+                    && (is_ignored
+                        || (fields.keys().all(|key| names::looks_like_field_name(key)) && is_open()))
             }
             Value::Array(list) => list.iter().any(Value::is_object),
             _ => false,
         };
         if let Some(place) = self.columns.get(&path.to_lowercase()) {
             place.met.call_once(|| {
-                self.layout.mapping.meet(&path);
+                self.layout.mapping.mark_seen(&path);
             });
             if !(place.is_ignored && has_paths) {
                 if !std::mem::replace(&mut row.values[place.at], value).is_null() {
@@ -223,20 +228,20 @@ impl Objects {
                     {
                         rest.insert(name, value);
                     } else {
-                        self.spread(row, inner, value, is_ignored);
+                        self.flatten_into(row, inner, value, is_ignored);
                     }
                 }
                 if let Some(others) = others {
-                    self.spread(row, others, rest.into(), is_ignored);
+                    self.flatten_into(row, others, rest.into(), is_ignored);
                 }
             }
             Value::Array(list) if has_paths => {
                 let mut labels = BTreeSet::new();
                 for (at, value) in list.into_iter().enumerate() {
-                    let label = self.label(&path, at, &value);
+                    let label = self.entry_label(&path, at, &value);
                     let label = label.filter(|label| labels.insert(label.to_lowercase()));
                     let label = label.unwrap_or_else(|| at.to_string());
-                    self.spread(row, format!("{path}[{label}]"), value, is_ignored);
+                    self.flatten_into(row, format!("{path}[{label}]"), value, is_ignored);
                 }
             }
             _ if is_ignored => {}
@@ -244,45 +249,47 @@ impl Objects {
         }
     }
 
-    /// What stands for the position of an entry in the list at `path`.
-    fn label(&self, path: &str, at: usize, entry: &Value) -> Option<String> {
+    /// The label that replaces an entry's index in the list at `path`, as in `identities[google]`.
+    fn entry_label(&self, path: &str, at: usize, entry: &Value) -> Option<String> {
         let is_named = |label: &String| self.named.contains(&format!("{path}[{label}]").to_lowercase());
-        let choice = |(key, value): (&String, &Value)| Some(format!("{key}={}", fields::text(value)?));
+        let choice = |(key, value): (&String, &Value)| Some(format!("{key}={}", fields::scalar_text(value)?));
         let chosen = entry.as_object()?.iter().filter_map(choice).find(is_named);
-        // A mapping may name the positions of such logins instead.
+        // Keep the index if the mapping names this entry by its index and not by its sign-in type.
         let guessed = || sign_in_type(entry).filter(|label| is_named(label) || !is_named(&at.to_string()));
-        chosen.or_else(|| provider(entry)).or_else(guessed)
+        chosen.or_else(|| known_provider(entry)).or_else(guessed)
     }
 }
 
 /// The well-known provider that an entry of a list names.
-fn provider(entry: &Value) -> Option<String> {
+fn known_provider(entry: &Value) -> Option<String> {
     let name = ["provider", "providerId"]
         .iter()
         .find_map(|key| entry[key].as_str())?;
     let name = name.trim_start_matches("oauth_");
-    names::issuer(name).map(|_| name.to_owned())
+    names::known_issuer(name).map(|_| name.to_owned())
 }
 
-/// The kind of a login in Microsoft Entra, or its well-known provider.
+/// The path label of a Microsoft Entra identity: its sign-in type, or its well-known provider.
 fn sign_in_type(entry: &Value) -> Option<String> {
-    let kind = entry["signInType"].as_str().filter(|kind| names::is_key(kind))?;
+    let kind = entry["signInType"]
+        .as_str()
+        .filter(|kind| names::looks_like_field_name(kind))?;
     let issuer = entry["issuer"]
         .as_str()
-        .filter(|issuer| names::issuer(issuer).is_some());
+        .filter(|issuer| names::known_issuer(issuer).is_some());
     Some(match issuer.filter(|_| kind == "federated") {
         Some(issuer) => issuer.trim_end_matches(".com").to_owned(),
         None => format!("signInType={kind}"),
     })
 }
 
-/// The value in MongoDB's `{"$oid":…}` and its like.
-fn unwrapped(mut value: Value) -> Value {
+/// Unwraps the value in MongoDB's extended JSON, such as `{"$oid":…}`.
+fn unwrap_mongo_value(mut value: Value) -> Value {
     let inner = value.as_object_mut().filter(|fields| fields.len() == 1);
     let inner = inner.and_then(|fields| {
         ["$oid", "$date", "$numberLong", "$numberInt"]
             .iter()
             .find_map(|key| fields.remove(*key))
     });
-    inner.map_or(value, unwrapped)
+    inner.map_or(value, unwrap_mongo_value)
 }

@@ -38,7 +38,7 @@ pub(super) const SETTINGS: [&str; 18] = [
 ];
 
 /// The usual abbreviations of settings.
-const SHORT: [(&str, &str); 9] = [
+const SETTING_ALIASES: [(&str, &str); 9] = [
     ("i", "iterations"),
     ("t", "iterations"),
     ("rounds", "iterations"),
@@ -51,7 +51,7 @@ const SHORT: [(&str, &str); 9] = [
 ];
 
 /// Hash functions, with the lengths of their digests in bytes.
-const DIGESTS: [(&str, usize); 7] = [
+const DIGEST_LENGTHS: [(&str, usize); 7] = [
     ("md4", 16),
     ("md5", 16),
     ("sha1", 20),
@@ -61,40 +61,40 @@ const DIGESTS: [(&str, usize); 7] = [
     ("sha512", 64),
 ];
 
-/// Why a password cannot be stored. The texts never repeat a secret.
+/// Why a password hash cannot be stored. The messages never contain a secret.
 #[derive(Debug, PartialEq)]
-pub(super) enum Unusable {
+pub(super) enum HashError {
     /// A setting is not known. The text is the argument of `--hash` that gives it.
     Missing(&'static str),
     Damaged(String),
 }
 
-impl Unusable {
-    pub(super) fn why(&self) -> String {
+impl HashError {
+    pub(super) fn message(&self) -> String {
         match self {
-            Unusable::Missing(setting) => {
+            HashError::Missing(setting) => {
                 format!("cannot be checked without knowing how it was made. Add --hash {setting}")
             }
-            Unusable::Damaged(why) => why.clone(),
+            HashError::Damaged(why) => why.clone(),
         }
     }
 }
 
-fn damaged<T>(why: impl Into<String>) -> Result<T, Unusable> {
-    Err(Unusable::Damaged(why.into()))
+fn invalid_hash<T>(why: impl Into<String>) -> Result<T, HashError> {
+    Err(HashError::Damaged(why.into()))
 }
 
 /// The hash of a password and its settings, as texts.
 #[derive(Clone, Default, PartialEq)]
-pub(super) struct Parts(BTreeMap<&'static str, String>);
+pub(super) struct HashParts(BTreeMap<&'static str, String>);
 
-impl std::fmt::Debug for Parts {
+impl std::fmt::Debug for HashParts {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_set().entries(self.0.keys()).finish()
     }
 }
 
-impl Parts {
+impl HashParts {
     /// Sets a part. An empty value counts as absent.
     pub(super) fn set(&mut self, setting: &'static str, value: impl Into<String>) {
         let value = value.into();
@@ -103,15 +103,15 @@ impl Parts {
         }
     }
 
-    /// Sets a part unless it is known.
-    pub(super) fn assume(&mut self, setting: &'static str, value: &str) {
+    /// Sets a hash setting unless it has a value already.
+    pub(super) fn set_default(&mut self, setting: &'static str, value: &str) {
         self.0.entry(setting).or_insert_with(|| value.to_owned());
     }
 
-    /// Sets a part whose name a person or a file has given.
-    pub(super) fn say(&mut self, name: &str, value: &str) -> Result<(), String> {
+    /// Sets a hash setting by a name from the user or the file. Fails if the name is unknown.
+    pub(super) fn set_by_name(&mut self, name: &str, value: &str) -> Result<(), String> {
         let name = name.trim().to_lowercase();
-        let long = SHORT.iter().find(|(short, _)| *short == name);
+        let long = SETTING_ALIASES.iter().find(|(short, _)| *short == name);
         let name = long.map_or(name.as_str(), |(_, long)| long);
         let Some(setting) = SETTINGS[1..].iter().find(|setting| **setting == name) else {
             return Err(format!(
@@ -131,51 +131,56 @@ impl Parts {
         self.0.iter().map(|(setting, value)| (*setting, value.as_str()))
     }
 
-    /// The hash to store. `usual` has the settings of all users.
-    pub(super) fn hash(mut self, usual: &Parts) -> Result<String, Unusable> {
+    /// Builds the hash string to store. `usual` has the default settings from `--hash`.
+    pub(super) fn build_hash(mut self, usual: &HashParts) -> Result<String, HashError> {
         let text = self.0.remove("hash").unwrap_or_default();
         let own_algorithm = self.algorithm().unwrap_or_default();
-        self.spread_parameters()?;
+        self.expand_parameters()?;
         for (setting, value) in &usual.0 {
-            self.assume(setting, value);
+            self.set_default(setting, value);
         }
-        self.spread_parameters()?;
-        let text = unwrapped(text);
-        let text = of_kratos(&text).or_else(|| of_magento(&text)).unwrap_or(text);
+        self.expand_parameters()?;
+        let text = decode_byte_string(text);
+        let text = convert_kratos_hash(&text)
+            .or_else(|| convert_magento_hash(&text))
+            .unwrap_or(text);
         match hash::read(&text) {
             Reading::Whole("bcrypt")
                 if ["md5", "sha", "pepper"]
                     .iter()
                     .any(|word| own_algorithm.contains(word)) =>
             {
-                damaged("is a bcrypt hash, but its algorithm says that the password was changed before")
+                invalid_hash("is a bcrypt hash, but its algorithm says that the password was changed before")
             }
             Reading::Whole(_) | Reading::Unlisted => {
-                // The settings of all users are for the old digests among newer hashes.
-                if own_algorithm.is_empty() && self.is_for_digests() {
+                // The default settings describe the file's legacy digests, not this self-describing
+                // hash.
+                if own_algorithm.is_empty() && self.is_plain_digest() {
                     self.0.remove("encoding");
                 }
-                self.of_whole(hash::unlabelled(&text))
+                self.wrap_complete_hash(hash::unlabelled(&text))
             }
-            Reading::Part(form) => damaged(format!("is not a whole {form} hash; it may have been cut off")),
-            Reading::Other if self.get("algorithm").is_some() => self.of_parts(&text),
-            Reading::Other if text.len() >= 22 && self.digest(&text).is_ok() => Err(Unusable::Missing(
-                "algorithm=NAME, such as md5, sha256 or pbkdf2-sha256",
-            )),
+            Reading::Part(form) => {
+                invalid_hash(format!("is not a whole {form} hash; it may have been cut off"))
+            }
+            Reading::Other if self.get("algorithm").is_some() => self.assemble_hash(&text),
+            Reading::Other if text.len() >= 22 && self.decode_digest(&text).is_ok() => Err(
+                HashError::Missing("algorithm=NAME, such as md5, sha256 or pbkdf2-sha256"),
+            ),
             Reading::Other => {
-                damaged("is not a hash in a known form, and a password is never stored as it is")
+                invalid_hash("is not a hash in a known form, and a password is never stored as it is")
             }
         }
     }
 
     /// Turns `n=16384,r=8` or `{"n":16384}` into settings.
-    fn spread_parameters(&mut self) -> Result<(), Unusable> {
+    fn expand_parameters(&mut self) -> Result<(), HashError> {
         let Some(text) = self.0.remove("parameters") else {
             return Ok(());
         };
         let pairs: Vec<(String, String)> = match json::object(&text) {
             Ok(object) => {
-                let pair = |(name, value)| (name, fields::text(&value).unwrap_or_default());
+                let pair = |(name, value)| (name, fields::scalar_text(&value).unwrap_or_default());
                 object.into_iter().map(pair).collect()
             }
             Err(_) => {
@@ -187,8 +192,8 @@ impl Parts {
                     .collect()
             }
         };
-        let mut said = pairs.iter().map(|(name, value)| self.say(name, value));
-        said.try_for_each(|said| said.or_else(|why| damaged(format!("has parameters, but {why}"))))
+        let mut said = pairs.iter().map(|(name, value)| self.set_by_name(name, value));
+        said.try_for_each(|said| said.or_else(|why| invalid_hash(format!("has parameters, but {why}"))))
     }
 
     /// The algorithm without differences of spelling: `PBKDF2WithHmacSHA256` is `pbkdf2sha256`.
@@ -199,15 +204,16 @@ impl Parts {
     }
 
     /// Whether the algorithm is a hash function or its HMAC.
-    fn is_for_digests(&self) -> bool {
+    fn is_plain_digest(&self) -> bool {
         let name = self.algorithm().unwrap_or_default();
-        DIGESTS
+        DIGEST_LENGTHS
             .iter()
             .any(|(digest, _)| name.trim_start_matches("hmac") == *digest)
     }
 
-    /// A hash that names its algorithm. It is wrapped if the password was changed before.
-    fn of_whole(mut self, whole: &str) -> Result<String, Unusable> {
+    /// Builds the stored form of a hash that names its algorithm. It is wrapped if the password was
+    /// salted or re-encoded before hashing.
+    fn wrap_complete_hash(mut self, whole: &str) -> Result<String, HashError> {
         // Some programs also store the salt that is part of the hash.
         if self
             .get("salt")
@@ -217,35 +223,35 @@ impl Parts {
         }
         match (self.get("salt"), self.algorithm()) {
             (Some(_), None) => {
-                return Err(Unusable::Missing(
+                return Err(HashError::Missing(
                     "algorithm=bcrypt or the like if the salt was added to the password, or else --map ignore for the salt",
                 ));
             }
-            (Some(_), Some(_)) if self.is_for_digests() => {
-                return damaged("has a salt of its own, but another one is beside it");
+            (Some(_), Some(_)) if self.is_plain_digest() => {
+                return invalid_hash("has a salt of its own, but another one is beside it");
             }
             _ => {}
         }
-        let settings = self.preparation()?;
+        let settings = self.preprocessing_settings()?;
         Ok(match settings.is_empty() {
             true => whole.to_owned(),
-            false => phc("wrapped", &settings, &self.salt()?, whole.as_bytes()),
+            false => format_phc("wrapped", &settings, &self.salt()?, whole.as_bytes()),
         })
     }
 
-    /// A hash whose algorithm is named apart from it.
-    fn of_parts(&self, text: &str) -> Result<String, Unusable> {
+    /// Builds a PHC string from a bare hash and separate settings.
+    fn assemble_hash(&self, text: &str) -> Result<String, HashError> {
         let algorithm = self.algorithm().unwrap_or_default();
         let digest_after = |prefix: &str| {
             let name = algorithm.strip_prefix(prefix)?;
-            DIGESTS.into_iter().find(|(digest, _)| *digest == name)
+            DIGEST_LENGTHS.into_iter().find(|(digest, _)| *digest == name)
         };
         if let Some((name, length)) = digest_after("").or_else(|| digest_after("hmac")) {
-            return self.of_digest(name, length, algorithm.starts_with("hmac"), text);
+            return self.assemble_digest(name, length, algorithm.starts_with("hmac"), text);
         }
-        let iterations = || self.number("iterations", "iterations=NUMBER");
-        let lanes = || self.number("parallelism", "parallelism=NUMBER");
-        let digest = self.digest(text);
+        let iterations = || self.number_setting("iterations", "iterations=NUMBER");
+        let lanes = || self.number_setting("parallelism", "parallelism=NUMBER");
+        let digest = self.decode_digest(text);
         let length = digest.as_ref().map_or(0, Vec::len);
         let (scheme, settings) = match algorithm.as_str() {
             _ if let Some((name, _)) = digest_after("pbkdf2").filter(|(name, _)| *name != "md4") => (
@@ -253,11 +259,11 @@ impl Parts {
                 format!("i={},l={length}", iterations()?),
             ),
             "scrypt" => {
-                let cost = self.number("cost", "cost=NUMBER")?;
+                let cost = self.number_setting("cost", "cost=NUMBER")?;
                 if !cost.is_power_of_two() {
-                    return damaged("has a cost that is no power of two");
+                    return invalid_hash("has a cost that is no power of two");
                 }
-                let block_size = self.number("block_size", "block_size=NUMBER")?;
+                let block_size = self.number_setting("block_size", "block_size=NUMBER")?;
                 (
                     "scrypt".to_owned(),
                     format!("ln={},r={block_size},p={}", cost.ilog2(), lanes()?),
@@ -265,7 +271,7 @@ impl Parts {
             }
             "argon2" | "argon2id" | "argon2i" | "argon2d" => {
                 let kind = match &algorithm["argon2".len()..] {
-                    "" => self.one_of("type", &["id", "i", "d"], "type=id, i or d")?,
+                    "" => self.choice_setting("type", &["id", "i", "d"], "type=id, i or d")?,
                     kind => kind,
                 };
                 let version = if matches!(self.get("version"), Some("1.0" | "16")) {
@@ -273,32 +279,42 @@ impl Parts {
                 } else {
                     19
                 };
-                let memory = self.number("memory", "memory=KIBIBYTES")?;
+                let memory = self.number_setting("memory", "memory=KIBIBYTES")?;
                 (
                     format!("argon2{kind}$v={version}"),
                     format!("m={memory},t={},p={}", iterations()?, lanes()?),
                 )
             }
-            "pbkdf2" => return damaged("does not name the function of PBKDF2, as in pbkdf2-sha256"),
-            _ => return damaged("is not a whole hash, and cannot be made from its algorithm and parts"),
+            "pbkdf2" => return invalid_hash("does not name the function of PBKDF2, as in pbkdf2-sha256"),
+            _ => return invalid_hash("is not a whole hash, and cannot be made from its algorithm and parts"),
         };
         if self
             .get("length")
             .is_some_and(|stated| stated != length.to_string())
         {
-            return damaged("does not have the length that its settings state");
+            return invalid_hash("does not have the length that its settings state");
         }
-        let whole = phc(&scheme, &[settings], &self.salt()?, &digest?);
+        let whole = format_phc(&scheme, &[settings], &self.salt()?, &digest?);
         Ok(match self.password_encoding()? {
-            Some(setting) => phc("wrapped", &[setting], &[], whole.as_bytes()),
+            Some(setting) => format_phc("wrapped", &[setting], &[], whole.as_bytes()),
             None => whole,
         })
     }
 
-    /// One round of a hash function, or of its HMAC.
-    fn of_digest(&self, name: &str, length: usize, is_hmac: bool, text: &str) -> Result<String, Unusable> {
-        let Some(digest) = self.digest(text).ok().filter(|digest| digest.len() == length) else {
-            return damaged(format!(
+    /// Builds a PHC string for one round of a hash function, or of its HMAC.
+    fn assemble_digest(
+        &self,
+        name: &str,
+        length: usize,
+        is_hmac: bool,
+        text: &str,
+    ) -> Result<String, HashError> {
+        let Some(digest) = self
+            .decode_digest(text)
+            .ok()
+            .filter(|digest| digest.len() == length)
+        else {
+            return invalid_hash(format!(
                 "is neither a hash in a known form nor a whole digest of {name}"
             ));
         };
@@ -306,104 +322,111 @@ impl Parts {
             .get("iterations")
             .is_some_and(|count| !matches!(count, "0" | "1"))
         {
-            return damaged("is an iterated digest, which each program computes in its own way");
+            return invalid_hash("is an iterated digest, which each program computes in its own way");
         }
-        let mut settings = self.preparation()?;
+        let mut settings = self.preprocessing_settings()?;
         let mut scheme = name.to_owned();
         if is_hmac {
-            let key = self.bytes("key", "key_encoding", "key_encoding=utf8, hex or base64")?;
-            let key = key.ok_or(Unusable::Missing("key=KEY"))?;
+            let key = self.decode_setting("key", "key_encoding", "key_encoding=utf8, hex or base64")?;
+            let key = key.ok_or(HashError::Missing("key=KEY"))?;
             settings.insert(0, format!("key={}", STANDARD_NO_PAD.encode(key)));
             scheme = format!("hmac-{name}");
         }
-        Ok(phc(&scheme, &settings, &self.salt()?, &digest))
+        Ok(format_phc(&scheme, &settings, &self.salt()?, &digest))
     }
 
     /// The settings that say how the password is salted and encoded before it is hashed.
-    fn preparation(&self) -> Result<Vec<String>, Unusable> {
+    fn preprocessing_settings(&self) -> Result<Vec<String>, HashError> {
         let mut settings = Vec::new();
         if self.get("salt").is_some() {
             let ask = "salt_position=prefix or suffix";
             settings.push(format!(
                 "salt={}",
-                self.one_of("salt_position", &["prefix", "suffix"], ask)?
+                self.choice_setting("salt_position", &["prefix", "suffix"], ask)?
             ));
         }
         settings.extend(self.password_encoding()?);
         Ok(settings)
     }
 
-    fn password_encoding(&self) -> Result<Option<String>, Unusable> {
+    fn password_encoding(&self) -> Result<Option<String>, HashError> {
         let encoding = self.get("encoding").unwrap_or("utf8");
         match encoding.to_lowercase().replace('-', "").as_str() {
             "utf8" => Ok(None),
             "utf16le" | "ucs2" => Ok(Some("pw=utf16le".to_owned())),
             "latin1" | "binary" | "ascii" => Ok(Some("pw=latin1".to_owned())),
-            _ => damaged("is of a password in an unknown encoding; utf8, utf16le and latin1 are known"),
+            _ => invalid_hash("is of a password in an unknown encoding; utf8, utf16le and latin1 are known"),
         }
     }
 
-    fn salt(&self) -> Result<Vec<u8>, Unusable> {
-        let salt = self.bytes("salt", "salt_encoding", "salt_encoding=utf8, hex or base64")?;
+    fn salt(&self) -> Result<Vec<u8>, HashError> {
+        let salt = self.decode_setting("salt", "salt_encoding", "salt_encoding=utf8, hex or base64")?;
         match salt {
             None if self
                 .algorithm()
                 .is_some_and(|name| name.starts_with("pbkdf2") || name.starts_with("argon2")) =>
             {
-                damaged("has no salt, which its algorithm needs; --map password_salt=COLUMN names it")
+                invalid_hash("has no salt, which its algorithm needs; --map password_salt=COLUMN names it")
             }
             salt => Ok(salt.unwrap_or_default()),
         }
     }
 
-    /// The bytes of the hash itself. Its encoding shows: Base64 hardly ever has only the digits of
-    /// hexadecimal.
-    fn digest(&self, text: &str) -> Result<Vec<u8>, Unusable> {
+    /// Decodes the hash. Without `hash_encoding`, hexadecimal is tried first, because Base64 hardly
+    /// ever has only hexadecimal digits.
+    fn decode_digest(&self, text: &str) -> Result<Vec<u8>, HashError> {
         let decoded = match self.get("hash_encoding") {
-            Some(encoding) => credential::bytes(text, encoding),
-            None => credential::bytes(text, "hex").or_else(|| credential::bytes(text, "base64")),
+            Some(encoding) => credential::decode_bytes(text, encoding),
+            None => {
+                credential::decode_bytes(text, "hex").or_else(|| credential::decode_bytes(text, "base64"))
+            }
         };
-        decoded.map_or_else(|| damaged("is neither hexadecimal nor Base64"), Ok)
+        decoded.map_or_else(|| invalid_hash("is neither hexadecimal nor Base64"), Ok)
     }
 
-    fn bytes(&self, part: &str, encoding: &str, ask: &'static str) -> Result<Option<Vec<u8>>, Unusable> {
+    fn decode_setting(
+        &self,
+        part: &str,
+        encoding: &str,
+        ask: &'static str,
+    ) -> Result<Option<Vec<u8>>, HashError> {
         let Some(text) = self.get(part) else {
             return Ok(None);
         };
-        let encoding = self.one_of(encoding, &["utf8", "hex", "base64"], ask)?;
-        match credential::bytes(text, encoding) {
-            None => damaged(format!("has a {part} that is not in {encoding}")),
+        let encoding = self.choice_setting(encoding, &["utf8", "hex", "base64"], ask)?;
+        match credential::decode_bytes(text, encoding) {
+            None => invalid_hash(format!("has a {part} that is not in {encoding}")),
             bytes => Ok(bytes),
         }
     }
 
-    fn one_of(
+    fn choice_setting(
         &self,
         setting: &str,
         values: &[&'static str],
         ask: &'static str,
-    ) -> Result<&'static str, Unusable> {
-        let text = self.get(setting).ok_or(Unusable::Missing(ask))?.replace('-', "");
+    ) -> Result<&'static str, HashError> {
+        let text = self.get(setting).ok_or(HashError::Missing(ask))?.replace('-', "");
         match values.iter().find(|value| value.eq_ignore_ascii_case(&text)) {
             Some(value) => Ok(value),
-            None => damaged(format!("has an unknown setting; it must be {ask}")),
+            None => invalid_hash(format!("has an unknown setting; it must be {ask}")),
         }
     }
 
-    fn number(&self, setting: &str, ask: &'static str) -> Result<u32, Unusable> {
-        match self.get(setting).ok_or(Unusable::Missing(ask))?.parse() {
+    fn number_setting(&self, setting: &str, ask: &'static str) -> Result<u32, HashError> {
+        match self.get(setting).ok_or(HashError::Missing(ask))?.parse() {
             Ok(number @ 1..) => Ok(number),
-            _ => damaged(format!("has a setting {setting} that is no positive number")),
+            _ => invalid_hash(format!("has a setting {setting} that is no positive number")),
         }
     }
 }
 
-/// The hash in a text, if a program has written its bytes: `b'$2b$…'`, `\x2432…` or Base64.
-pub(super) fn unwrapped(text: String) -> String {
+/// Decodes a hash string that a program has exported as bytes: `b'$2b$…'`, `\x2432…` or Base64.
+pub(super) fn decode_byte_string(text: String) -> String {
     let quoted = text.strip_prefix("b'").and_then(|rest| rest.strip_suffix('\''));
     let bytes = match quoted {
         Some(quoted) => Some(quoted.as_bytes().to_vec()),
-        None => credential::bytes(&text, "hex").or_else(|| credential::bytes(&text, "base64")),
+        None => credential::decode_bytes(&text, "hex").or_else(|| credential::decode_bytes(&text, "base64")),
     };
     let inner = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
     inner
@@ -412,7 +435,7 @@ pub(super) fn unwrapped(text: String) -> String {
 }
 
 /// Ory Kratos writes the cost of scrypt where its logarithm belongs.
-fn of_kratos(text: &str) -> Option<String> {
+fn convert_kratos_hash(text: &str) -> Option<String> {
     let (cost, rest) = text.strip_prefix("$scrypt$ln=")?.split_once(',')?;
     let cost = cost
         .parse::<u32>()
@@ -422,26 +445,31 @@ fn of_kratos(text: &str) -> Option<String> {
 }
 
 /// Magento writes `DIGEST:SALT:VERSION`. The versions 0 and 1 are single digests.
-fn of_magento(text: &str) -> Option<String> {
+fn convert_magento_hash(text: &str) -> Option<String> {
     let (digest, rest) = text.split_once(':')?;
     let (salt, scheme) = match (rest.split_once(':')?, digest.len()) {
         ((salt, "0"), 32) => (salt, "md5"),
         ((salt, "1"), 64) => (salt, "sha256"),
         _ => return None,
     };
-    let digest = credential::bytes(digest, "hex")?;
-    Some(phc(scheme, &["salt=prefix".to_owned()], salt.as_bytes(), &digest))
+    let digest = credential::decode_bytes(digest, "hex")?;
+    Some(format_phc(
+        scheme,
+        &["salt=prefix".to_owned()],
+        salt.as_bytes(),
+        &digest,
+    ))
 }
 
-/// Whether a program has written this to say that the user has no password.
-pub(super) fn is_absent(text: &str) -> bool {
+/// Whether the text is a placeholder that means that the user has no password.
+pub(super) fn means_no_password(text: &str) -> bool {
     // Django writes `!` and 40 random characters.
     let is_random = |rest: &str| rest.len() == 40 && rest.bytes().all(|b| b.is_ascii_alphanumeric());
     matches!(text, "" | "!" | "!!" | "*" | "!*") || text.strip_prefix('!').is_some_and(is_random)
 }
 
-/// A PHC string.
-pub(super) fn phc(scheme: &str, settings: &[String], salt: &[u8], hash: &[u8]) -> String {
+/// Formats a hash as a PHC string: `$SCHEME$SETTINGS$SALT$HASH`.
+pub(super) fn format_phc(scheme: &str, settings: &[String], salt: &[u8], hash: &[u8]) -> String {
     let mark = if settings.is_empty() { "" } else { "$" };
     let (salt, hash) = (STANDARD_NO_PAD.encode(salt), STANDARD_NO_PAD.encode(hash));
     format!("${scheme}{mark}{}${salt}${hash}", settings.join(","))
@@ -453,13 +481,13 @@ mod tests {
 
     const BCRYPT: &str = "$2y$05$tAt6lpxaoyGLveI8iX1a1uCHfOnOlHV5Jsfnwy.lBiC3G3XHaGZO2";
     const MD5: &str = "ffffffffffffffffffffffffffffffff";
-    const ENCODED: &str = "/////////////////////w";
+    const MD5_BASE64: &str = "/////////////////////w";
 
-    fn stored(text: &str, settings: &str) -> Result<String, Unusable> {
-        let mut parts = Parts::default();
+    fn stored_hash(text: &str, settings: &str) -> Result<String, HashError> {
+        let mut parts = HashParts::default();
         parts.set("hash", text);
         parts.set("parameters", settings);
-        parts.hash(&Parts::default())
+        parts.build_hash(&HashParts::default())
     }
 
     #[test]
@@ -471,15 +499,18 @@ mod tests {
             &format!("b'{BCRYPT}'"),
             &encoded,
         ] {
-            assert_eq!(stored(text, "").as_deref(), Ok(BCRYPT), "{text}");
+            assert_eq!(stored_hash(text, "").as_deref(), Ok(BCRYPT), "{text}");
         }
-        assert_eq!(stored(BCRYPT, "salt=$2y$05$tAt6lpxaoy").as_deref(), Ok(BCRYPT));
-        let (mut newer, mut usual) = (Parts::default(), Parts::default());
+        assert_eq!(
+            stored_hash(BCRYPT, "salt=$2y$05$tAt6lpxaoy").as_deref(),
+            Ok(BCRYPT)
+        );
+        let (mut newer, mut usual) = (HashParts::default(), HashParts::default());
         newer.set("hash", BCRYPT);
         usual.set("parameters", "algorithm=sha1,encoding=utf16le");
-        assert_eq!(newer.hash(&usual).as_deref(), Ok(BCRYPT));
+        assert_eq!(newer.build_hash(&usual).as_deref(), Ok(BCRYPT));
         let spring = format!("{{scrypt}}$e0801$c2FsdA==${}=", "A".repeat(43));
-        assert_eq!(stored(&spring, ""), Ok(spring));
+        assert_eq!(stored_hash(&spring, ""), Ok(spring));
     }
 
     #[test]
@@ -504,11 +535,11 @@ mod tests {
                 "$argon2id$v=19$m=64,t=2,p=1$c2FsdA",
             ),
         ] {
-            let hash = stored(MD5, &format!("{settings},salt_encoding=utf8")).unwrap();
-            assert_eq!(hash, format!("{start}${ENCODED}"));
+            let hash = stored_hash(MD5, &format!("{settings},salt_encoding=utf8")).unwrap();
+            assert_eq!(hash, format!("{start}${MD5_BASE64}"));
             assert!(matches!(hash::read(&hash), Reading::Whole(_)), "{hash}");
         }
-        let salted = stored(
+        let salted = stored_hash(
             BCRYPT,
             "algorithm=bcrypt,salt=salt,salt_encoding=utf8,salt_position=suffix",
         );
@@ -536,7 +567,7 @@ mod tests {
             (&BCRYPT[..50], "", "cut off"),
             ("hunter2", "", "never stored"),
         ] {
-            let why = stored(text, settings).unwrap_err().why();
+            let why = stored_hash(text, settings).unwrap_err().message();
             assert!(why.contains(words) && !why.contains(text), "{settings}: {why}");
         }
     }

@@ -3,26 +3,26 @@
 //! Each entry has only what the names of the columns do not already say ([`guess`](super::guess)).
 //! To add a program, add an entry.
 
-use super::names::plain;
+use super::names::normalize;
 
 /// A program whose table of users is known.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Program {
-    /// Its name after `--from`.
+    /// The program's name after `--from`.
     pub name: &'static str,
     /// What to export, for `--help`.
     pub about: &'static str,
-    /// Sets of columns that only its table has.
+    /// Sets of columns that only this program's table has.
     marks: &'static [&'static [&'static str]],
     /// Fields of `--map`, with their columns.
     columns: &'static [(&'static str, &'static str)],
     /// Settings of `--hash`.
     pub(super) hash: &'static [(&'static str, &'static str)],
-    /// Whether its phone numbers have a country code, but no `+`.
+    /// Whether the program's phone numbers have a country code, but no `+`.
     pub(super) omits_plus: bool,
 }
 
-const USUAL: Program = Program {
+const PROGRAM_DEFAULTS: Program = Program {
     name: "",
     about: "",
     marks: &[],
@@ -41,10 +41,10 @@ pub static PROGRAMS: [Program; 7] = [
             ("ignore", "NormalizedUserName"),
             ("ignore", "NormalizedEmail"),
             ("ignore", "ConcurrencyStamp"),
-            // It says that the account can be locked, not that it is.
+            // `LockoutEnabled` says that the account can be locked, not that it is.
             ("attributes.lockout_enabled", "LockoutEnabled"),
         ],
-        ..USUAL
+        ..PROGRAM_DEFAULTS
     },
     Program {
         name: "clerk",
@@ -56,26 +56,26 @@ pub static PROGRAMS: [Program; 7] = [
             ("verified_phones", "verified_phone_numbers"),
             ("phones", "unverified_phone_numbers"),
         ],
-        ..USUAL
+        ..PROGRAM_DEFAULTS
     },
     Program {
         name: "devise",
         about: "Devise (Rails): the table users",
         marks: &[&["encrypted_password", "reset_password_token"]],
         columns: &[
-            // The last code that was used.
+            // The time step of the last TOTP code that was used.
             ("ignore", "consumed_timestep"),
         ],
-        ..USUAL
+        ..PROGRAM_DEFAULTS
     },
     Program {
         name: "django",
         about: "Django: the table auth_user",
         marks: &[&["is_superuser", "date_joined"]],
         columns: &[("create_time", "date_joined")],
-        // Its first releases stored bare digests, and later ones still check them.
+        // Django's first releases stored bare MD5 digests, and later ones still check them.
         hash: &[("algorithm", "md5")],
-        ..USUAL
+        ..PROGRAM_DEFAULTS
     },
     Program {
         name: "okta",
@@ -94,10 +94,10 @@ pub static PROGRAMS: [Program; 7] = [
             ("attributes.given_name", "user.firstName"),
             ("attributes.family_name", "profile.lastName"),
             ("attributes.family_name", "user.lastName"),
-            // A time, which users who were never activated lack. Their status says so, too.
+            // `activated` is a timestamp. It need not block logins, because the status does that.
             ("attributes.activated", "activated"),
         ],
-        ..USUAL
+        ..PROGRAM_DEFAULTS
     },
     Program {
         name: "supabase",
@@ -109,7 +109,7 @@ pub static PROGRAMS: [Program; 7] = [
             ("ignore", "email_change_confirm_status"),
         ],
         omits_plus: true,
-        ..USUAL
+        ..PROGRAM_DEFAULTS
     },
     Program {
         name: "wordpress",
@@ -125,27 +125,27 @@ pub static PROGRAMS: [Program; 7] = [
         ],
         // Administrators set passwords with MySQL's MD5().
         hash: &[("algorithm", "md5")],
-        ..USUAL
+        ..PROGRAM_DEFAULTS
     },
 ];
 
 impl Program {
     /// The program whose table has these columns.
-    pub(super) fn of(names: &[String]) -> Option<&'static Program> {
-        PROGRAMS.iter().find(|program| program.wrote(names))
+    pub(super) fn detect(names: &[String]) -> Option<&'static Program> {
+        PROGRAMS.iter().find(|program| program.matches_columns(names))
     }
 
     /// Whether the columns show that this program wrote the table.
-    pub(super) fn wrote(&self, names: &[String]) -> bool {
-        let names: Vec<String> = names.iter().map(|name| plain(name)).collect();
-        let has_all = |marks: &&[&str]| marks.iter().all(|mark| names.contains(&plain(mark)));
+    pub(super) fn matches_columns(&self, names: &[String]) -> bool {
+        let names: Vec<String> = names.iter().map(|name| normalize(name)).collect();
+        let has_all = |marks: &&[&str]| marks.iter().all(|mark| names.contains(&normalize(mark)));
         self.marks.iter().any(has_all)
     }
 
-    /// The field of `--map` for a column.
-    pub(super) fn field(&self, name: &str) -> Option<&'static str> {
-        let name = plain(name);
-        let found = self.columns.iter().find(|(_, column)| plain(column) == name);
+    /// The field of `--map` that this program's column maps to.
+    pub(super) fn field_for_column(&self, name: &str) -> Option<&'static str> {
+        let name = normalize(name);
+        let found = self.columns.iter().find(|(_, column)| normalize(column) == name);
         found.map(|(field, _)| *field)
     }
 }
@@ -153,17 +153,17 @@ impl Program {
 #[cfg(test)]
 mod tests {
     use super::super::meaning::Meaning;
-    use super::super::password::Parts;
+    use super::super::password::HashParts;
     use super::*;
 
     #[test]
     fn every_program_names_fields_and_settings_that_exist() {
         for program in &PROGRAMS {
             for (field, _) in program.columns {
-                assert!(Meaning::named(field).is_ok(), "{}: {field}", program.name);
+                assert!(Meaning::parse(field).is_ok(), "{}: {field}", program.name);
             }
             for (setting, value) in program.hash {
-                assert_eq!(Parts::default().say(setting, value), Ok(()));
+                assert_eq!(HashParts::default().set_by_name(setting, value), Ok(()));
             }
         }
     }

@@ -1,8 +1,8 @@
 //! Finds fields of unknown meaning that must not simply become attributes.
 //!
 //! Attributes are shown and exported, and never block a login. So a secret is left out. A field
-//! that may stop a login, hold the password or be a second factor is a [`Doubt`], which stops the
-//! import until the user says what it is. Both the name and the value count.
+//! that may stop a login, hold the password or be a second factor is a [`AmbiguousField`], which
+//! stops the import until the user says what it is. Both the name and the value count.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -11,19 +11,19 @@ use std::sync::LazyLock;
 use holdfast_accounts::hash::{self, Reading};
 use regex::Regex;
 
-use super::bar::{self, Bar, Effect};
+use super::login_block::{self, LoginBlock, LoginEffect};
 use super::meaning::Meaning;
 use super::{guess, names};
 use crate::binary;
 use crate::table::{Column, cell};
 use crate::text::quoted;
 
-/// Maximum number of names whose traits are remembered.
-const NAMES_MAX: usize = 4_096;
+/// Maximum number of field names whose classification is cached.
+const CACHED_NAMES_MAX: usize = 4_096;
 
-/// What a name can suggest.
+/// What a field's name suggests about its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Sign {
+enum NameHint {
     /// A secret of any kind.
     Secret,
     /// A password, if it is not also a `Token`.
@@ -34,7 +34,7 @@ enum Sign {
     OtherPurpose,
     /// A secret whose name says nothing about its purpose.
     Unexplained,
-    /// A fact about a secret, such as the time at which it was changed.
+    /// Metadata of a secret, such as the time at which it was changed.
     About,
     Factor,
     /// Any value but "no" may stop a login.
@@ -42,128 +42,137 @@ enum Sign {
     /// "No" may stop a login.
     Allowing,
     Status,
-    /// Random text is expected.
+    /// An id, URL or other reference, in which random-looking text is normal.
     Reference,
-    /// Any word can be a person's name.
+    /// A person's name, which can be any word, even `Locked`.
     Person,
 }
 
 /// Patterns for names in the form `_app_metadata_api_key_`.
 #[rustfmt::skip]
-const SIGNS: [(Sign, &str); 12] = [
-    (Sign::Secret, "passw(or)?[dt]|kennwort|contrasena|mot_de_passe|_clave_|token|secrets?_|api_?key|private_?key|credential\
+const HINT_PATTERNS: [(NameHint, &str); 12] = [
+    (NameHint::Secret, "passw(or)?[dt]|kennwort|contrasena|mot_de_passe|_clave_|token|secrets?_|api_?key|private_?key|credential\
         |_(pass|pwd|pw|passphrase|passcode|pin|senha|salt|pepper|hash|digest|cookie|jwt|nonce|seed|bearer|cvv|cvc)_\
         |_(access|activation|auth|reset|encryption|signing|secret|session|recovery|license|master|security|remember)_?keys?_\
         |_(reset|verification|verify|confirmation|confirm|activation|recovery|backup|auth|access|security|login|invite|invitation|unlock|remember)_?codes?_\
         |security_?(stamp|answer)|secret_?answer|session_?id|_session_$|magic_?link|reset_?(link|url)\
         |_(remember_?me|sid|sessid|phpsessid)_|^_auth_$|mother_?s?_?maiden|(security|secret)_?question"),
-    (Sign::Password, "passw(or)?[dt]|kennwort|contrasena|mot_de_passe|_(pass|pwd|pw|passphrase|senha|clave|credential)_|^_(hash|digest|secret)_$"),
-    (Sign::Token, "token|reset|_(key|codes?|hint|question|answer|salt|history|pin)_"),
-    (Sign::OtherPurpose, "stamp|reset|confirm|verif|activat|invit|unlock|remember|session|refresh|access|api|licen[sc]e|salt|passw|change|recovery|client|webhook"),
-    (Sign::Unexplained, "^_((shared|user)_?)?(secret|seed)(_?key)?_$"),
-    (Sign::About, "_(at|on|date|time|count|expires|expiry|expiration|changed|updated|set|sent|used|length|policy|strength|attempts|balance)_$"),
-    (Sign::Factor, "_([th]?otp|mfa|(x_)?2_?fa|tfa|(x_)?2_?sv|two_?fa|u2_?f|fido2?|yubikey|authy|duo)_|(two|multi|second)_?factor|two_?step|webauthn|passkey|authenticator\
+    (NameHint::Password, "passw(or)?[dt]|kennwort|contrasena|mot_de_passe|_(pass|pwd|pw|passphrase|senha|clave|credential)_|^_(hash|digest|secret)_$"),
+    (NameHint::Token, "token|reset|_(key|codes?|hint|question|answer|salt|history|pin)_"),
+    (NameHint::OtherPurpose, "stamp|reset|confirm|verif|activat|invit|unlock|remember|session|refresh|access|api|licen[sc]e|salt|passw|change|recovery|client|webhook"),
+    (NameHint::Unexplained, "^_((shared|user)_?)?(secret|seed)(_?key)?_$"),
+    (NameHint::About, "_(at|on|date|time|count|expires|expiry|expiration|changed|updated|set|sent|used|length|policy|strength|attempts|balance)_$"),
+    (NameHint::Factor, "_([th]?otp|mfa|(x_)?2_?fa|tfa|(x_)?2_?sv|two_?fa|u2_?f|fido2?|yubikey|authy|duo)_|(two|multi|second)_?factor|two_?step|webauthn|passkey|authenticator\
         |_sms_?(login|auth|authentication)_|_factor_?(type|kind|method)_|zwei(ter)?_?faktor|(segundo|doble)_?factor|(double|deuxieme|second)_?facteur"),
-    (Sign::Barring, "_(ban|banned|bans|block|blocked|lock|locked|lockout|frozen|freeze|closed|archived|restricted|removed|denied|spam|spammer|fraud|silenced|barred|kicked|rejected|cancell?ed|retired|dormant|hold)_\
+    (NameHint::Barring, "_(ban|banned|bans|block|blocked|lock|locked|lockout|frozen|freeze|closed|archived|restricted|removed|denied|spam|spammer|fraud|silenced|barred|kicked|rejected|cancell?ed|retired|dormant|hold)_\
         |banned|quarantin|offboard|blo[ck]+[aeio][rtw]|blokk|banni|verrouill|desactiv|suspen|disab|deact|inactiv|delet|terminat|revok|deprovision|(black|block|deny)_?list|sperr|bloque|no_?login|user_?account_?control\
         |prohibit|_pwd_end_time_|_acct_flags_\
         |_unlocks?_(at|on|date|time)_|^_(is_?)?del(_?(flag|flg|yn|at|date|time))?_$\
         |^_((is|user|account|login|access|shadow)_)*(expir[a-z]*|valid_(until|to|thru))_((at|on|date|time)_)?$"),
-    (Sign::Allowing, "_(active|activated|approved|aktiv[a-z]*|actie?f|activ[oa]|att?iv[oa]|aktywn[ya]|habilitado)_\
+    (NameHint::Allowing, "_(active|activated|approved|aktiv[a-z]*|actie?f|activ[oa]|att?iv[oa]|aktywn[ya]|habilitado)_\
         |_(login|log_in|logon|signin|sign_in|access|auth|authentication)_(allowed|enabled|permitted|granted|ok)_\
         |_(can|may|allow|enable|has)_(login|log_in|logon|signin|sign_in|access|authenticate)_$|^_(is_)?(access|valid|allowed|authorized|confirmed)_$"),
-    (Sign::Status, "_(status|state|standing|estado|stato|etat|zustand)_"),
-    (Sign::Reference, "(_id|_ids|uid|_oid|_sub|_ref|etag|_url|_uri|avatar|picture|photo|image|logo|checksum|iban|customer|address|wallet|public_key)_$"),
-    (Sign::Person, "name_$"),
+    (NameHint::Status, "_(status|state|standing|estado|stato|etat|zustand)_"),
+    (NameHint::Reference, "(_id|_ids|uid|_oid|_sub|_ref|etag|_url|_uri|avatar|picture|photo|image|logo|checksum|iban|customer|address|wallet|public_key)_$"),
+    (NameHint::Person, "name_$"),
 ];
 
-static PATTERNS: LazyLock<Vec<(Sign, Regex)>> = LazyLock::new(|| {
-    let compiled = SIGNS.map(|(sign, pattern)| (sign, names::pattern(pattern)));
+static COMPILED_PATTERNS: LazyLock<Vec<(NameHint, Regex)>> = LazyLock::new(|| {
+    let compiled = HINT_PATTERNS.map(|(sign, pattern)| (sign, names::compile_regex(pattern)));
     compiled.into()
 });
 
 /// Values that are secrets: JSON Web Tokens, private keys, keys of well-known APIs, addresses with
 /// a password, and text with a named secret in it.
-static SECRET_VALUE: LazyLock<Regex> = LazyLock::new(|| {
-    names::pattern(
+static SECRET_VALUE_PATTERN: LazyLock<Regex> = LazyLock::new(|| {
+    names::compile_regex(
         r#"eyJ[-\w]{8,}\.[-\w]{8,}\.|PRIVATE KEY|\b(sk_live_|sk_test_|rk_live_|whsec_|gh[opsur]_|github_pat_|glpat-|xox[abpr]-|ya29\.|AKIA[A-Z0-9]{16})|://[^/\s:]+:[^/\s]+@|(?i)(password|passwd|token|secret|api_?key)["']?\s*(=|;s:|["']\s*:)|\$(2[aby]\$\d\d\$|argon2|[PHS]\$[./\w]{31})"#,
     )
 });
 
 /// What the name of a field suggests.
 #[derive(Clone)]
-struct Traits {
-    signs: Vec<Sign>,
+struct NameTraits {
+    signs: Vec<NameHint>,
     /// What the last part of the name would mean as a column.
     guessed: Option<Meaning>,
     /// Whether the field is not inside another one.
     is_column: bool,
 }
 
-impl Traits {
-    fn of(name: &str) -> Traits {
+impl NameTraits {
+    fn cached(name: &str) -> NameTraits {
         thread_local! {
-            /// Most users of a file have the same fields.
-            static KNOWN: RefCell<HashMap<String, Traits>> = RefCell::default();
+            /// Cached, because most users of a file have the same fields.
+            static CACHE: RefCell<HashMap<String, NameTraits>> = RefCell::default();
         }
-        KNOWN.with_borrow_mut(|known| {
-            if known.len() >= NAMES_MAX {
+        CACHE.with_borrow_mut(|known| {
+            if known.len() >= CACHED_NAMES_MAX {
                 known.clear();
             }
             let traits = known.entry(name.to_owned());
-            traits.or_insert_with(|| Traits::new(name)).clone()
+            traits.or_insert_with(|| NameTraits::new(name)).clone()
         })
     }
 
-    fn new(name: &str) -> Traits {
-        let spelled = |name: &str| format!("_{}_", names::spelled(name).replace('.', "_"));
+    fn new(name: &str) -> NameTraits {
+        let spelled = |name: &str| format!("_{}_", names::to_snake_case(name).replace('.', "_"));
         let last = name.rsplit(['.', ':']).next().unwrap_or(name);
         let spellings = [spelled(name), spelled(last)];
         let fits = |pattern: &Regex| spellings.iter().any(|name| pattern.is_match(name));
-        let signs = PATTERNS.iter().filter(|(_, pattern)| fits(pattern));
-        let guessed = guess::meaning(last).filter(|guessed| match guessed {
-            // Deep inside metadata, these are about something else: `settings.mail.enabled`.
-            Meaning::Bar(Bar::Active | Bar::Status) => name.matches('.').count() < 2,
+        let signs = COMPILED_PATTERNS.iter().filter(|(_, pattern)| fits(pattern));
+        let guessed = guess::from_name(last).filter(|guessed| match guessed {
+            // Deep inside metadata, `enabled` and `status` are not about the account:
+            // `settings.mail.enabled`.
+            Meaning::LoginBlock(LoginBlock::Active | LoginBlock::Status) => name.matches('.').count() < 2,
             _ => true,
         });
-        Traits {
+        NameTraits {
             signs: signs.map(|(sign, _)| *sign).collect(),
             guessed,
             is_column: last == name,
         }
     }
 
-    fn has(&self, sign: Sign) -> bool {
+    fn has(&self, sign: NameHint) -> bool {
         self.signs.contains(&sign)
     }
 
     fn is_secret(&self) -> bool {
-        self.has(Sign::Secret) && !self.has(Sign::About)
+        self.has(NameHint::Secret) && !self.has(NameHint::About)
     }
 
-    fn may_bar(&self, text: &str) -> bool {
-        let is_closed = |word: &str| matches!(bar::status(word), Effect::Restrict(..) | Effect::Deleted);
-        // In an address, a state is none of these. In a column with `active`, other words are bars.
+    fn may_block_login(&self, text: &str) -> bool {
+        let is_closed = |word: &str| {
+            matches!(
+                login_block::status_effect(word),
+                LoginEffect::Restrict(..) | LoginEffect::Deleted
+            )
+        };
+        // A postal state is never a number, a boolean or `active`. If a `state` column has such a
+        // value, it is the account's status, and its other values may block logins.
         let is_of_account = || {
             text.parse::<i8>().is_ok()
-                || (text.len() > 3 && cell::truth(text).is_ok())
+                || (text.len() > 3 && cell::parse_bool(text).is_ok())
                 || (self.is_column && ["active", "enabled"].contains(&text.to_lowercase().as_str()))
         };
         match &self.guessed {
-            Some(Meaning::Bar(bar)) => bar.effect(text) != Ok(Effect::None),
-            _ if self.has(Sign::Barring) => !bar::is_negation(text),
+            Some(Meaning::LoginBlock(bar)) => bar.effect(text) != Ok(LoginEffect::None),
+            _ if self.has(NameHint::Barring) => !login_block::is_negation(text),
             Some(Meaning::Field(Column::State)) if is_of_account() => true,
-            _ if self.has(Sign::Status) && (is_closed(text) || words(text).any(is_closed)) => true,
-            _ if self.has(Sign::Allowing) && cell::truth(text) == Ok(false) => !self.has(Sign::About),
-            _ if self.has(Sign::Allowing) && is_closed(text) => true,
-            // Sentences, addresses and names are not values that a program compares.
-            _ if self.has(Sign::Person) || self.has(Sign::Reference) || is_prose(text) => false,
-            _ => bar::is_barring(text) || words(text).any(bar::is_barring),
+            _ if self.has(NameHint::Status) && (is_closed(text) || words(text).any(is_closed)) => true,
+            _ if self.has(NameHint::Allowing) && cell::parse_bool(text) == Ok(false) => {
+                !self.has(NameHint::About)
+            }
+            _ if self.has(NameHint::Allowing) && is_closed(text) => true,
+            // Sentences, email addresses and names are free text, not status values.
+            _ if self.has(NameHint::Person) || self.has(NameHint::Reference) || is_prose(text) => false,
+            _ => login_block::is_blocking_word(text) || words(text).any(login_block::is_blocking_word),
         }
     }
 }
 
-/// Whether the text is an address, or longer than a label such as `Suspended User`.
+/// Whether the text is an email address, or longer than a label such as `Suspended User`.
 fn is_prose(text: &str) -> bool {
     text.contains('@') || text.split(' ').nth(3).is_some()
 }
@@ -175,65 +184,67 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 /// What a value of unknown meaning may be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Suspicion {
-    /// It is a secret that no login needs.
+    /// A secret that no login needs.
     Secret,
     Random,
     Password,
-    /// It is the secret of an authenticator app.
+    /// A TOTP secret.
     Totp,
-    /// It looks like the secret of an authenticator app, but its name does not say so.
+    /// A value that looks like a TOTP secret, although its field's name does not say so.
     AppSecret,
     RecoveryCodes,
     Factor,
-    Bar,
+    LoginBlock,
 }
 
 /// What a value in a field with this name may be. `None` if it is harmless.
-pub(super) fn suspicion(name: &str, text: &str) -> Option<Suspicion> {
-    let traits = Traits::of(name);
-    let says_no = bar::is_negation(text);
+pub(super) fn classify_field(name: &str, text: &str) -> Option<Suspicion> {
+    let traits = NameTraits::cached(name);
+    let says_no = login_block::is_negation(text);
     let is_hash = matches!(hash::read(text), Reading::Whole(_) | Reading::Unlisted);
-    let is_flag_or_time = says_no || bar::is_set(text).is_ok();
+    let is_flag_or_time = says_no || login_block::parse_flag(text).is_ok();
     let is_app_secret = text.len() >= 16 && binary::base32(text).is_some();
     let may_be_app_secret = || {
-        let is_unexplained = traits.has(Sign::Unexplained) && traits.is_column;
-        let is_open = traits.is_secret() && !traits.has(Sign::OtherPurpose);
-        (is_unexplained && (is_app_secret || is_random(text))) || (is_open && is_base32(text))
+        let is_unexplained = traits.has(NameHint::Unexplained) && traits.is_column;
+        let is_open = traits.is_secret() && !traits.has(NameHint::OtherPurpose);
+        (is_unexplained && (is_app_secret || looks_random(text))) || (is_open && is_base32(text))
     };
     Some(match traits.guessed {
         _ if text.starts_with("otpauth://") => Suspicion::Totp,
         Some(Meaning::Totp("secret")) if is_app_secret => Suspicion::Totp,
         Some(Meaning::RecoveryCodes) if !is_flag_or_time => Suspicion::RecoveryCodes,
-        _ if traits.has(Sign::Factor) && says_no => return None,
-        _ if traits.has(Sign::Factor) => Suspicion::Factor,
-        _ if is_hash && traits.has(Sign::Token) => Suspicion::Secret,
+        _ if traits.has(NameHint::Factor) && says_no => return None,
+        _ if traits.has(NameHint::Factor) => Suspicion::Factor,
+        _ if is_hash && traits.has(NameHint::Token) => Suspicion::Secret,
         _ if is_hash => Suspicion::Password,
-        _ if text == "nologin" && !traits.has(Sign::Person) => Suspicion::Bar,
+        _ if text == "nologin" && !traits.has(NameHint::Person) => Suspicion::LoginBlock,
         _ if may_be_app_secret() => Suspicion::AppSecret,
         _ if traits.is_secret() && !is_flag_or_time => {
-            match traits.has(Sign::Password) && !traits.has(Sign::Token) {
+            match traits.has(NameHint::Password) && !traits.has(NameHint::Token) {
                 true => Suspicion::Password,
                 false => Suspicion::Secret,
             }
         }
-        // A long number may be a time, but also a code.
+        // A long number may be a timestamp, but also a one-time code.
         _ if traits.is_secret() && text.len() > 1 && text.parse::<u64>().is_ok() => Suspicion::Secret,
-        _ if SECRET_VALUE.is_match(text) => Suspicion::Secret,
-        _ if traits.may_bar(text) => Suspicion::Bar,
-        _ if !traits.has(Sign::Reference) && is_random(text) => Suspicion::Random,
+        _ if SECRET_VALUE_PATTERN.is_match(text) => Suspicion::Secret,
+        _ if traits.may_block_login(text) => Suspicion::LoginBlock,
+        _ if !traits.has(NameHint::Reference) && looks_random(text) => Suspicion::Random,
         _ => return None,
     })
 }
 
 /// What a field with this name may be, whatever its values are.
-pub(super) fn of_name(name: &str) -> Option<Suspicion> {
-    let traits = Traits::of(name);
+pub(super) fn classify_name(name: &str) -> Option<Suspicion> {
+    let traits = NameTraits::cached(name);
     Some(match traits.guessed {
-        _ if traits.has(Sign::Factor) => Suspicion::Factor,
+        _ if traits.has(NameHint::Factor) => Suspicion::Factor,
         _ if traits.is_secret() => Suspicion::Secret,
-        Some(Meaning::Bar(_)) => Suspicion::Bar,
-        _ if traits.has(Sign::Barring) || (traits.has(Sign::Allowing) && !traits.has(Sign::About)) => {
-            Suspicion::Bar
+        Some(Meaning::LoginBlock(_)) => Suspicion::LoginBlock,
+        _ if traits.has(NameHint::Barring)
+            || (traits.has(NameHint::Allowing) && !traits.has(NameHint::About)) =>
+        {
+            Suspicion::LoginBlock
         }
         _ => return None,
     })
@@ -241,45 +252,53 @@ pub(super) fn of_name(name: &str) -> Option<Suspicion> {
 
 /// Whether the keys of an object with this name may be secrets, as in a set of recovery codes.
 pub(super) fn has_secret_keys(name: &str) -> bool {
-    matches!(of_name(name), Some(Suspicion::Secret | Suspicion::Factor))
-        || Traits::of(name).guessed == Some(Meaning::RecoveryCodes)
+    matches!(classify_name(name), Some(Suspicion::Secret | Suspicion::Factor))
+        || NameTraits::cached(name).guessed == Some(Meaning::RecoveryCodes)
 }
 
 /// Whether a field with this name contains a secret. Longer names such as `old_password` count too.
 pub(super) fn is_secret(name: &str) -> bool {
-    Traits::of(name).is_secret()
+    NameTraits::cached(name).is_secret()
 }
 
 /// Whether a field with this name is suspect even if each value inside it is harmless.
 pub(super) fn is_suspect_as_a_whole(name: &str) -> bool {
-    let traits = Traits::of(name);
-    traits.is_secret() || traits.guessed.is_some_and(|guessed| guessed.protects())
+    let traits = NameTraits::cached(name);
+    traits.is_secret()
+        || traits
+            .guessed
+            .is_some_and(|guessed| guessed.is_security_relevant())
 }
 
 /// Whether a field with this name may stop a login or hold a credential.
-pub(super) fn may_protect(name: &str) -> bool {
-    let traits = Traits::of(name);
-    let signs = [Sign::Password, Sign::Factor, Sign::Barring, Sign::Allowing];
+pub(super) fn may_affect_login(name: &str) -> bool {
+    let traits = NameTraits::cached(name);
+    let signs = [
+        NameHint::Password,
+        NameHint::Factor,
+        NameHint::Barring,
+        NameHint::Allowing,
+    ];
     signs.into_iter().any(|sign| traits.has(sign))
 }
 
 /// Whether the key of an object looks random, and not like words.
-pub(super) fn is_token(key: &str) -> bool {
+pub(super) fn looks_like_token(key: &str) -> bool {
     let begins_word = |pair: &&[u8]| {
         (pair[0].is_ascii_lowercase() && pair[1].is_ascii_uppercase())
             || pair[0].is_ascii_digit() != pair[1].is_ascii_digit()
     };
     let mut consonants = key.split(|c: char| !c.is_ascii_alphabetic() || "aeiouyAEIOUY".contains(c));
     key.len() >= 16
-        && (is_random(key)
-            || SECRET_VALUE.is_match(key)
+        && (looks_random(key)
+            || SECRET_VALUE_PATTERN.is_match(key)
             || key.chars().all(|c| c.is_ascii_hexdigit() || c == '-')
             || key.as_bytes().windows(2).filter(begins_word).count() * 4 > key.len()
             || consonants.any(|run| run.len() >= 8))
 }
 
 /// Whether the text looks like a digest or a key, in hexadecimal, Base32 or Base64.
-fn is_random(text: &str) -> bool {
+fn looks_random(text: &str) -> bool {
     let text = text.trim_end_matches('=');
     let all = |is: fn(&u8) -> bool| text.as_bytes().iter().all(is);
     let count = |is: fn(&u8) -> bool| text.as_bytes().iter().filter(|b| is(b)).count();
@@ -301,7 +320,7 @@ fn is_base32(text: &str) -> bool {
     let text = text.trim_end_matches('=');
     let is_digit = |c: char| matches!(c, '2'..='7');
     let has_only = |is_letter: fn(&char) -> bool| text.chars().all(|c| is_letter(&c) || is_digit(c));
-    // In lower case, a name such as `annsmithlondon23` has the same letters, but more vowels.
+    // A lowercase name such as `annsmithlondon23` is valid Base32 too, but has more vowels.
     let is_no_name = || {
         text.len().is_multiple_of(8)
             && text.trim_end_matches(is_digit).contains(is_digit)
@@ -312,35 +331,35 @@ fn is_base32(text: &str) -> bool {
         && (has_only(char::is_ascii_uppercase) || (has_only(char::is_ascii_lowercase) && is_no_name()))
 }
 
-/// A field that the import cannot go on with until the user says what it is.
+/// A field of uncertain meaning, which stops the import until the user maps it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Doubt {
+pub struct AmbiguousField {
     /// The field's name in the file.
     pub field: String,
     /// What is not certain, such as `may stop a login`.
     pub what: String,
-    /// The same as a sentence, with the options that settle it.
+    /// The full message, with the options that resolve the ambiguity.
     pub message: String,
 }
 
-impl Doubt {
-    pub(super) fn new(field: &str, what: &str, advice: &str) -> Doubt {
-        Doubt {
+impl AmbiguousField {
+    pub(super) fn new(field: &str, what: &str, advice: &str) -> AmbiguousField {
+        AmbiguousField {
             field: field.to_owned(),
             what: what.to_owned(),
             message: format!("`{field}` {what}. {advice}"),
         }
     }
 
-    /// A doubt about a guessed meaning, which is right under a `condition`.
-    pub(super) fn of_guess(field: &str, what: &str, guess: &str, condition: &str) -> Doubt {
-        Doubt::with_ways(field, what, &format!("{} {condition}", option(guess, field)))
+    /// Reports a field whose guessed meaning is right only under `condition`.
+    pub(super) fn from_guess(field: &str, what: &str, guess: &str, condition: &str) -> AmbiguousField {
+        AmbiguousField::with_options(field, what, &format!("{} {condition}", map_option(guess, field)))
     }
 
-    pub(super) fn of(field: &str, suspicion: Suspicion) -> Doubt {
-        let map = |meaning: &str| option(meaning, field);
+    pub(super) fn from_suspicion(field: &str, suspicion: Suspicion) -> AmbiguousField {
+        let map = |meaning: &str| map_option(meaning, field);
         let (what, ways) = match suspicion {
-            Suspicion::Bar => (
+            Suspicion::LoginBlock => (
                 "may stop a login",
                 format!(
                     "{} if true or a time bars it, {} if a bar ends at this time, {} if access ends at this time, {} for words such as active and suspended, {} to name the values that allow it",
@@ -372,13 +391,13 @@ impl Doubt {
                 ),
             ),
         };
-        Doubt::with_ways(field, what, &ways)
+        AmbiguousField::with_options(field, what, &ways)
     }
 
-    fn with_ways(field: &str, what: &str, ways: &str) -> Doubt {
-        let keep = option(&format!("attributes.{}", names::attribute(field)), field);
-        let ignore = option("ignore", field);
-        Doubt::new(
+    fn with_options(field: &str, what: &str, ways: &str) -> AmbiguousField {
+        let keep = map_option(&format!("attributes.{}", names::to_attribute_name(field)), field);
+        let ignore = map_option("ignore", field);
+        AmbiguousField::new(
             field,
             what,
             &format!("Add {ways}, {keep} to keep it as an attribute, or {ignore}"),
@@ -386,7 +405,7 @@ impl Doubt {
     }
 }
 
-fn option(meaning: &str, field: &str) -> String {
+fn map_option(meaning: &str, field: &str) -> String {
     format!("--map {}", quoted(&format!("{meaning}={field}")))
 }
 
@@ -416,19 +435,19 @@ mod tests {
             ("custom:otp_seed", "GEZDGNBVGY3TQOJQ", Totp),
             ("encrypted_otp_secret", "abc", Factor),
             ("sms_2fa", "true", Factor),
-            ("app_metadata.banned", "true", Bar),
-            ("app_metadata.status", "limbo", Bar),
-            ("suspension_reason", "spam", Bar),
-            ("account_expires", "2020-01-01", Bar),
-            ("membership_active", "false", Bar),
-            ("role", "Banned", Bar),
-            ("shadowbanned", "1", Bar),
-            ("kind", "Blocked Member", Bar),
-            ("profile.unlock_time", "2999-01-01", Bar),
-            ("deact", "Y", Bar),
-            ("del_flag", "1", Bar),
-            ("IsDel", "1", Bar),
-            ("access", "revoked", Bar),
+            ("app_metadata.banned", "true", LoginBlock),
+            ("app_metadata.status", "limbo", LoginBlock),
+            ("suspension_reason", "spam", LoginBlock),
+            ("account_expires", "2020-01-01", LoginBlock),
+            ("membership_active", "false", LoginBlock),
+            ("role", "Banned", LoginBlock),
+            ("shadowbanned", "1", LoginBlock),
+            ("kind", "Blocked Member", LoginBlock),
+            ("profile.unlock_time", "2999-01-01", LoginBlock),
+            ("deact", "Y", LoginBlock),
+            ("del_flag", "1", LoginBlock),
+            ("IsDel", "1", LoginBlock),
+            ("access", "revoked", LoginBlock),
             ("2SV", "1", Factor),
             ("sms_login", "true", Factor),
             ("Zweiter Faktor", "ja", Factor),
@@ -445,16 +464,16 @@ mod tests {
             ("app_token", "GEZDGNBVGY3TQOJQ", AppSecret),
             ("SecurityStamp", "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ", Secret),
             ("old_hash", BCRYPT, Password),
-            ("заблокирован", "1", Bar),
-            ("attivo", "0", Bar),
-            ("state", "pending", Bar),
-            ("state", "2", Bar),
-            ("state", "active", Bar),
-            ("state", "ldap_blocked", Bar),
-            ("member_standing", "temporarily frozen", Bar),
-            ("capabilities", r#"a:1:{s:6:"banned";b:1;}"#, Bar),
+            ("заблокирован", "1", LoginBlock),
+            ("attivo", "0", LoginBlock),
+            ("state", "pending", LoginBlock),
+            ("state", "2", LoginBlock),
+            ("state", "active", LoginBlock),
+            ("state", "ldap_blocked", LoginBlock),
+            ("member_standing", "temporarily frozen", LoginBlock),
+            ("capabilities", r#"a:1:{s:6:"banned";b:1;}"#, LoginBlock),
         ] {
-            assert_eq!(suspicion(name, text), Some(expected), "{name}");
+            assert_eq!(classify_field(name, text), Some(expected), "{name}");
         }
     }
 
@@ -487,7 +506,7 @@ mod tests {
             ("access", "granted"),
             ("remember_me", "true"),
         ] {
-            assert_eq!(suspicion(name, text), None, "{name}");
+            assert_eq!(classify_field(name, text), None, "{name}");
         }
     }
 }

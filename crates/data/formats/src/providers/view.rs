@@ -7,10 +7,10 @@ use holdfast_types::{FieldViolation, Secret};
 use holdfast_wire::v1;
 use serde_json::Value;
 
-use super::bar::Bar;
-use super::census::{Census, shape};
+use super::census::{Census, classify_value};
 use super::layout::Layout;
-use super::left_out::{IGNORED, Rest};
+use super::left_out::{ExtraData, IGNORED_REASON};
+use super::login_block::LoginBlock;
 use super::mapping::Mapping;
 use super::meaning::Meaning;
 use crate::Error;
@@ -25,11 +25,11 @@ pub struct View(Layout);
 pub struct Converted {
     /// The item, with the index 0.
     pub item: v1::ImportItem,
-    /// What the item lacks of the row, by column. No description repeats a value.
+    /// The row's values that the item lacks, by column. No description contains a value.
     pub losses: Vec<FieldViolation>,
-    /// How many of those are credentials.
+    /// How many of the `losses` are credentials.
     pub lost_credentials: usize,
-    /// What else was done with values, by column. No description repeats a value.
+    /// The other changes to values, by column. No description contains a value.
     pub remarks: Vec<FieldViolation>,
     /// The password's hash as the row has it. The item may have it in another form.
     pub original_hash: Option<Secret<String>>,
@@ -48,16 +48,15 @@ impl View {
         (mapping.mirrors, mapping.is_view) = (true, true);
         mapping.check_columns("the view", columns)?;
         for column in columns {
-            mapping.meet(column);
+            mapping.mark_seen(column);
         }
         let layout = Layout::new(&mapping, columns);
         if mapping.is_confirmed && layout.id_column().is_none() {
             return Err(Error::invalid("no column of the mapping is the account_id"));
         }
-        if mapping
-            .columns()
-            .any(|column| mapping.given(column) == Some(&Meaning::Bar(Bar::ActiveUntil)))
-        {
+        if mapping.columns().any(|column| {
+            mapping.assigned_meaning(column) == Some(&Meaning::LoginBlock(LoginBlock::ActiveUntil))
+        }) {
             return Err(Error::invalid(
                 "a move cannot follow active_until, because no row changes when that time passes",
             )
@@ -76,30 +75,30 @@ impl View {
     /// # Errors
     /// The column that cannot be read, and why. The text repeats no value.
     pub fn convert(&self, row: &[Option<&str>]) -> Result<Converted, String> {
-        self.converted(row, self.0.exact(values(row).collect()))
+        self.finish_conversion(row, self.0.convert_values(json_values(row).collect()))
     }
 
-    /// A census without rows.
+    /// Empty statistics for the view's columns.
     pub fn census(&self) -> Census {
         self.0.census()
     }
 
     /// Like [`View::convert`], and counts the row.
     pub fn count(&self, census: &mut Census, row: &[Option<&str>]) -> Result<Converted, String> {
-        let mut read = self.0.exact(values(row).collect());
+        let mut read = self.0.convert_values(json_values(row).collect());
         if let Ok((_, rest)) = &mut read {
-            rest.shapes = values(row).map(|value| shape(&value)).collect();
+            rest.shapes = json_values(row).map(|value| classify_value(&value)).collect();
         }
         census.add(read.as_ref().map(|(_, rest)| rest).map_err(String::as_str));
-        self.converted(row, read)
+        self.finish_conversion(row, read)
     }
 
-    fn converted(
+    fn finish_conversion(
         &self,
         row: &[Option<&str>],
-        read: Result<(AccountJson, Rest), String>,
+        read: Result<(AccountJson, ExtraData), String>,
     ) -> Result<Converted, String> {
-        let (account, mut rest) = read.map_err(without_values)?;
+        let (account, mut rest) = read.map_err(redact_value)?;
         if let Some(doubt) = rest.doubts.first() {
             return Err(format!("{}: {}", doubt.field, doubt.what));
         }
@@ -114,9 +113,9 @@ impl View {
         {
             return Err(format!("{}: is not a valid identifier", invalid.kind));
         }
-        let item = rest.item(account, Take::All, true).map_err(without_values)?;
+        let item = rest.item(account, Take::All, true).map_err(redact_value)?;
         let (mut remarks, lost_credentials) = (Vec::new(), rest.lost.len());
-        for remark in rest.remarks.iter().filter(|remark| remark.why != IGNORED) {
+        for remark in rest.remarks.iter().filter(|remark| remark.why != IGNORED_REASON) {
             let list = if remark.is_loss {
                 &mut rest.lost
             } else {
@@ -136,12 +135,12 @@ impl View {
     }
 }
 
-fn values(row: &[Option<&str>]) -> impl Iterator<Item = Value> {
+fn json_values(row: &[Option<&str>]) -> impl Iterator<Item = Value> {
     row.iter().map(|text| Value::from(*text))
 }
 
-/// Messages about a file show the value between backticks. Those of a move are stored and logged.
-fn without_values(mut why: String) -> String {
+/// Removes the value between backticks from an error, because a move stores and logs its errors.
+fn redact_value(mut why: String) -> String {
     if let Some((first, last)) = why.find('`').zip(why.rfind('`')) {
         why.replace_range(first..=last, "the value");
     }

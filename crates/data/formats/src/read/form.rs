@@ -5,18 +5,18 @@
 
 use serde::de::IgnoredAny;
 
-use super::rows::Rows;
+use super::rows::ForeignTable;
 use super::table::Header;
 use crate::providers::Origin;
 use crate::text::RECORD_BYTES_MAX;
 
 /// Maximum number of lines searched for a header or a JSON object. Tables often have titles above
 /// them.
-const LINES_MAX: usize = 20;
+const PREAMBLE_LINES_MAX: usize = 20;
 
 /// The format of a text.
 #[derive(Debug, PartialEq)]
-pub(super) enum Form {
+pub(super) enum TextFormat {
     /// JSON Lines. An invalid line does not affect the others.
     Lines,
     /// JSON objects in sequence or in arrays, over any number of lines.
@@ -35,17 +35,19 @@ pub(super) enum Table {
     /// The columns are fields of accounts.
     Accounts(Header),
     /// The columns are fields of users, as another program names them.
-    Users(Rows),
+    Users(ForeignTable),
 }
 
 impl Table {
     /// Reads a line as the first one of a table.
-    fn read(line: &[u8], origin: &Origin) -> Option<Table> {
+    fn parse_header(line: &[u8], origin: &Origin) -> Option<Table> {
         match origin {
             Origin::Holdfast => Header::read(line).map(Table::Accounts),
             Origin::Json(_) => None,
-            Origin::Table(mapping) => Rows::mapped(line, mapping).map(Table::Users),
-            Origin::Service(service, mapping) => Rows::read(line, *service, mapping).map(Table::Users),
+            Origin::Table(mapping) => ForeignTable::parse_mapped_header(line, mapping).map(Table::Users),
+            Origin::Service(service, mapping) => {
+                ForeignTable::parse_service_header(line, *service, mapping).map(Table::Users)
+            }
         }
     }
 
@@ -67,19 +69,19 @@ impl Table {
 
 /// The format of a text from this origin that begins with `head`, or `None` if more text is needed.
 /// `all` means that there is no more.
-pub(super) fn of(head: &[u8], all: bool, origin: &Origin) -> Option<Form> {
+pub(super) fn detect_format(head: &[u8], all: bool, origin: &Origin) -> Option<TextFormat> {
     let start = head.iter().position(|byte| !is_blank(*byte));
     let Some(start) = start else {
-        return all.then_some(Form::Lines);
+        return all.then_some(TextFormat::Lines);
     };
     match head[start] {
-        b'[' => Some(Form::Items),
-        b'{' => of_objects(&head[start..], all),
-        _ => of_lines(head, all, origin),
+        b'[' => Some(TextFormat::Items),
+        b'{' => detect_object_format(&head[start..], all),
+        _ => detect_line_format(head, all, origin),
     }
 }
 
-/// White space, and the byte order marks that remain in the middle of concatenated files.
+/// Whether the byte is white space, or part of a byte order mark left by concatenating files.
 fn is_blank(byte: u8) -> bool {
     byte.is_ascii_whitespace() || matches!(byte, 0xef | 0xbb | 0xbf)
 }
@@ -87,7 +89,7 @@ fn is_blank(byte: u8) -> bool {
 /// The format of a text that begins with an object. If the object continues after the first line,
 /// it spans several lines. If another object follows on the same line, the objects are not
 /// separated by line ends.
-fn of_objects(head: &[u8], all: bool) -> Option<Form> {
+fn detect_object_format(head: &[u8], all: bool) -> Option<TextFormat> {
     let line_end = head.iter().position(|byte| *byte == b'\n');
     let line = &head[..line_end.unwrap_or(head.len())];
     let mut values = serde_json::Deserializer::from_slice(line).into_iter::<IgnoredAny>();
@@ -98,21 +100,25 @@ fn of_objects(head: &[u8], all: bool) -> Option<Form> {
                 .iter()
                 .find(|byte| !byte.is_ascii_whitespace());
             match behind {
-                Some(b'{' | b'[') => Some(Form::Items),
-                Some(_) => Some(Form::Lines),
-                None => (all || line_end.is_some()).then_some(Form::Lines),
+                Some(b'{' | b'[') => Some(TextFormat::Items),
+                Some(_) => Some(TextFormat::Lines),
+                None => (all || line_end.is_some()).then_some(TextFormat::Lines),
             }
         }
-        Some(Err(error)) if error.is_eof() => {
-            continues(head, all).map(|continues| if continues { Form::Items } else { Form::Lines })
-        }
-        _ => Some(Form::Lines),
+        Some(Err(error)) if error.is_eof() => is_multiline_json(head, all).map(|continues| {
+            if continues {
+                TextFormat::Items
+            } else {
+                TextFormat::Lines
+            }
+        }),
+        _ => Some(TextFormat::Lines),
     }
 }
 
 /// Whether the first line begins a JSON value that continues in the next lines, or `None` if more
 /// text is needed.
-fn continues(head: &[u8], all: bool) -> Option<bool> {
+fn is_multiline_json(head: &[u8], all: bool) -> Option<bool> {
     let Some(line_end) = head.iter().position(|byte| *byte == b'\n') else {
         // There is only one line, and it has not ended.
         let endless = head.len() > RECORD_BYTES_MAX;
@@ -132,9 +138,9 @@ fn continues(head: &[u8], all: bool) -> Option<bool> {
     })
 }
 
-/// The format of a text that begins with something else: a header, a title above it, or an invalid
-/// line.
-fn of_lines(head: &[u8], all: bool, origin: &Origin) -> Option<Form> {
+/// Detects the format of a text that does not begin with JSON: its first line is a header, a title
+/// above one, or an invalid line.
+fn detect_line_format(head: &[u8], all: bool, origin: &Origin) -> Option<TextFormat> {
     let mut at = 0;
     let mut seen = 0;
     while at < head.len() {
@@ -147,63 +153,70 @@ fn of_lines(head: &[u8], all: bool, origin: &Origin) -> Option<Form> {
         let content = line.trim_ascii();
         // This value spans several lines. Read as JSON Lines, each of its lines would be rejected.
         // No line of JSON Lines is a single bracket or an array.
-        if (content == b"{" || content.starts_with(b"[")) && continues(rest, all)? {
-            return Some(Form::ItemsBelow(at));
+        if (content == b"{" || content.starts_with(b"[")) && is_multiline_json(rest, all)? {
+            return Some(TextFormat::ItemsBelow(at));
         }
         if content.starts_with(b"{") {
-            return Some(Form::Lines);
+            return Some(TextFormat::Lines);
         }
-        if let Some(table) = Table::read(line, origin) {
+        if let Some(table) = Table::parse_header(line, origin) {
             // Without a header, the lines above may be the parts of a broken row.
-            return Some(Form::Table(if table.has_header() { at } else { 0 }, table));
+            return Some(TextFormat::Table(if table.has_header() { at } else { 0 }, table));
         }
         seen += usize::from(!content.is_empty());
-        if seen >= LINES_MAX {
-            return Some(Form::Unknown);
+        if seen >= PREAMBLE_LINES_MAX {
+            return Some(TextFormat::Unknown);
         }
         at += line.len() + 1;
     }
-    (all || head.len() > RECORD_BYTES_MAX).then_some(Form::Unknown)
+    (all || head.len() > RECORD_BYTES_MAX).then_some(TextFormat::Unknown)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn of(head: &[u8], all: bool) -> Option<Form> {
-        super::of(head, all, &Origin::Holdfast)
+    fn detect_format(head: &[u8], all: bool) -> Option<TextFormat> {
+        super::detect_format(head, all, &Origin::Holdfast)
     }
 
     #[test]
     fn the_format_is_detected_from_the_first_lines() {
         for (text, form) in [
-            ("", Form::Lines),
-            ("\n \r\n", Form::Lines),
-            ("{\"a\":1}\n{\"b\":1}\n", Form::Lines),
-            ("{\"a\":1}\r\n", Form::Lines),
-            ("{\"a\":1}", Form::Lines),
+            ("", TextFormat::Lines),
+            ("\n \r\n", TextFormat::Lines),
+            ("{\"a\":1}\n{\"b\":1}\n", TextFormat::Lines),
+            ("{\"a\":1}\r\n", TextFormat::Lines),
+            ("{\"a\":1}", TextFormat::Lines),
             // An invalid first line does not affect the others.
-            ("{\"a\":1\n{\"b\":1}\n", Form::Lines),
-            ("{\"a\":\"x\n{\"b\":1}\n", Form::Lines),
-            ("{\"a\":1} x\n{\"b\":1}\n", Form::Lines),
-            ("nonsense\n{\"b\":1}\n", Form::Lines),
-            ("[{\"a\":1}]", Form::Items),
-            ("\u{feff}[\n{\"a\":1}]", Form::Items),
-            ("{\n  \"a\": 1\n}\n", Form::Items),
-            ("{\"a\":[\n{\"b\":1}]}", Form::Items),
-            ("{\"a\":1}{\"b\":1}", Form::Items),
-            ("{\"a\":1}\r{\"b\":1}", Form::Items),
-            ("// all\n[\n  {\n    \"a\": 1\n  }\n]\n", Form::ItemsBelow(7)),
-            ("# all\r\n\r\n[{\"a\":1},\r\n{\"b\":1}]", Form::ItemsBelow(9)),
-            ("# one\n{\n  \"a\": 1\n}", Form::ItemsBelow(6)),
-            ("nonsense\n{\n{\"b\":1}\n", Form::Lines),
-            ("nonsense\n[INFO] x\n[1]\n{\"b\":1}\n", Form::Lines),
-            ("nonsense", Form::Unknown),
-            ("\"ann\"\n5\n", Form::Unknown),
+            ("{\"a\":1\n{\"b\":1}\n", TextFormat::Lines),
+            ("{\"a\":\"x\n{\"b\":1}\n", TextFormat::Lines),
+            ("{\"a\":1} x\n{\"b\":1}\n", TextFormat::Lines),
+            ("nonsense\n{\"b\":1}\n", TextFormat::Lines),
+            ("[{\"a\":1}]", TextFormat::Items),
+            ("\u{feff}[\n{\"a\":1}]", TextFormat::Items),
+            ("{\n  \"a\": 1\n}\n", TextFormat::Items),
+            ("{\"a\":[\n{\"b\":1}]}", TextFormat::Items),
+            ("{\"a\":1}{\"b\":1}", TextFormat::Items),
+            ("{\"a\":1}\r{\"b\":1}", TextFormat::Items),
+            (
+                "// all\n[\n  {\n    \"a\": 1\n  }\n]\n",
+                TextFormat::ItemsBelow(7),
+            ),
+            (
+                "# all\r\n\r\n[{\"a\":1},\r\n{\"b\":1}]",
+                TextFormat::ItemsBelow(9),
+            ),
+            ("# one\n{\n  \"a\": 1\n}", TextFormat::ItemsBelow(6)),
+            ("nonsense\n{\n{\"b\":1}\n", TextFormat::Lines),
+            ("nonsense\n[INFO] x\n[1]\n{\"b\":1}\n", TextFormat::Lines),
+            ("nonsense", TextFormat::Unknown),
+            ("\"ann\"\n5\n", TextFormat::Unknown),
         ] {
-            assert_eq!(of(text.as_bytes(), true), Some(form), "{text:?}");
+            assert_eq!(detect_format(text.as_bytes(), true), Some(form), "{text:?}");
         }
-        let Some(Form::Table(above, _)) = of(b"Our customers\n\nE-Mail;Display name\na@b.example;A\n", true)
+        let Some(TextFormat::Table(above, _)) =
+            detect_format(b"Our customers\n\nE-Mail;Display name\na@b.example;A\n", true)
         else {
             panic!("a title above the header");
         };
@@ -212,13 +225,16 @@ mod tests {
 
     #[test]
     fn the_format_is_detected_from_as_little_text_as_possible() {
-        assert_eq!(of(b"{\"a\":1}\n", false), Some(Form::Lines));
-        assert_eq!(of(b"{\"a\":1}", false), None);
-        assert_eq!(of(b"{\n", false), None);
-        assert_eq!(of(b"{\n\"", false), Some(Form::Items));
-        assert_eq!(of(b"ema", false), None);
-        assert!(matches!(of(b"email\n", false), Some(Form::Table(0, _))));
+        assert_eq!(detect_format(b"{\"a\":1}\n", false), Some(TextFormat::Lines));
+        assert_eq!(detect_format(b"{\"a\":1}", false), None);
+        assert_eq!(detect_format(b"{\n", false), None);
+        assert_eq!(detect_format(b"{\n\"", false), Some(TextFormat::Items));
+        assert_eq!(detect_format(b"ema", false), None);
+        assert!(matches!(
+            detect_format(b"email\n", false),
+            Some(TextFormat::Table(0, _))
+        ));
         let endless = vec![b'a'; RECORD_BYTES_MAX + 1];
-        assert_eq!(of(&endless, false), Some(Form::Unknown));
+        assert_eq!(detect_format(&endless, false), Some(TextFormat::Unknown));
     }
 }

@@ -9,10 +9,10 @@
 //! An invalid record is returned with its error. A problem with the whole text ends reading, with
 //! one error that names the cause and a solution.
 
+mod embedded_rows;
 mod form;
 mod records;
 mod rows;
-mod swallowed;
 mod table;
 mod users;
 
@@ -21,7 +21,7 @@ use std::path::Path;
 use crate::Error;
 use crate::json::AccountJson;
 
-pub use self::records::{Found, Parser, Record, Records};
+pub use self::records::{Parser, Record, Records, UnparsedRecord};
 
 /// Reads a file that contains exactly one account (`-`: standard input).
 pub fn one_account(path: &Path) -> Result<AccountJson, Error> {

@@ -7,19 +7,19 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
-use self::items::Open;
-use self::parser::Content;
-pub use self::parser::{Found, Parser};
-use super::form::{self, Form, Table};
+use self::items::OpenContainer;
+use self::parser::RecordContent;
+pub use self::parser::{Parser, UnparsedRecord};
+use super::form::{self, Table, TextFormat};
 use super::users;
 use crate::Error;
 use crate::json::{self, AccountJson};
 use crate::providers::{
-    self, Census, ColumnMeanings, Layout, MAPPED_MAX, Mapping, Objects, Origin, Paths, Rest, Service,
-    USERS_IN,
+    self, Census, ColumnMeanings, ExtraData, JsonPaths, Layout, MAPPED_COLUMNS_MAX, Mapping, Objects, Origin,
+    Service, USERS_IN_HINT,
 };
-use crate::text::encoding::{NamedEncoding, Text};
-use crate::text::split::{Line, Lines, Piece, Row, piece};
+use crate::text::encoding::{NamedEncoding, TextReader};
+use crate::text::split::{Line, LineCounter, RecordBytes, Row, read_record};
 use crate::text::{RECORD_BYTES_MAX, check, open};
 
 /// An account in its original form.
@@ -36,16 +36,15 @@ pub struct Record {
     pub text: Vec<u8>,
     /// The account, or the error.
     pub account: Result<AccountJson, String>,
-    /// The credentials and other data of a user of another service, which are not part of the
-    /// account.
-    pub rest: Rest,
+    /// The credentials and other data of another program's user, which are not part of the account.
+    pub rest: ExtraData,
 }
 
 /// The accounts in a text.
 pub struct Records {
     pub(super) name: String,
-    text: Text,
-    lines: Lines,
+    text: TextReader,
+    lines: LineCounter,
     parser: Arc<Parser>,
     /// The first record of a service's export. It was read in advance, to check which program wrote
     /// the file.
@@ -53,8 +52,8 @@ pub struct Records {
     /// Number of records found, if the text is not one record per line.
     items: u64,
     /// The arrays and objects that have not ended, outermost first.
-    open: Vec<Open>,
-    /// What the latest object with a list of users says about further pages.
+    open: Vec<OpenContainer>,
+    /// The pagination fields of the latest object with a list of users.
     paging: users::Paging,
 }
 
@@ -79,7 +78,7 @@ impl Records {
         encoding: Option<NamedEncoding>,
         mapping: &Mapping,
     ) -> Result<Origin, Error> {
-        let mut paths = Paths::default();
+        let mut paths = JsonPaths::default();
         let known = Arc::new(Objects::new(mapping, &paths));
         if mapping.is_confirmed() {
             return Ok(Origin::Json(known));
@@ -90,9 +89,12 @@ impl Records {
             if let Ok(object) = json::object(&String::from_utf8_lossy(&record.text))
                 && !paths.add(&known, object)
             {
-                let what = format!("{} has more than {MAPPED_MAX} different paths", records.name);
+                let what = format!(
+                    "{} has more than {MAPPED_COLUMNS_MAX} different paths",
+                    records.name
+                );
                 let hint = format!(
-                    "take a long list or object as a whole with --map attributes.NAME=PATH; {USERS_IN}"
+                    "take a long list or object as a whole with --map attributes.NAME=PATH; {USERS_IN_HINT}"
                 );
                 return Err(Error::invalid(what).hint(hint));
             }
@@ -104,10 +106,10 @@ impl Records {
     /// `None` also if the file cannot be read.
     pub fn writer(path: &Path, encoding: Option<NamedEncoding>) -> Option<Service> {
         let (name, input) = open(path).ok()?;
-        // Users are found in the same way, whichever service is named here.
+        // Any provider works here, because the users are located in the same way for all.
         let origin = Origin::Service(Service::Auth0, Arc::default());
-        let records = Self::unchecked(name, input, encoding, origin).ok()?;
-        providers::writer(&records.fields())
+        let records = Self::open_unchecked(name, input, encoding, origin).ok()?;
+        providers::detect_service(&records.field_names())
     }
 
     /// Like [`open_from`](Self::open_from), for an input that is open. `name` is for messages.
@@ -117,43 +119,43 @@ impl Records {
         encoding: Option<NamedEncoding>,
         origin: Origin,
     ) -> Result<Self, Error> {
-        let records = Self::unchecked(name, input, encoding, origin)?;
+        let records = Self::open_unchecked(name, input, encoding, origin)?;
         if let Origin::Service(service, _) = records.parser.origin {
-            service.check(&records.name, &records.fields())?;
+            service.check_origin(&records.name, &records.field_names())?;
         }
         Ok(records)
     }
 
     /// Detects the format, but not whether the service of `origin` wrote the text.
-    fn unchecked(
+    fn open_unchecked(
         name: String,
         input: Box<dyn Read + Send>,
         encoding: Option<NamedEncoding>,
         origin: Origin,
     ) -> Result<Self, Error> {
-        let mut text = Text::open(name.clone(), input, encoding)?;
+        let mut text = TextReader::open(name.clone(), input, encoding)?;
         let mut form = loop {
-            if let Some(form) = form::of(text.ahead(), text.ended(), &origin) {
+            if let Some(form) = form::detect_format(text.buffered(), text.ended(), &origin) {
                 break form;
             }
-            text.more()?;
+            text.read_more()?;
         };
         let is_service = matches!(origin, Origin::Service(..));
         let may_have_list = is_service || matches!(origin, Origin::Json(_));
-        if may_have_list && form == Form::Lines && users::are_in_first_line(text.ahead(), &origin) {
-            form = Form::Items;
+        if may_have_list && form == TextFormat::Lines && users::are_in_first_line(text.buffered(), &origin) {
+            form = TextFormat::Items;
         }
         let mut records = Records {
             name,
             text,
-            lines: Lines::default(),
+            lines: LineCounter::default(),
             parser: Arc::new(Parser { form, origin }),
             first: None,
             items: 0,
             open: Vec::new(),
             paging: users::Paging::default(),
         };
-        records.begin()?;
+        records.read_header()?;
         if is_service {
             records.first = records.next_record()?;
         }
@@ -161,21 +163,21 @@ impl Records {
     }
 
     /// Checks the header of a table, and refuses a text in no known format.
-    fn begin(&mut self) -> Result<(), Error> {
-        let is_blank = self.text.ahead().iter().all(u8::is_ascii_whitespace);
+    fn read_header(&mut self) -> Result<(), Error> {
+        let is_blank = self.text.buffered().iter().all(u8::is_ascii_whitespace);
         let (above, table) = match &self.parser.form {
-            Form::Unknown if matches!(self.parser.origin, Origin::Json(_)) => {
+            TextFormat::Unknown if matches!(self.parser.origin, Origin::Json(_)) => {
                 return Err(Error::invalid(format!("{} contains no JSON", self.name))
                     .hint("for a table, use --from csv"));
             }
-            Form::Unknown => {
+            TextFormat::Unknown => {
                 let what = format!("{} contains neither JSON nor a table with a header", self.name);
                 return Err(Error::invalid(what).hint(
                     "write one JSON object per line, such as {\"account_id\":\"ada\"}, or a table whose \
                      first row names the columns, such as account_id,email,display_name",
                 ));
             }
-            Form::Lines | Form::Items | Form::ItemsBelow(_)
+            TextFormat::Lines | TextFormat::Items | TextFormat::ItemsBelow(_)
                 if let Origin::Table(mapping) = &self.parser.origin
                     && !is_blank =>
             {
@@ -185,27 +187,27 @@ impl Records {
                     None => "leave out --from if the file has the format of Holdfast, name the service that wrote it, or use --from json".to_owned(),
                 }));
             }
-            Form::ItemsBelow(above) => {
-                self.lines.pass(&self.text.ahead()[..*above]);
+            TextFormat::ItemsBelow(above) => {
+                self.lines.advance(&self.text.buffered()[..*above]);
                 let what = format!(
                     "{}, line {}: JSON begins here, but the text above it is not JSON",
                     self.name,
-                    self.lines.next()
+                    self.lines.line_number()
                 );
                 return Err(Error::invalid(what).hint("remove that text, even if it is only a comment"));
             }
-            Form::Lines | Form::Items => return Ok(()),
-            Form::Table(above, table) => (*above, table),
+            TextFormat::Lines | TextFormat::Items => return Ok(()),
+            TextFormat::Table(above, table) => (*above, table),
         };
         self.lines.count_returns = true;
-        self.lines.pass(&self.text.ahead()[..above]);
-        self.text.take(above);
-        let line = self.lines.next();
+        self.lines.advance(&self.text.buffered()[..above]);
+        self.text.consume(above);
+        let line = self.lines.line_number();
         if table.has_header() {
-            let row = piece(&mut self.text, &mut self.lines, Row::new(table.separator()))?;
+            let row = read_record(&mut self.text, &mut self.lines, Row::new(table.separator()))?;
             // A header must be a single line. If the row goes on, a quotation mark is missing, and
             // the next lines may be accounts.
-            if self.lines.next() > line + 1 {
+            if self.lines.line_number() > line + 1 {
                 let what = format!(
                     "{}, line {line}: the column names continue in the next line",
                     self.name
@@ -222,14 +224,14 @@ impl Records {
         }
         match table {
             Table::Accounts(header) => header.check(&self.name, line),
-            Table::Users(rows) => rows.check(&self.name, line),
+            Table::Users(rows) => rows.check_header(&self.name, line),
         }
     }
 
     /// The names of the fields in a file of another service: the columns of a table, or the fields
     /// of the first user.
-    fn fields(&self) -> Vec<String> {
-        if let Form::Table(_, Table::Users(rows)) = &self.parser.form {
+    fn field_names(&self) -> Vec<String> {
+        if let TextFormat::Table(_, Table::Users(rows)) = &self.parser.form {
             return rows.names.clone();
         }
         let text = self
@@ -242,17 +244,17 @@ impl Records {
 
     /// The meaning of each column. `None` if the meanings are certain.
     pub fn meanings(&self) -> Option<ColumnMeanings> {
-        self.layout().map(Layout::shown)
+        self.layout().map(Layout::column_meanings)
     }
 
-    /// A census of the columns, without rows. `None` if their meanings are certain.
+    /// Empty statistics for the columns. `None` if their meanings are certain.
     pub fn census(&self) -> Option<Census> {
         self.layout().map(Layout::census)
     }
 
     fn layout(&self) -> Option<&Layout> {
         match (&self.parser.form, &self.parser.origin) {
-            (Form::Table(_, Table::Users(rows)), _) => rows.layout(),
+            (TextFormat::Table(_, Table::Users(rows)), _) => rows.layout(),
             (_, Origin::Json(objects)) => Some(&objects.layout),
             _ => None,
         }
@@ -267,30 +269,30 @@ impl Records {
     ///   existing accounts.
     pub fn check_encoding(&self, path: &Path) -> Result<(), Error> {
         let is_named = self.text.is_named();
-        let is_guessed = matches!(self.parser.form, Form::Table(..)) && self.text.is_assumed_utf8();
+        let is_guessed = matches!(self.parser.form, TextFormat::Table(..)) && self.text.is_assumed_utf8();
         if !is_named && !is_guessed {
             return Ok(());
         }
         let (name, input) = open(path)?;
-        let text = Text::open(name.clone(), input, None)?;
+        let text = TextReader::open(name.clone(), input, None)?;
         check::encoding(&name, text, is_named)
     }
 
     /// Whether the text is a table whose columns are fields of accounts. A table that another
     /// service exported does not count: its columns are fields of that service's users.
     pub fn is_table_of_accounts(&self) -> bool {
-        matches!(self.parser.form, Form::Table(_, Table::Accounts(_))) || self.layout().is_some()
+        matches!(self.parser.form, TextFormat::Table(_, Table::Accounts(_))) || self.layout().is_some()
     }
 
     /// Whether this is a table of accounts with a column of their ids.
     pub fn has_account_ids(&self) -> bool {
-        matches!(&self.parser.form, Form::Table(_, Table::Accounts(header)) if header.has_account_ids())
+        matches!(&self.parser.form, TextFormat::Table(_, Table::Accounts(header)) if header.has_account_ids())
             || self.layout().and_then(Layout::id_column).is_some()
     }
 
     /// Whether records are numbered separately, because the text is not one record per line.
     pub fn are_items(&self) -> bool {
-        self.parser.form == Form::Items
+        self.parser.form == TextFormat::Items
     }
 
     /// How many bytes of the input have been read. That is a little more than the records so far.
@@ -308,27 +310,29 @@ impl Records {
         Ok(None)
     }
 
-    /// What turns the results of [`find_next`](Self::find_next) into records.
+    /// The parser for the results of [`find_next`](Self::find_next).
     pub fn parser(&self) -> Arc<Parser> {
         self.parser.clone()
     }
 
     /// The text of the next record, or `None` at the end.
-    pub fn find_next(&mut self) -> Result<Option<Found>, Error> {
+    pub fn find_next(&mut self) -> Result<Option<UnparsedRecord>, Error> {
         if let Some(first) = self.first.take() {
             return Ok(Some(first.into()));
         }
-        let line = self.lines.next();
+        let line = self.lines.line_number();
         let piece = match &self.parser.form {
-            Form::Items => return self.next_item(),
-            Form::Table(_, table) => piece(&mut self.text, &mut self.lines, Row::new(table.separator()))?,
-            _ => piece(&mut self.text, &mut self.lines, Line)?,
+            TextFormat::Items => return self.next_item(),
+            TextFormat::Table(_, table) => {
+                read_record(&mut self.text, &mut self.lines, Row::new(table.separator()))?
+            }
+            _ => read_record(&mut self.text, &mut self.lines, Line)?,
         };
-        Ok(piece.map(|piece| self.found(piece, line, line)))
+        Ok(piece.map(|piece| self.unparsed_record(piece, line, line)))
     }
 
-    fn found(&self, piece: Piece, line: u64, index: u64) -> Found {
-        Found(Content::Text {
+    fn unparsed_record(&self, piece: RecordBytes, line: u64, index: u64) -> UnparsedRecord {
+        UnparsedRecord(RecordContent::Text {
             piece,
             index,
             line,

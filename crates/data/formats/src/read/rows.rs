@@ -6,67 +6,77 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
-use super::swallowed::check_swallowed;
-use super::table::{COLUMNS_MAX, TRUNCATED, cells, check_row, check_width, header_cells, id_in, nameless};
+use super::embedded_rows::check_embedded_rows;
+use super::table::{
+    COLUMNS_MAX, TRUNCATED_MESSAGE, check_row, check_width, detect_header, id_from_cells, split_cells,
+    unnamed_column_error,
+};
 use crate::Error;
 use crate::json::AccountJson;
-use crate::providers::{self, Layout, Mapping, Rest, Service, firebase};
+use crate::providers::{self, ExtraData, Layout, Mapping, Service, firebase};
 use crate::table::cell;
 use crate::text::split::check_quotes;
 
-/// Stands for a comma in a value of Cognito while its row is split.
-const COMMA: &str = "\u{1f}";
+/// Temporarily replaces Cognito's escaped commas while a row is split.
+const ESCAPED_COMMA: &str = "\u{1f}";
 
-/// The columns of a table.
+/// The header of another program's table, and how its rows are converted.
 #[derive(Debug, PartialEq)]
-pub(super) struct Rows {
+pub(super) struct ForeignTable {
     pub(super) separator: u8,
     /// Whether the first row names the columns. Firebase writes no such row.
     pub(super) has_header: bool,
     pub(super) names: Vec<String>,
     mapping: Arc<Mapping>,
-    reader: Reader,
+    reader: RowConverter,
 }
 
-/// What makes an account of a row.
+/// What converts a row into an account: a provider's reader, or a column layout.
 #[derive(Debug, PartialEq)]
-enum Reader {
+enum RowConverter {
     Service(Service),
     Layout(Layout),
 }
 
-impl Rows {
+impl ForeignTable {
     /// Reads the first line of a service's table, if this is one.
-    pub(super) fn read(line: &[u8], service: Service, mapping: &Arc<Mapping>) -> Option<Rows> {
-        let rows = |separator, has_header, names| Rows {
+    pub(super) fn parse_service_header(
+        line: &[u8],
+        service: Service,
+        mapping: &Arc<Mapping>,
+    ) -> Option<ForeignTable> {
+        let rows = |separator, has_header, names| ForeignTable {
             separator,
             has_header,
             names,
             mapping: mapping.clone(),
-            reader: Reader::Service(service),
+            reader: RowConverter::Service(service),
         };
-        let headless = [b',', b';', b'\t']
-            .into_iter()
-            .find_map(|separator| Some((separator, firebase::columns(&cells(line, separator))?)));
+        let headless = [b',', b';', b'\t'].into_iter().find_map(|separator| {
+            Some((
+                separator,
+                firebase::detect_columns(&split_cells(line, separator))?,
+            ))
+        });
         if let Some((separator, names)) = headless {
             return Some(rows(separator, false, names));
         }
-        let (separator, names) = header_cells(line, providers::is_field)?;
+        let (separator, names) = detect_header(line, providers::is_service_field)?;
         Some(rows(separator, true, names))
     }
 
     /// Reads the header of a table whose columns have any names.
-    pub(super) fn mapped(line: &[u8], mapping: &Arc<Mapping>) -> Option<Rows> {
-        let (separator, names) = header_cells(line, |name| mapping.knows(name))?;
-        // A layout compares each column with all others. A table with too many columns is refused
-        // anyway.
+    pub(super) fn parse_mapped_header(line: &[u8], mapping: &Arc<Mapping>) -> Option<ForeignTable> {
+        let (separator, names) = detect_header(line, |name| mapping.is_known_column(name))?;
+        // Building a layout takes quadratic time, so skip it for a table that will be refused as
+        // too wide.
         let compared = if names.len() > COLUMNS_MAX {
             &[]
         } else {
             &names[..]
         };
-        Some(Rows {
-            reader: Reader::Layout(Layout::new(mapping, compared)),
+        Some(ForeignTable {
+            reader: RowConverter::Layout(Layout::new(mapping, compared)),
             separator,
             has_header: true,
             names,
@@ -77,8 +87,8 @@ impl Rows {
     /// The meanings of the columns, unless a service has written the table.
     pub(super) fn layout(&self) -> Option<&Layout> {
         match &self.reader {
-            Reader::Layout(layout) => Some(layout),
-            Reader::Service(_) => None,
+            RowConverter::Layout(layout) => Some(layout),
+            RowConverter::Service(_) => None,
         }
     }
 
@@ -90,7 +100,7 @@ impl Rows {
             let what = format!("{file} looks like a table of Amazon Cognito");
             return Err(Error::invalid(what).hint("use --from cognito, or name the columns with --map"));
         }
-        match layout.other_writer() {
+        match layout.other_detected_program() {
             Some(writer) => {
                 let what = format!("{file} looks like a table of {writer}");
                 Err(Error::invalid(what).hint(format!("use --from {writer}")))
@@ -101,10 +111,10 @@ impl Rows {
 
     /// Refuses a table with very many columns. In a service's table, no two may have the same name,
     /// because one value would replace the other.
-    pub(super) fn check(&self, file: &str, line: u64) -> Result<(), Error> {
+    pub(super) fn check_header(&self, file: &str, line: u64) -> Result<(), Error> {
         check_width(file, line, self.names.len())?;
         for name in &self.names {
-            self.mapping.meet(name);
+            self.mapping.mark_seen(name);
         }
         if let Some(layout) = self.layout() {
             return self.check_layout(file, layout);
@@ -121,32 +131,32 @@ impl Rows {
 
     /// The account in the row that begins in `line`, or `None` if the row has no values. `is_ended`
     /// is whether a line end follows the row.
-    pub(super) fn record(
+    pub(super) fn parse_row(
         &self,
         row: &str,
         line: u64,
         is_ended: bool,
-    ) -> Option<Result<(AccountJson, Rest), String>> {
-        let cells = match self.cells(row, line) {
+    ) -> Option<Result<(AccountJson, ExtraData), String>> {
+        let cells = match self.split_row(row, line) {
             Ok(cells) => cells,
             Err(why) => return Some(Err(why)),
         };
-        if let Err(why) = check_swallowed(row, line, &cells, self.separator, self.names.len()) {
+        if let Err(why) = check_embedded_rows(row, line, &cells, self.separator, self.names.len()) {
             return Some(Err(why));
         }
         let checked = check_row(&cells, &self.names)?.and_then(|()| self.check_cells(&cells, is_ended));
         Some(checked.and_then(|()| match &self.reader {
-            Reader::Service(service) => service.user(self.fields(cells)?, &self.mapping),
-            Reader::Layout(layout) => layout.account(cells),
+            RowConverter::Service(service) => service.convert_user(self.to_fields(cells)?, &self.mapping),
+            RowConverter::Layout(layout) => layout.convert_cells(cells),
         }))
     }
 
     /// The account's id in a row.
     pub(super) fn id(&self, row: &str) -> Option<String> {
-        let cells = self.cells(row, 1).ok()?;
+        let cells = self.split_row(row, 1).ok()?;
         match &self.reader {
-            Reader::Layout(layout) => id_in(&cells, layout.id_column()?, &self.names),
-            Reader::Service(service) => {
+            RowConverter::Layout(layout) => id_from_cells(&cells, layout.id_column()?, &self.names),
+            RowConverter::Service(service) => {
                 self.check_cells(&cells, true).ok()?;
                 Some(
                     service.id(self
@@ -161,21 +171,25 @@ impl Rows {
     }
 
     /// Splits a row as the program that wrote it does.
-    fn cells(&self, row: &str, line: u64) -> Result<Vec<String>, String> {
+    fn split_row(&self, row: &str, line: u64) -> Result<Vec<String>, String> {
         let split = |text: &str| {
             check_quotes(text.as_bytes(), self.separator, line)?;
-            Ok::<_, String>(cells(text.as_bytes(), self.separator))
+            Ok::<_, String>(split_cells(text.as_bytes(), self.separator))
         };
-        if self.reader == Reader::Service(Service::Cognito) && row.contains("\\,") {
-            let cells = split(&row.replace("\\,", COMMA))?;
-            return Ok(cells.iter().map(|cell| cell.replace(COMMA, ",")).collect());
+        if self.reader == RowConverter::Service(Service::Cognito) && row.contains("\\,") {
+            let cells = split(&row.replace("\\,", ESCAPED_COMMA))?;
+            return Ok(cells
+                .iter()
+                .map(|cell| cell.replace(ESCAPED_COMMA, ","))
+                .collect());
         }
         let Some((row, claims)) = firebase::split_claims(row).filter(|_| !self.has_header) else {
             return split(row);
         };
         let mut cells = split(&row)?;
-        match cells.get_mut(firebase::CLAIMS) {
-            // Any other value there has moved, and the check of the row must see it.
+        match cells.get_mut(firebase::CLAIMS_COLUMN) {
+            // If that cell is not empty, the cells have shifted. Keep it, so that the row check
+            // fails.
             Some(cell) if cell.is_empty() => claims.clone_into(cell),
             _ => {}
         }
@@ -191,10 +205,10 @@ impl Rows {
                 .iter()
                 .rposition(|name| !name.is_empty())
                 .map_or(0, |last| last + 1),
-            false => firebase::CLAIMS + 1,
+            false => firebase::CLAIMS_COLUMN + 1,
         };
         if cells.len() < count && !is_ended {
-            return Err(TRUNCATED.to_owned());
+            return Err(TRUNCATED_MESSAGE.to_owned());
         }
         if !self.has_header {
             firebase::check_row(cells)?;
@@ -202,10 +216,14 @@ impl Rows {
         let is_nameless = |at: &usize| self.names.get(*at).is_none_or(String::is_empty);
         let mut values = (0..cells.len()).filter(|at| !cells[*at].is_empty());
         if let Some(at) = values.find(is_nameless) {
-            return Err(nameless(at));
+            return Err(unnamed_column_error(at));
         }
         let fits = !self.has_header || (count..=self.names.len()).contains(&cells.len());
-        if fits || self.layout().is_some_and(|layout| layout.tolerates(cells)) {
+        if fits
+            || self
+                .layout()
+                .is_some_and(|layout| layout.allows_cell_count(cells))
+        {
             return Ok(());
         }
         Err(format!(
@@ -215,11 +233,12 @@ impl Rows {
         ))
     }
 
-    fn fields(&self, cells: Vec<String>) -> Result<Map<String, Value>, String> {
+    fn to_fields(&self, cells: Vec<String>) -> Result<Map<String, Value>, String> {
         let mut fields = Map::new();
         for (name, text) in self.names.iter().zip(cells) {
             if !text.is_empty() && !cell::is_null(&text) {
-                cell::check(&text, providers::content(name)).map_err(|why| format!("{name}: {why}"))?;
+                cell::check_damage(&text, providers::field_content(name))
+                    .map_err(|why| format!("{name}: {why}"))?;
                 fields.insert(name.clone(), Value::from(text));
             }
         }
@@ -231,12 +250,12 @@ impl Rows {
 mod tests {
     use super::*;
 
-    fn read(line: &[u8], service: Service) -> Option<Rows> {
-        Rows::read(line, service, &Arc::default())
+    fn read(line: &[u8], service: Service) -> Option<ForeignTable> {
+        ForeignTable::parse_service_header(line, service, &Arc::default())
     }
 
-    fn account(rows: &Rows, row: &str) -> AccountJson {
-        rows.record(row, 2, true).unwrap().unwrap().0
+    fn account(rows: &ForeignTable, row: &str) -> AccountJson {
+        rows.parse_row(row, 2, true).unwrap().unwrap().0
     }
 
     #[test]
@@ -249,7 +268,7 @@ mod tests {
         assert!(rows.has_header);
         let user = account(&rows, "ann@example.org;WAHR;;ann;");
         assert_eq!(user.identifiers.len(), 2);
-        assert_eq!(rows.record(";;;;", 2, true), None);
+        assert_eq!(rows.parse_row(";;;;", 2, true), None);
         for (row, words) in [
             (
                 "ann@example.org;;3,51211E+11;;",
@@ -269,10 +288,10 @@ mod tests {
                 "quotation mark in line 2 is closed before",
             ),
         ] {
-            let why = rows.record(row, 2, true).unwrap().unwrap_err();
+            let why = rows.parse_row(row, 2, true).unwrap().unwrap_err();
             assert!(why.contains(words), "{row}: {why}");
         }
-        let cut = rows.record("ann@example.org;WAHR", 2, false).unwrap();
+        let cut = rows.parse_row("ann@example.org;WAHR", 2, false).unwrap();
         assert!(cut.unwrap_err().contains("no line end"));
         assert_eq!(read(b"Our customers", Service::Cognito), None);
     }
@@ -285,7 +304,7 @@ mod tests {
             (kim.display_name.as_str(), kim.identifiers.len()),
             ("Roe, Kim", 2)
         );
-        let short = rows.record("kim,Kim", 2, true).unwrap().unwrap_err();
+        let short = rows.parse_row("kim,Kim", 2, true).unwrap().unwrap_err();
         assert!(short.contains("2 cells, but the header has 4"), "{short}");
     }
 
@@ -293,7 +312,7 @@ mod tests {
     fn columns_with_the_same_name_are_refused() {
         let check = |header: &str| {
             let rows = read(header.as_bytes(), Service::Cognito).unwrap();
-            rows.check("f", 1)
+            rows.check_header("f", 1)
         };
         assert!(check("email,name,,").is_ok());
         let refused = check("email,name,name").unwrap_err();

@@ -9,7 +9,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::swallowed::check_swallowed;
+use super::embedded_rows::check_embedded_rows;
 use crate::Error;
 use crate::json::{AccountJson, IdentifierJson, VerificationJson};
 use crate::table::column::{self, COLUMN_NAMES};
@@ -23,7 +23,7 @@ const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 pub(super) const COLUMNS_MAX: usize = 16_384;
 
 /// The error for the last row of a text if it has too few cells and no line end.
-pub(super) const TRUNCATED: &str = "the last row has too few cells and no line end: the file seems to be truncated, and accounts may be \
+pub(super) const TRUNCATED_MESSAGE: &str = "the last row has too few cells and no line end: the file seems to be truncated, and accounts may be \
      missing; if it is complete, add the line end";
 
 /// The row that names the columns.
@@ -32,24 +32,26 @@ pub(super) struct Header {
     pub(super) separator: u8,
     names: Vec<String>,
     columns: Vec<Result<Column, String>>,
-    /// The columns of the identifiers that `email_verified` and its like are about.
+    /// The columns of the primary identifiers, to which flags such as `email_verified` apply.
     primaries: Vec<usize>,
 }
 
 /// Words that begin a row of totals.
-const SUMS: [&str; 9] = [
+const TOTAL_ROW_WORDS: [&str; 9] = [
     "total", "totals", "sum", "summe", "gesamt", "somme", "suma", "totale", "合計",
 ];
 
 impl Header {
     /// Reads a line as a header if at least one of its cells is a known column name.
     pub(super) fn read(line: &[u8]) -> Option<Header> {
-        let known = |name: &str| matches!(Column::named(name), Ok(column) if column != Column::Nameless);
-        let (separator, names) = header_cells(line, known)?;
-        let columns: Vec<_> = names.iter().map(|name| Column::named(name)).collect();
+        let known = |name: &str| matches!(Column::parse(name), Ok(column) if column != Column::Nameless);
+        let (separator, names) = detect_header(line, known)?;
+        let columns: Vec<_> = names.iter().map(|name| Column::parse(name)).collect();
         let named = names.iter().zip(&columns);
         Some(Header {
-            primaries: column::primaries(named.map(|(name, column)| (name.as_str(), column.as_ref().ok()))),
+            primaries: column::primary_positions(
+                named.map(|(name, column)| (name.as_str(), column.as_ref().ok())),
+            ),
             separator,
             names,
             columns,
@@ -95,23 +97,28 @@ impl Header {
             .columns
             .iter()
             .position(|column| *column == Ok(Column::AccountId))?;
-        id_in(&cells(row.as_bytes(), self.separator), at, &self.names)
+        id_from_cells(&split_cells(row.as_bytes(), self.separator), at, &self.names)
     }
 
     /// The account in the row that begins in `line`, or `None` if the row has no values. `is_ended`
     /// is whether a line end follows the row.
-    pub(super) fn record(&self, row: &str, line: u64, is_ended: bool) -> Option<Result<AccountJson, String>> {
+    pub(super) fn parse_row(
+        &self,
+        row: &str,
+        line: u64,
+        is_ended: bool,
+    ) -> Option<Result<AccountJson, String>> {
         if let Err(why) = check_quotes(row.as_bytes(), self.separator, line) {
             return Some(Err(why));
         }
-        let (cells, columns) = (cells(row.as_bytes(), self.separator), self.columns.len());
-        if let Err(why) = check_swallowed(row, line, &cells, self.separator, columns) {
+        let (cells, columns) = (split_cells(row.as_bytes(), self.separator), self.columns.len());
+        if let Err(why) = check_embedded_rows(row, line, &cells, self.separator, columns) {
             return Some(Err(why));
         }
         let is_truncated = !is_ended && cells.len() < columns;
         let account = check_row(&cells, &self.names)?.and_then(|()| self.read_row(cells));
         if account.is_ok() && is_truncated {
-            return Some(Err(TRUNCATED.to_owned()));
+            return Some(Err(TRUNCATED_MESSAGE.to_owned()));
         }
         Some(account)
     }
@@ -128,21 +135,21 @@ impl Header {
             }
             let column = self.columns.get(at).and_then(|column| column.as_ref().ok());
             let Some(column) = column.filter(|column| **column != Column::Nameless) else {
-                return Err(nameless(at));
+                return Err(unnamed_column_error(at));
             };
             let in_column = |why: String| format!("{}: {why}", column.name());
-            let text = match cell::marked(&text) {
+            let text = match cell::unescape(&text) {
                 Some(text) => text.to_owned(),
                 None => {
-                    cell::check(&text, column.content()).map_err(in_column)?;
+                    cell::check_damage(&text, column.content()).map_err(in_column)?;
                     text
                 }
             };
             match column {
                 Column::Verified(kind) => {
-                    verified.insert(kind, cell::truth(&text).map_err(in_column)?);
+                    verified.insert(kind, cell::parse_bool(&text).map_err(in_column)?);
                 }
-                Column::Identifiers(kind) => lists.push((*kind, cell::list(&text).map_err(in_column)?)),
+                Column::Identifiers(kind) => lists.push((*kind, cell::parse_list(&text).map_err(in_column)?)),
                 Column::RestrictionEnds => ends = text,
                 _ => column.set(&mut account, text).map_err(in_column)?,
             }
@@ -151,8 +158,8 @@ impl Header {
             }
         }
         // The restrictions may be in a later column than their ends.
-        cell::list(&ends)
-            .and_then(|ends| restriction_ends::set(&mut account.restrictions, &ends))
+        cell::parse_list(&ends)
+            .and_then(|ends| restriction_ends::apply_entries(&mut account.restrictions, &ends))
             .map_err(|why| format!("{}: {why}", Column::RestrictionEnds.name()))?;
         for at in primaries {
             let identifier = &mut account.identifiers[at];
@@ -178,10 +185,11 @@ impl Header {
     }
 }
 
-/// The id in the cell `at`. If the cells may have moved, it could be that of another account.
-pub(super) fn id_in(cells: &[String], at: usize, names: &[String]) -> Option<String> {
+/// The id in the cell `at`. `None` if the cells may have shifted, because the value could then be
+/// another account's id.
+pub(super) fn id_from_cells(cells: &[String], at: usize, names: &[String]) -> Option<String> {
     let id = cells.get(at).filter(|_| cells.len() == names.len())?;
-    Some(cell::marked(id).unwrap_or(id).to_owned())
+    Some(cell::unescape(id).unwrap_or(id).to_owned())
 }
 
 /// Rejects a row of totals. `None` if the row is to be skipped. `names` are those of the columns.
@@ -191,13 +199,13 @@ pub(super) fn check_row(cells: &[String], names: &[String]) -> Option<Result<(),
         cell.chars()
             .all(|c| matches!(c, '-' | '=' | '_' | '*' | '`' | '~'))
     };
-    // Joined tables have the header again in the middle.
+    // Concatenated tables repeat the header in the middle.
     if cells.iter().all(drawn) || cells == names {
         return None;
     }
     let first = cells.iter().find(|cell| !cell.is_empty());
     Some(
-        match first.filter(|cell| SUMS.contains(&cell.to_lowercase().trim_end_matches(':'))) {
+        match first.filter(|cell| TOTAL_ROW_WORDS.contains(&cell.to_lowercase().trim_end_matches(':'))) {
             Some(sum) => Err(format!("`{sum}` begins a row of totals, not an account")),
             None => Ok(()),
         },
@@ -205,10 +213,10 @@ pub(super) fn check_row(cells: &[String], names: &[String]) -> Option<Result<(),
 }
 
 /// The separator and the cells of a header. `None` if none of its cells is a known name.
-pub(super) fn header_cells(line: &[u8], known: impl Fn(&str) -> bool) -> Option<(u8, Vec<String>)> {
+pub(super) fn detect_header(line: &[u8], known: impl Fn(&str) -> bool) -> Option<(u8, Vec<String>)> {
     let mut best = (0, None);
     for separator in SEPARATORS {
-        let names = cells(line, separator);
+        let names = split_cells(line, separator);
         let count = names.iter().filter(|name| known(name)).count();
         if count > best.0 {
             best = (count, Some((separator, names)));
@@ -218,7 +226,7 @@ pub(super) fn header_cells(line: &[u8], known: impl Fn(&str) -> bool) -> Option<
 }
 
 /// The error for a value in a column without a name.
-pub(super) fn nameless(at: usize) -> String {
+pub(super) fn unnamed_column_error(at: usize) -> String {
     format!(
         "cell {} has a value, but its column has no name: a separator or a quotation mark may be missing",
         at + 1
@@ -227,8 +235,8 @@ pub(super) fn nameless(at: usize) -> String {
 
 /// The cells of a row without surrounding white space. A cell `="0049"` becomes `0049`: people
 /// write such formulas to keep a spreadsheet from converting text to a number.
-pub(super) fn cells(row: &[u8], separator: u8) -> Vec<String> {
-    let (bytes, ends) = unquoted(row, separator);
+pub(super) fn split_cells(row: &[u8], separator: u8) -> Vec<String> {
+    let (bytes, ends) = unquote_cells(row, separator);
     let text = |cell: &[u8]| {
         let cell = String::from_utf8_lossy(cell);
         let cell = cell.trim();
@@ -242,13 +250,13 @@ pub(super) fn cells(row: &[u8], separator: u8) -> Vec<String> {
         .collect()
 }
 
-/// The cells of a row one after the other, and where each ends.
-fn unquoted(row: &[u8], separator: u8) -> (Vec<u8>, Vec<usize>) {
+/// The unquoted cells of a row, concatenated, and the end offset of each.
+fn unquote_cells(row: &[u8], separator: u8) -> (Vec<u8>, Vec<usize>) {
     thread_local! {
-        /// Building a reader takes longer than all other work on an account.
+        /// Cached, because building a CSV reader takes longer than all other work on an account.
         static READERS: RefCell<BTreeMap<u8, csv_core::Reader>> = const { RefCell::new(BTreeMap::new()) };
     }
-    // Both have room to spare, so the reader never stops for lack of it.
+    // Both buffers are large enough for any result, so the reader never stops early.
     let cells_max = row.iter().filter(|byte| **byte == separator).count() + 1;
     let (mut bytes, mut ends) = (vec![0; row.len() + 1], vec![0; cells_max + 1]);
     READERS.with_borrow_mut(|readers| {
@@ -297,7 +305,7 @@ mod tests {
             header.check("f", 1).unwrap();
             let separator = char::from(header.separator);
             let row = format!("ann@example.org{separator}\"Ann \"\"A\"\" Smith\"{separator}ann");
-            let account = header.record(&row, 2, true).unwrap().unwrap();
+            let account = header.parse_row(&row, 2, true).unwrap().unwrap();
             assert_eq!(account.account_id, "ann", "{line}");
             assert_eq!(account.display_name, "Ann \"A\" Smith");
             assert_eq!(account.identifiers[0].value, "ann@example.org");
@@ -314,7 +322,7 @@ mod tests {
         );
         header.check("f", 1).unwrap();
         let row = "7,a@b.example,TRUE,c@d.example,42,blue,fraud,01234,12,2026-01-31T12:00:00Z,\"a, b\",";
-        let account = serde_json::to_value(header.record(row, 2, true).unwrap().unwrap()).unwrap();
+        let account = serde_json::to_value(header.parse_row(row, 2, true).unwrap().unwrap()).unwrap();
         let verification = json!({ "state": "VERIFIED", "method": "import" });
         assert_eq!(
             account,
@@ -333,7 +341,7 @@ mod tests {
                 },
             })
         );
-        assert!(header.record(",,,,,,,,,,,", 2, true).is_none());
+        assert!(header.parse_row(",,,,,,,,,,,", 2, true).is_none());
     }
 
     #[test]
@@ -341,7 +349,7 @@ mod tests {
         let header = header("state,revision,update_time,email,emails,email_verified");
         header.check("f", 1).unwrap();
         let row = "ACTIVE,3,2026-01-31T12:00:00Z,a@b.example,a@b.example;c@d.example,true";
-        let account = serde_json::to_value(header.record(row, 2, true).unwrap().unwrap()).unwrap();
+        let account = serde_json::to_value(header.parse_row(row, 2, true).unwrap().unwrap()).unwrap();
         let verification = json!({ "state": "VERIFIED", "method": "import" });
         assert_eq!(
             account,
@@ -363,7 +371,7 @@ mod tests {
             ("b@b.example,a@b.example,t", &[false, true][..]),
             ("b@b.example,,t", &[false]),
         ] {
-            let identifiers = header.record(row, 2, true).unwrap().unwrap().identifiers;
+            let identifiers = header.parse_row(row, 2, true).unwrap().unwrap().identifiers;
             let found: Vec<bool> = identifiers.iter().map(|one| one.verification.is_some()).collect();
             assert_eq!(found, verified, "{row}");
         }
@@ -419,18 +427,23 @@ mod tests {
                 "attributes.score:double: `1,5` is not a number such as",
             ),
         ] {
-            let why = header.record(row, 2, true).unwrap().unwrap_err();
+            let why = header.parse_row(row, 2, true).unwrap().unwrap_err();
             assert!(why.contains(words), "{row}: {why}");
         }
         assert!(
             header
-                .record("Total:,,12", 2, true)
+                .parse_row("Total:,,12", 2, true)
                 .unwrap()
                 .unwrap_err()
                 .contains("totals")
         );
-        assert!(header.record("----,---,", 2, true).is_none() && header.record("```", 2, true).is_none());
-        let fine = header.record("=\"+4930123456\",,1.5", 2, true).unwrap().unwrap();
+        assert!(
+            header.parse_row("----,---,", 2, true).is_none() && header.parse_row("```", 2, true).is_none()
+        );
+        let fine = header
+            .parse_row("=\"+4930123456\",,1.5", 2, true)
+            .unwrap()
+            .unwrap();
         assert_eq!(fine.identifiers[0].value, "+4930123456");
     }
 
@@ -449,7 +462,7 @@ mod tests {
                     .from_reader(&row[..]);
                 let mut expected = csv::ByteRecord::new();
                 reader.read_byte_record(&mut expected).unwrap();
-                let (bytes, ends) = unquoted(&row, separator);
+                let (bytes, ends) = unquote_cells(&row, separator);
                 let expected_ends = (0..expected.len()).map(|at| expected.range(at).unwrap().end);
                 assert_eq!(ends, Vec::from_iter(expected_ends), "{row:?}");
                 assert!(bytes.starts_with(expected.as_slice()), "{row:?}");

@@ -3,57 +3,57 @@
 
 use crate::providers::Origin;
 use crate::text::RECORD_BYTES_MAX;
-use crate::text::split::{Splitter, Step};
+use crate::text::split::{BytePosition, Splitter};
 
 /// The names of fields with a list of users.
-const LISTS: [&[u8]; 3] = [b"users", b"Users", b"federatedUsers"];
-/// The names of fields that lead to the next page of users.
-const TOKENS: [&str; 4] = ["PaginationToken", "NextToken", "nextPageToken", "pageToken"];
+const USER_LIST_FIELDS: [&[u8]; 3] = [b"users", b"Users", b"federatedUsers"];
+/// The names of the fields with a pagination token.
+const PAGE_TOKEN_FIELDS: [&str; 4] = ["PaginationToken", "NextToken", "nextPageToken", "pageToken"];
 /// Longer than the name of any list. The rest of a field's name is not kept.
 const NAME_BYTES_MAX: usize = 256;
 
-/// What an object says about the users that it does not have.
+/// The pagination fields of a JSON object, which show whether more users follow.
 #[derive(Default)]
 pub(super) struct Paging {
-    /// The field that leads to the next page.
+    /// The name of the field that has a token for the next page.
     token: Option<&'static str>,
     /// The number of users on all pages, as Auth0 states it.
     total: u64,
 }
 
 impl Paging {
-    /// Adds what another part of the same object says.
+    /// Merges the pagination fields from another part of the same object.
     pub(super) fn add(&mut self, other: &Paging) {
         self.token = self.token.or(other.token);
         self.total = self.total.max(other.total);
     }
 
-    /// The field that says that there are more users than were `found`.
-    pub(super) fn more(&self, found: u64) -> Option<&'static str> {
+    /// The name of the field that shows that more users exist than were `found`.
+    pub(super) fn more_pages_field(&self, found: u64) -> Option<&'static str> {
         self.token.or((self.total > found).then_some("total"))
     }
 }
 
-/// Reads an object up to the next list of users, or to its end.
+/// Scans a JSON object up to the next list of users, or to its end.
 #[derive(Default)]
-pub(super) struct Seek {
+pub(super) struct UserListScanner {
     /// The name of the list, if it is none of the usual ones.
     list: Option<String>,
     depth: usize,
     in_text: bool,
     escaped: bool,
-    /// The latest text at the top of the object, which may be the name of a field.
+    /// The latest top-level string of the object, which may be the name of a field.
     name: Vec<u8>,
-    /// The name of the field at the top whose value is being read.
+    /// The name of the top-level field whose value is being read.
     field: Vec<u8>,
     pub(super) paging: Paging,
     /// Whether a list of users begins after the last byte.
     pub(super) found: bool,
 }
 
-impl Seek {
-    /// Looks for the list that the user has named.
-    pub(super) fn of(mut self, origin: &Origin) -> Self {
+impl UserListScanner {
+    /// Makes the scanner search for the list that `--users-in` names.
+    pub(super) fn for_origin(mut self, origin: &Origin) -> Self {
         self.list = origin.mapping().and_then(|mapping| mapping.users_in.clone());
         self
     }
@@ -61,21 +61,21 @@ impl Seek {
     fn is_at_list(&self) -> bool {
         match &self.list {
             Some(list) => list.as_bytes() == self.field,
-            None => LISTS.contains(&self.field.as_slice()),
+            None => USER_LIST_FIELDS.contains(&self.field.as_slice()),
         }
     }
 
-    /// Continues inside the object, after a list.
-    pub(super) fn inside() -> Self {
-        Seek {
+    /// A scanner that continues inside the object, after a list.
+    pub(super) fn inside_object() -> Self {
+        UserListScanner {
             depth: 1,
-            ..Seek::default()
+            ..UserListScanner::default()
         }
     }
 }
 
-impl Splitter for Seek {
-    fn step(&mut self, byte: u8) -> Step {
+impl Splitter for UserListScanner {
+    fn step(&mut self, byte: u8) -> BytePosition {
         if self.in_text {
             match byte {
                 _ if self.escaped => self.escaped = false,
@@ -85,10 +85,12 @@ impl Splitter for Seek {
             }
             if self.in_text && self.depth == 1 && self.name.len() < NAME_BYTES_MAX {
                 self.name.push(byte);
-                let token = TOKENS.into_iter().find(|token| token.as_bytes() == self.field);
+                let token = PAGE_TOKEN_FIELDS
+                    .into_iter()
+                    .find(|token| token.as_bytes() == self.field);
                 self.paging.token = self.paging.token.or(token);
             }
-            return Step::Inside;
+            return BytePosition::Inside;
         }
         match byte {
             b'"' => {
@@ -103,18 +105,18 @@ impl Splitter for Seek {
             }
             b'[' if self.depth == 1 && self.is_at_list() => {
                 self.found = true;
-                return Step::Last;
+                return BytePosition::Last;
             }
             b'{' | b'[' => self.depth += 1,
             b'}' | b']' => {
                 self.depth = self.depth.saturating_sub(1);
                 if self.depth == 0 {
-                    return Step::Last;
+                    return BytePosition::Last;
                 }
             }
             _ => {}
         }
-        Step::Inside
+        BytePosition::Inside
     }
 }
 
@@ -126,7 +128,7 @@ pub(super) fn are_in_first_line(head: &[u8], origin: &Origin) -> bool {
         .split(|byte| *byte == b'\n')
         .next()
         .unwrap_or_default();
-    let mut seek = Seek::default().of(origin);
+    let mut seek = UserListScanner::default().for_origin(origin);
     let end = seek.end(line);
     seek.found || (end.is_none() && line.len() > RECORD_BYTES_MAX)
 }
@@ -143,12 +145,12 @@ mod tests {
             (r#"{"users":null,"Users" : [ ]}"#, true, 25),
             (r#"{"us\"ers":[1]}"#, false, 15),
         ] {
-            let mut seek = Seek::default();
+            let mut seek = UserListScanner::default();
             assert_eq!(seek.end(text.as_bytes()), Some(length), "{text}");
             assert_eq!(seek.found, found, "{text}");
             assert_eq!(are_in_first_line(text.as_bytes(), &Origin::Holdfast), found);
         }
-        let mut seek = Seek::inside();
+        let mut seek = UserListScanner::inside_object();
         assert_eq!(seek.end(br#","clients":[],"federatedUsers":["#), Some(32));
         assert!(seek.found);
     }

@@ -15,7 +15,7 @@ use v1::attribute::Value;
 use crate::json::time_text;
 
 /// What spreadsheets show instead of a value that they cannot calculate.
-const ERRORS: [&str; 7] = ["#N/A", "#REF!", "#VALUE!", "#NAME?", "#DIV/0!", "#NULL!", "#NUM!"];
+const SPREADSHEET_ERRORS: [&str; 7] = ["#N/A", "#REF!", "#VALUE!", "#NAME?", "#DIV/0!", "#NULL!", "#NUM!"];
 
 /// What a column contains. It decides which changes by a spreadsheet can be recognized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,19 +28,19 @@ pub(crate) enum Content {
     Other,
 }
 
-/// The cell of a value.
-pub(crate) fn of(value: &Value) -> String {
-    let text = text(value);
+/// Formats a value as a CSV cell, with an apostrophe if a spreadsheet would change it.
+pub(crate) fn format(value: &Value) -> String {
+    let text = value_text(value);
     match value {
         // A number may begin with a minus sign. Spreadsheets do not take it for a formula.
         Value::Int64Value(_) | Value::DoubleValue(_) => text,
-        _ if needs_mark(&text) => format!("'{text}"),
+        _ if needs_escape(&text) => format!("'{text}"),
         _ => text,
     }
 }
 
 /// The value as text.
-pub(crate) fn text(value: &Value) -> String {
+pub(crate) fn value_text(value: &Value) -> String {
     match value {
         Value::StringValue(text) => text.clone(),
         Value::Int64Value(number) => number.to_string(),
@@ -48,18 +48,18 @@ pub(crate) fn text(value: &Value) -> String {
         Value::BoolValue(truth) => truth.to_string(),
         Value::BytesValue(bytes) => STANDARD.encode(bytes),
         Value::TimestampValue(time) => time_text(*time),
-        Value::StringListValue(list) => joined(&list.values),
+        Value::StringListValue(list) => join_list(&list.values),
     }
 }
 
-/// The text after the apostrophe that marks it, or `None` if the cell has no mark.
-pub(crate) fn marked(cell: &str) -> Option<&str> {
-    cell.strip_prefix('\'').filter(|text| needs_mark(text))
+/// The text after an escaping apostrophe, or `None` if the cell is not escaped.
+pub(crate) fn unescape(cell: &str) -> Option<&str> {
+    cell.strip_prefix('\'').filter(|text| needs_escape(text))
 }
 
 /// Whether a spreadsheet or an import would change this text.
-fn needs_mark(text: &str) -> bool {
-    // A text that looks marked needs another mark, so that its own apostrophe remains.
+fn needs_escape(text: &str) -> bool {
+    // A text that already looks escaped needs another apostrophe, so that its own one survives.
     let text = text.trim_start_matches('\'');
     text.is_empty()
         || text.starts_with(['=', '+', '-', '@'])
@@ -89,13 +89,13 @@ fn is_plain_number(text: &str) -> bool {
 }
 
 /// Checks that a spreadsheet has not damaged the value of a cell.
-pub(crate) fn check(text: &str, content: Content) -> Result<(), String> {
+pub(crate) fn check_damage(text: &str, content: Content) -> Result<(), String> {
     if is_error(text) {
         return Err(format!(
             "`{text}` is not a value: the spreadsheet had an error, or the column was too narrow"
         ));
     }
-    if content != Content::Other && is_shortened(text) {
+    if content != Content::Other && is_scientific_notation(text) {
         return Err(format!(
             "`{text}` is a number whose last digits were removed by a spreadsheet: format the column as \
              text, enter the values again and save the table"
@@ -115,7 +115,7 @@ pub(crate) fn check(text: &str, content: Content) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a database writes this text for no value. `Null` is a family name.
+/// Whether the text is a database's spelling of NULL. `Null` is not, because it is a family name.
 pub(crate) fn is_null(text: &str) -> bool {
     const NULLS: [&str; 7] = ["NULL", "null", "\\N", "(null)", "(NULL)", "<null>", "[NULL]"];
     NULLS.contains(&text) || text.starts_with("0000-00-00")
@@ -123,11 +123,11 @@ pub(crate) fn is_null(text: &str) -> bool {
 
 /// Whether a spreadsheet could not calculate or show the value.
 pub(crate) fn is_error(text: &str) -> bool {
-    ERRORS.contains(&text) || (text.len() > 2 && text.bytes().all(|byte| byte == b'#'))
+    SPREADSHEET_ERRORS.contains(&text) || (text.len() > 2 && text.bytes().all(|byte| byte == b'#'))
 }
 
 /// Whether a spreadsheet removed the last digits of a number: `4.9E+11`, `4,915E+12`.
-fn is_shortened(text: &str) -> bool {
+fn is_scientific_notation(text: &str) -> bool {
     let Some((mantissa, exponent)) = text.split_once(['E', 'e']) else {
         return false;
     };
@@ -148,7 +148,7 @@ fn is_digits(text: &str) -> bool {
 
 /// Reads true or false. Spreadsheets write these words in the language of their user, and
 /// databases write only the first letter.
-pub(crate) fn truth(text: &str) -> Result<bool, String> {
+pub(crate) fn parse_bool(text: &str) -> Result<bool, String> {
     match text.to_lowercase().as_str() {
         "true" | "t" | "yes" | "y" | "1" | "wahr" | "ja" | "vrai" | "oui" | "vero" | "sì" | "verdadero"
         | "sí" | "verdadeiro" | "sim" | "waar" | "prawda" | "tak" => Ok(true),
@@ -160,11 +160,11 @@ pub(crate) fn truth(text: &str) -> Result<bool, String> {
     }
 }
 
-/// The texts of a list with semicolons between them, or as a JSON array if [`list`] would otherwise
-/// read another list.
-fn joined(texts: &[String]) -> String {
+/// Joins a list with semicolons. Uses a JSON array if [`parse_list`] would split the result
+/// differently.
+fn join_list(texts: &[String]) -> String {
     let joined = texts.join(";");
-    let is_same = list(&joined).is_ok_and(|read| read == texts);
+    let is_same = parse_list(&joined).is_ok_and(|read| read == texts);
     // An empty cell has no value, not even an empty list.
     if is_same && !joined.is_empty() {
         joined
@@ -174,7 +174,7 @@ fn joined(texts: &[String]) -> String {
 }
 
 /// Reads a list: a JSON array, or items with one kind of separator between them.
-pub(crate) fn list(text: &str) -> Result<Vec<String>, String> {
+pub(crate) fn parse_list(text: &str) -> Result<Vec<String>, String> {
     let form = r#"write a JSON array, such as ["Paris, France","Rome"]"#;
     // `{a,b}` is how PostgreSQL exports a list.
     if text.starts_with(['[', '{']) {
@@ -196,33 +196,33 @@ mod tests {
     #[test]
     fn ids_and_identifiers_with_added_decimals_are_refused() {
         for text in ["41446681842.0", "+41446681842,0", "7.00", "-7,00"] {
-            let why = check(text, Content::Ids).unwrap_err();
+            let why = check_damage(text, Content::Ids).unwrap_err();
             assert!(why.contains("save the column as text"), "{text}: {why}");
         }
         for text in ["41446681842", "044.668.18.00", "ann.0", "v1.0", ".0", "1.50"] {
-            assert_eq!(check(text, Content::Ids), Ok(()), "{text}");
+            assert_eq!(check_damage(text, Content::Ids), Ok(()), "{text}");
         }
         // As an attribute, `2.0` may be the version of a program.
-        assert_eq!(check("2.0", Content::Text), Ok(()));
+        assert_eq!(check_damage("2.0", Content::Text), Ok(()));
     }
 
     #[test]
     fn true_and_false_may_be_words_of_other_languages() {
         for text in ["TRUE", "WAHR", "ja", "Vrai", "SÌ", "1", "t", "Y"] {
-            assert_eq!(truth(text), Ok(true), "{text}");
+            assert_eq!(parse_bool(text), Ok(true), "{text}");
         }
         for text in ["False", "FALSCH", "Nein", "faux", "Falso", "FAŁSZ", "0", "f", "N"] {
-            assert_eq!(truth(text), Ok(false), "{text}");
+            assert_eq!(parse_bool(text), Ok(false), "{text}");
         }
-        // A cross may also mean no.
+        // An `x` is ambiguous, because it may also mean no.
         for text in ["x", "n/a", "2"] {
-            assert!(truth(text).unwrap_err().contains("neither true nor false"));
+            assert!(parse_bool(text).unwrap_err().contains("neither true nor false"));
         }
     }
 
     #[test]
     fn text_that_would_change_is_marked() {
-        let cell = |text: &str| of(&Value::StringValue(text.to_owned()));
+        let cell = |text: &str| format(&Value::StringValue(text.to_owned()));
         for text in [
             "=1+1",
             "+4930123456",
@@ -246,16 +246,16 @@ mod tests {
             "NULL",
         ] {
             assert_eq!(cell(text), format!("'{text}"));
-            assert_eq!(marked(&cell(text)), Some(text));
+            assert_eq!(unescape(&cell(text)), Some(text));
         }
         for text in [
             "'t Hooft", "a=b", "Zoë", "#1", "0", "49", "1.5", "0.25", "12a", "e-mail",
         ] {
             assert_eq!(cell(text), text);
-            assert_eq!(marked(text), None);
+            assert_eq!(unescape(text), None);
         }
-        assert_eq!(of(&Value::Int64Value(-5)), "-5");
-        assert_eq!(of(&Value::DoubleValue(-1e21)), "-1e+21");
+        assert_eq!(format(&Value::Int64Value(-5)), "-5");
+        assert_eq!(format(&Value::DoubleValue(-1e21)), "-1e+21");
     }
 
     #[test]
@@ -271,8 +271,8 @@ mod tests {
             (&[][..], "[]"),
         ] {
             let texts: Vec<String> = texts.iter().map(|text| (*text).to_owned()).collect();
-            assert_eq!(joined(&texts), cell);
-            assert_eq!(list(cell).unwrap(), texts);
+            assert_eq!(join_list(&texts), cell);
+            assert_eq!(parse_list(cell).unwrap(), texts);
         }
     }
 
@@ -284,10 +284,13 @@ mod tests {
             (r#"["Zürich, Schweiz","Bern"]"#, &["Zürich, Schweiz", "Bern"]),
             ("[]", &[]),
         ] {
-            assert_eq!(list(text).unwrap(), items, "{text}");
+            assert_eq!(parse_list(text).unwrap(), items, "{text}");
         }
         for text in ["Zürich, Schweiz;Bern", "['a', 'b']", "{a,b}", "[1,2]"] {
-            assert!(list(text).unwrap_err().contains("write a JSON array"), "{text}");
+            assert!(
+                parse_list(text).unwrap_err().contains("write a JSON array"),
+                "{text}"
+            );
         }
     }
 }

@@ -48,7 +48,7 @@ pub(crate) const COLUMN_NAMES: &str = "account_id, state, display_name, locale, 
                                        attributes.NAME:TYPE (int64, double, bool, bytes, timestamp, string_list)";
 
 /// The types that a column of attributes can have.
-const TYPES: [&str; 7] = [
+const ATTRIBUTE_TYPES: [&str; 7] = [
     "string",
     "int64",
     "double",
@@ -61,7 +61,7 @@ const TYPES: [&str; 7] = [
 impl Column {
     /// The column with this name, or the name as an error if it is unknown. People who make tables
     /// may write it in other ways, such as `E-Mail`.
-    pub(crate) fn named(text: &str) -> Result<Column, String> {
+    pub(crate) fn parse(text: &str) -> Result<Column, String> {
         let name = text.trim();
         let plain: String = name
             .to_lowercase()
@@ -92,7 +92,7 @@ impl Column {
             "usernameverified" if is_first => Column::Verified("username"),
             "restrictions" => Column::Restrictions,
             _ => {
-                if let Some(column) = Column::of_exports(&plain) {
+                if let Some(column) = Column::parse_export_column(&plain) {
                     column
                 } else if let Some(issuer) = after(["external:", "external."]) {
                     Column::Identifier("external", issuer)
@@ -101,7 +101,7 @@ impl Column {
                 } else if let Some(attribute) = after(["attributes.", "attribute."]) {
                     let (attribute, of_type) = attribute.split_once(':').unwrap_or((&attribute, "string"));
                     let of_type = of_type.trim().to_ascii_lowercase();
-                    if !TYPES.contains(&of_type.as_str()) {
+                    if !ATTRIBUTE_TYPES.contains(&of_type.as_str()) {
                         return Err(name.to_owned());
                     }
                     Column::Attribute(attribute.trim().to_lowercase(), of_type)
@@ -113,7 +113,7 @@ impl Column {
     }
 
     /// The columns that are usual only in exports, by their names without separators.
-    fn of_exports(plain: &str) -> Option<Column> {
+    fn parse_export_column(plain: &str) -> Option<Column> {
         Some(match plain {
             "state" => Column::State,
             "emails" => Column::Identifiers("email"),
@@ -132,7 +132,7 @@ impl Column {
     /// The column that has exactly this name in the documentation.
     pub fn documented(text: &str) -> Result<Column, String> {
         let text = text.trim();
-        let column = Column::named(text).ok();
+        let column = Column::parse(text).ok();
         column
             .filter(|column| !text.is_empty() && column.name().eq_ignore_ascii_case(text))
             .ok_or_else(|| format!("there is no such column; the columns are {COLUMN_NAMES}"))
@@ -198,14 +198,16 @@ impl Column {
 }
 
 /// The positions of the columns with the primary identifiers, given the name and meaning of each
-/// column. Beside `email 2` or `mobile`, these are `email` and `phone`, wherever they are.
-pub(crate) fn primaries<'c>(columns: impl Iterator<Item = (&'c str, Option<&'c Column>)>) -> Vec<usize> {
+/// column. `email` and `phone` win over `email 2` or `mobile`, in any order.
+pub(crate) fn primary_positions<'c>(
+    columns: impl Iterator<Item = (&'c str, Option<&'c Column>)>,
+) -> Vec<usize> {
     let mut best = std::collections::BTreeMap::new();
     for (at, (name, column)) in columns.enumerate() {
         if let Some(column @ Column::Identifier(kind, _)) = column {
             let is_further = name.ends_with(|c: char| ('2'..='9').contains(&c));
             let is_named =
-                Column::named(name).as_ref() == Ok(column) || name.to_lowercase().starts_with("primary");
+                Column::parse(name).as_ref() == Ok(column) || name.to_lowercase().starts_with("primary");
             let rank = (is_further, !is_named, at);
             let known = best.entry(*kind).or_insert(rank);
             *known = rank.min(*known);

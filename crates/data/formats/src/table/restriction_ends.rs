@@ -5,14 +5,14 @@ use holdfast_wire::v1;
 
 use crate::json::{RestrictionJson, time, time_text};
 
-/// The items of the column.
-pub(crate) fn items(restrictions: &[v1::Restriction]) -> Vec<String> {
+/// Formats the restrictions that expire as `code=time`.
+pub(crate) fn format_entries(restrictions: &[v1::Restriction]) -> Vec<String> {
     let item = |one: &v1::Restriction| Some(format!("{}={}", one.code, time_text(one.expire_time?)));
     restrictions.iter().filter_map(item).collect()
 }
 
 /// Sets the ends of restrictions from the items of the column.
-pub(crate) fn set(restrictions: &mut [RestrictionJson], items: &[String]) -> Result<(), String> {
+pub(crate) fn apply_entries(restrictions: &mut [RestrictionJson], items: &[String]) -> Result<(), String> {
     for item in items {
         let (code, end) = item.split_once('=').ok_or_else(|| {
             format!("`{item}` is not a restriction with its end, such as fraud=2026-01-31T12:00:00Z")
@@ -43,11 +43,11 @@ mod tests {
             restriction("fraud", None),
             restriction("login_failures", Some("2026-02-01T12:00:00.5Z")),
         ];
-        let items = items(&restrictions);
+        let items = format_entries(&restrictions);
         assert_eq!(items, ["login_failures=2026-02-01T12:00:00.5Z"]);
 
         let mut read = ["fraud", "login_failures"].map(RestrictionJson::new);
-        set(&mut read, &items).unwrap();
+        apply_entries(&mut read, &items).unwrap();
         assert_eq!(read, restrictions.map(RestrictionJson::from));
     }
 
@@ -59,7 +59,7 @@ mod tests {
             ("spam=2026-02-01T12:00:00Z", "`spam` has an end, but is not in"),
         ] {
             let mut read = [RestrictionJson::new("fraud")];
-            let why = set(&mut read, &[item.to_owned()]).unwrap_err();
+            let why = apply_entries(&mut read, &[item.to_owned()]).unwrap_err();
             assert!(why.contains(words), "{item}: {why}");
         }
     }

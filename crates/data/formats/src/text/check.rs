@@ -1,12 +1,12 @@
 //! Checks the encoding of a whole text before any of it is imported.
 
-use super::encoding::Text;
-use super::split::Lines;
+use super::encoding::TextReader;
+use super::split::LineCounter;
 use crate::Error;
 
 /// The result of reading a text as UTF-8.
 #[derive(Debug, PartialEq)]
-enum Found {
+enum Utf8Validity {
     /// Only ASCII, which is the same in most encodings.
     Ascii,
     /// Valid UTF-8 with other characters. Text in another encoding is hardly ever valid.
@@ -18,16 +18,16 @@ enum Found {
 /// Refuses a text that would be imported in the wrong encoding: valid UTF-8 if the user names
 /// another encoding (`is_named`), or anything else if the user names none. `text` is read without
 /// the named encoding.
-pub(crate) fn encoding(name: &str, text: Text, is_named: bool) -> Result<(), Error> {
-    match (found(text)?, is_named) {
-        (Found::Invalid(line), false) => {
+pub(crate) fn encoding(name: &str, text: TextReader, is_named: bool) -> Result<(), Error> {
+    match (scan_utf8(text)?, is_named) {
+        (Utf8Validity::Invalid(line), false) => {
             let what = format!("{name}, line {line}: not valid UTF-8; nothing was imported");
             Err(Error::invalid(what).hint(
                 "name the encoding of the file, such as --encoding windows-1252, or cp850 for MS-DOS. With \
                  --encoding utf-8, only the invalid lines are rejected",
             ))
         }
-        (Found::Utf8, true) => {
+        (Utf8Validity::Utf8, true) => {
             let what =
                 format!("{name} is UTF-8, but --encoding names another encoding; nothing was imported");
             Err(Error::invalid(what).hint(
@@ -38,29 +38,29 @@ pub(crate) fn encoding(name: &str, text: Text, is_named: bool) -> Result<(), Err
     }
 }
 
-fn found(mut text: Text) -> Result<Found, Error> {
-    let mut lines = Lines::default();
+fn scan_utf8(mut text: TextReader) -> Result<Utf8Validity, Error> {
+    let mut lines = LineCounter::default();
     lines.count_returns = true;
-    let mut found = Found::Ascii;
+    let mut found = Utf8Validity::Ascii;
     loop {
-        let ahead = text.ahead();
+        let ahead = text.buffered();
         let (valid, is_invalid) = match std::str::from_utf8(ahead) {
             Ok(_) => (ahead.len(), false),
             // Without `error_len`, the text may continue with the rest of the character.
             Err(error) => (error.valid_up_to(), error.error_len().is_some() || text.ended()),
         };
-        lines.pass(&ahead[..valid]);
+        lines.advance(&ahead[..valid]);
         if is_invalid {
-            return Ok(Found::Invalid(lines.next()));
+            return Ok(Utf8Validity::Invalid(lines.line_number()));
         }
         if !ahead[..valid].is_ascii() {
-            found = Found::Utf8;
+            found = Utf8Validity::Utf8;
         }
         if text.ended() {
             return Ok(found);
         }
-        text.take(valid);
-        text.more()?;
+        text.consume(valid);
+        text.read_more()?;
     }
 }
 
@@ -69,9 +69,9 @@ mod tests {
     use super::*;
 
     /// A source that returns one byte at a time.
-    struct Drops(std::slice::Iter<'static, u8>);
+    struct SlowReader(std::slice::Iter<'static, u8>);
 
-    impl std::io::Read for Drops {
+    impl std::io::Read for SlowReader {
         fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
             Ok(self.0.next().map_or(0, |byte| {
                 buffer[0] = *byte;
@@ -80,21 +80,21 @@ mod tests {
         }
     }
 
-    fn text(content: &'static [u8]) -> Text {
-        Text::open("f".to_owned(), Box::new(Drops(content.iter())), None).unwrap()
+    fn text(content: &'static [u8]) -> TextReader {
+        TextReader::open("f".to_owned(), Box::new(SlowReader(content.iter())), None).unwrap()
     }
 
     #[test]
     fn the_first_invalid_line_is_found() {
         for (content, expected) in [
-            (&b""[..], Found::Ascii),
-            (b"id\r\nZoe\r\n", Found::Ascii),
-            ("id\r\nZoë\r\n😀".as_bytes(), Found::Utf8),
-            (b"id\r\nZoe\r\nZo\xeb\r\nZo\xeb\r\n", Found::Invalid(3)),
-            (b"id\rZoe\rZo\xeb", Found::Invalid(3)),
-            (b"id\nZo\xc3", Found::Invalid(2)),
+            (&b""[..], Utf8Validity::Ascii),
+            (b"id\r\nZoe\r\n", Utf8Validity::Ascii),
+            ("id\r\nZoë\r\n😀".as_bytes(), Utf8Validity::Utf8),
+            (b"id\r\nZoe\r\nZo\xeb\r\nZo\xeb\r\n", Utf8Validity::Invalid(3)),
+            (b"id\rZoe\rZo\xeb", Utf8Validity::Invalid(3)),
+            (b"id\nZo\xc3", Utf8Validity::Invalid(2)),
         ] {
-            assert_eq!(found(text(content)).unwrap(), expected, "{content:x?}");
+            assert_eq!(scan_utf8(text(content)).unwrap(), expected, "{content:x?}");
         }
     }
 

@@ -11,9 +11,9 @@ use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use crate::Error;
 
 /// Number of bytes read at a time.
-const CHUNK: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 /// A byte that never occurs in UTF-8.
-const DAMAGED: u8 = 0xff;
+const INVALID_UTF8_BYTE: u8 = 0xff;
 
 /// The characters from 0x80 in code page 437, the first one of MS-DOS.
 const CP437: &str = "ÇüéâäàåçêëèïîìÄÅÉæÆôöòûùÿÖÜ¢£¥₧ƒ\
@@ -36,10 +36,10 @@ pub enum NamedEncoding {
 }
 
 /// The text of a file or a stream.
-pub(crate) struct Text {
+pub(crate) struct TextReader {
     name: String,
     input: Box<dyn Read + Send>,
-    form: Form,
+    form: Decoding,
     /// Whether the text is taken for UTF-8 because neither the text nor the user names an encoding.
     is_assumed: bool,
     /// Whether `--encoding` is the only reason to convert the text.
@@ -53,14 +53,14 @@ pub(crate) struct Text {
     ended: bool,
 }
 
-enum Form {
+enum Decoding {
     Utf8,
     Encoded(Box<Decoder>),
     Dos(Vec<char>),
     Utf32 { big_endian: bool },
 }
 
-impl Text {
+impl TextReader {
     /// Reads the beginning to detect the encoding. `encoding` is used only if the text does not
     /// indicate its own.
     pub(crate) fn open(
@@ -68,10 +68,10 @@ impl Text {
         input: Box<dyn Read + Send>,
         encoding: Option<NamedEncoding>,
     ) -> Result<Self, Error> {
-        let mut text = Text {
+        let mut text = TextReader {
             name,
             input,
-            form: Form::Utf8,
+            form: Decoding::Utf8,
             is_assumed: false,
             is_named: false,
             raw: Vec::new(),
@@ -83,8 +83,8 @@ impl Text {
         while text.raw.len() < 4 && !text.ended {
             text.read()?;
         }
-        if let Some((what, remedy)) = not_text(&text.raw) {
-            let file = if text.name == super::STDIN {
+        if let Some((what, remedy)) = detect_binary_format(&text.raw) {
+            let file = if text.name == super::STDIN_NAME {
                 "FILE".to_owned()
             } else {
                 crate::text::quoted(&text.name)
@@ -92,10 +92,10 @@ impl Text {
             return Err(Error::invalid(format!("{} is {what}, not text", text.name))
                 .hint(remedy.replace("FILE", &file)));
         }
-        let is_unknown = matches!(form(&text.raw, None), (Form::Utf8, 0));
-        let (form, mark_bytes) = form(&text.raw, encoding);
+        let is_unknown = matches!(detect_encoding(&text.raw, None), (Decoding::Utf8, 0));
+        let (form, mark_bytes) = detect_encoding(&text.raw, encoding);
         text.is_assumed = is_unknown && encoding.is_none();
-        text.is_named = is_unknown && !matches!(form, Form::Utf8);
+        text.is_named = is_unknown && !matches!(form, Decoding::Utf8);
         text.form = form;
         text.raw.drain(..mark_bytes);
         text.decode();
@@ -103,7 +103,7 @@ impl Text {
     }
 
     /// The decoded text that has not been consumed yet.
-    pub(crate) fn ahead(&self) -> &[u8] {
+    pub(crate) fn buffered(&self) -> &[u8] {
         &self.text[self.at..]
     }
 
@@ -123,12 +123,12 @@ impl Text {
     }
 
     /// Consumes this number of bytes.
-    pub(crate) fn take(&mut self, count: usize) {
+    pub(crate) fn consume(&mut self, count: usize) {
         self.at += count;
     }
 
     /// Reads and decodes more text, if there is any.
-    pub(crate) fn more(&mut self) -> Result<(), Error> {
+    pub(crate) fn read_more(&mut self) -> Result<(), Error> {
         if self.at > 0 {
             self.text.drain(..self.at);
             self.at = 0;
@@ -145,7 +145,7 @@ impl Text {
 
     fn read(&mut self) -> Result<(), Error> {
         let before = self.raw.len();
-        self.raw.resize(before + CHUNK, 0);
+        self.raw.resize(before + CHUNK_BYTES, 0);
         let count = loop {
             match self.input.read(&mut self.raw[before..]) {
                 Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
@@ -161,15 +161,15 @@ impl Text {
 
     fn decode(&mut self) {
         match &mut self.form {
-            Form::Utf8 if self.text.is_empty() => std::mem::swap(&mut self.text, &mut self.raw),
-            Form::Utf8 => self.text.append(&mut self.raw),
-            Form::Encoded(decoder) => {
+            Decoding::Utf8 if self.text.is_empty() => std::mem::swap(&mut self.text, &mut self.raw),
+            Decoding::Utf8 => self.text.append(&mut self.raw),
+            Decoding::Encoded(decoder) => {
                 let mut at = 0;
                 loop {
                     let rest = &self.raw[at..];
                     let room = decoder.max_utf8_buffer_length_without_replacement(rest.len());
                     let before = self.text.len();
-                    self.text.resize(before + room.unwrap_or(CHUNK), 0);
+                    self.text.resize(before + room.unwrap_or(CHUNK_BYTES), 0);
                     let (result, read, written) = decoder.decode_to_utf8_without_replacement(
                         rest,
                         &mut self.text[before..],
@@ -180,21 +180,21 @@ impl Text {
                     match result {
                         DecoderResult::InputEmpty => break,
                         DecoderResult::OutputFull => {}
-                        DecoderResult::Malformed(..) => self.text.push(DAMAGED),
+                        DecoderResult::Malformed(..) => self.text.push(INVALID_UTF8_BYTE),
                     }
                 }
                 self.raw.clear();
             }
-            Form::Dos(upper) => {
+            Decoding::Dos(upper) => {
                 for byte in self.raw.drain(..) {
                     let place = usize::from(byte).checked_sub(0x80);
-                    push(
+                    push_char(
                         &mut self.text,
                         place.map_or(char::from(byte), |place| upper[place]),
                     );
                 }
             }
-            Form::Utf32 { big_endian } => {
+            Decoding::Utf32 { big_endian } => {
                 let mut characters = self.raw.chunks_exact(4);
                 for bytes in &mut characters {
                     let bytes = [bytes[0], bytes[1], bytes[2], bytes[3]];
@@ -204,13 +204,13 @@ impl Text {
                         u32::from_le_bytes(bytes)
                     };
                     match char::from_u32(number) {
-                        Some(character) => push(&mut self.text, character),
-                        None => self.text.push(DAMAGED),
+                        Some(character) => push_char(&mut self.text, character),
+                        None => self.text.push(INVALID_UTF8_BYTE),
                     }
                 }
                 let rest = characters.remainder().to_vec();
                 if self.ended && !rest.is_empty() {
-                    self.text.push(DAMAGED);
+                    self.text.push(INVALID_UTF8_BYTE);
                 }
                 self.raw = rest;
             }
@@ -219,36 +219,37 @@ impl Text {
 }
 
 /// Adds a character to a text in UTF-8.
-fn push(text: &mut Vec<u8>, character: char) {
+fn push_char(text: &mut Vec<u8>, character: char) {
     text.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
 }
 
 /// The encoding, and the length of its byte order mark.
-fn form(head: &[u8], encoding: Option<NamedEncoding>) -> (Form, usize) {
-    let encoded =
-        |encoding: &'static Encoding| Form::Encoded(Box::new(encoding.new_decoder_without_bom_handling()));
+fn detect_encoding(head: &[u8], encoding: Option<NamedEncoding>) -> (Decoding, usize) {
+    let encoded = |encoding: &'static Encoding| {
+        Decoding::Encoded(Box::new(encoding.new_decoder_without_bom_handling()))
+    };
     match head {
-        [0xef, 0xbb, 0xbf, ..] => (Form::Utf8, 3),
-        [0xff, 0xfe, 0, 0, ..] => (Form::Utf32 { big_endian: false }, 4),
-        [0, 0, 0xfe, 0xff, ..] => (Form::Utf32 { big_endian: true }, 4),
+        [0xef, 0xbb, 0xbf, ..] => (Decoding::Utf8, 3),
+        [0xff, 0xfe, 0, 0, ..] => (Decoding::Utf32 { big_endian: false }, 4),
+        [0, 0, 0xfe, 0xff, ..] => (Decoding::Utf32 { big_endian: true }, 4),
         [0xff, 0xfe, ..] => (encoded(UTF_16LE), 2),
         [0xfe, 0xff, ..] => (encoded(UTF_16BE), 2),
         // Without a byte order mark, the zero bytes of the first character show the encoding. That
         // character is ASCII in every supported format.
-        [0, 0, 0, 1..=255, ..] => (Form::Utf32 { big_endian: true }, 0),
-        [1..=255, 0, 0, 0, ..] => (Form::Utf32 { big_endian: false }, 0),
+        [0, 0, 0, 1..=255, ..] => (Decoding::Utf32 { big_endian: true }, 0),
+        [1..=255, 0, 0, 0, ..] => (Decoding::Utf32 { big_endian: false }, 0),
         [0, 1..=255, ..] => (encoded(UTF_16BE), 0),
         [1..=255, 0, ..] => (encoded(UTF_16LE), 0),
         _ => match encoding {
-            Some(NamedEncoding::Dos(upper)) => (Form::Dos(upper.chars().collect()), 0),
+            Some(NamedEncoding::Dos(upper)) => (Decoding::Dos(upper.chars().collect()), 0),
             Some(NamedEncoding::Web(encoding)) if encoding != UTF_8 => (encoded(encoding), 0),
-            _ => (Form::Utf8, 0),
+            _ => (Decoding::Utf8, 0),
         },
     }
 }
 
 /// Recognises common files that are not text. Returns what the file is and a hint.
-fn not_text(head: &[u8]) -> Option<(&'static str, &'static str)> {
+fn detect_binary_format(head: &[u8]) -> Option<(&'static str, &'static str)> {
     let sheet = "save the sheet as CSV UTF-8 and import that file; unpack archives first";
     Some(match head {
         [0x1f, 0x8b, ..] => ("compressed with gzip", "gunzip -c FILE | holdfast import -"),
@@ -289,9 +290,9 @@ mod tests {
     use super::*;
 
     /// A source that returns a few bytes at a time, like a pipe.
-    struct Drops(Vec<u8>, usize);
+    struct SlowReader(Vec<u8>, usize);
 
-    impl Read for Drops {
+    impl Read for SlowReader {
         fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
             let count = self.0.len().min(self.1).min(buffer.len());
             buffer[..count].copy_from_slice(&self.0[..count]);
@@ -301,16 +302,21 @@ mod tests {
     }
 
     fn decoded(bytes: &[u8], step: usize, encoding: Option<NamedEncoding>) -> Vec<u8> {
-        let mut text = Text::open("f".to_owned(), Box::new(Drops(bytes.to_vec(), step)), encoding).unwrap();
+        let mut text = TextReader::open(
+            "f".to_owned(),
+            Box::new(SlowReader(bytes.to_vec(), step)),
+            encoding,
+        )
+        .unwrap();
         let mut all = Vec::new();
         loop {
-            all.extend_from_slice(text.ahead());
-            text.take(text.ahead().len());
+            all.extend_from_slice(text.buffered());
+            text.consume(text.buffered().len());
             if text.ended() {
                 assert_eq!(text.bytes_read(), bytes.len() as u64);
                 return all;
             }
-            text.more().unwrap();
+            text.read_more().unwrap();
         }
     }
 
@@ -364,8 +370,8 @@ mod tests {
             (b"\xef\xbb\xbfZoe", "windows-1252", false),
             (b"Z\0o\0", "windows-1252", false),
         ] {
-            let input = Box::new(Drops(bytes.to_vec(), 100));
-            let text = Text::open("f".to_owned(), input, encoding(label).ok()).unwrap();
+            let input = Box::new(SlowReader(bytes.to_vec(), 100));
+            let text = TextReader::open("f".to_owned(), input, encoding(label).ok()).unwrap();
             assert_eq!(text.is_named(), is_named, "{bytes:x?}, {label}");
         }
     }
@@ -398,7 +404,7 @@ mod tests {
             (b"PK\x03\x04", "CSV UTF-8"),
             (b"\0\0\0\0\0", "another copy"),
         ] {
-            let open = Text::open("f".to_owned(), Box::new(Drops(bytes.to_vec(), 100)), None);
+            let open = TextReader::open("f".to_owned(), Box::new(SlowReader(bytes.to_vec(), 100)), None);
             let failure = open.err().unwrap();
             assert!(
                 failure.hint.as_deref().unwrap().contains(words),

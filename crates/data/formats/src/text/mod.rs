@@ -12,7 +12,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use self::encoding::Text;
+use self::encoding::TextReader;
 use crate::Error;
 use crate::files::is_stdin;
 
@@ -22,12 +22,12 @@ pub use self::encoding::{NamedEncoding, encoding};
 pub(crate) const RECORD_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Name of standard input in messages.
-const STDIN: &str = "standard input";
+const STDIN_NAME: &str = "standard input";
 
 /// Opens a file or standard input. Also returns its name for messages.
 pub fn open(path: &Path) -> Result<(String, Box<dyn Read + Send>), Error> {
     if is_stdin(path) {
-        return Ok((STDIN.to_owned(), Box::new(std::io::stdin())));
+        return Ok((STDIN_NAME.to_owned(), Box::new(std::io::stdin())));
     }
     let name = path.display().to_string();
     let file = File::open(path).map_err(|error| Error::io(&name, &error))?;
@@ -37,16 +37,16 @@ pub fn open(path: &Path) -> Result<(String, Box<dyn Read + Send>), Error> {
 /// Reads a small text file named by an option, such as a certificate, in any Unicode encoding.
 pub fn read(path: &Path) -> Result<String, Error> {
     let (name, input) = open(path)?;
-    let mut text = Text::open(name.clone(), input, None)?;
+    let mut text = TextReader::open(name.clone(), input, None)?;
     while !text.ended() {
-        if text.ahead().len() > RECORD_BYTES_MAX {
+        if text.buffered().len() > RECORD_BYTES_MAX {
             return Err(Error::invalid(format!(
                 "{name} is larger than {RECORD_BYTES_MAX} bytes"
             )));
         }
-        text.more()?;
+        text.read_more()?;
     }
-    String::from_utf8(text.ahead().to_vec()).map_err(|_| Error::invalid(format!("{name} is not UTF-8")))
+    String::from_utf8(text.buffered().to_vec()).map_err(|_| Error::invalid(format!("{name} is not UTF-8")))
 }
 
 /// The text as one argument for a shell.

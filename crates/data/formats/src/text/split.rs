@@ -3,12 +3,12 @@
 //! without being kept in memory.
 
 use super::RECORD_BYTES_MAX;
-use super::encoding::Text;
+use super::encoding::TextReader;
 use crate::Error;
 
 /// The position of a byte relative to a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum BytePosition {
     /// The byte is part of the record.
     Inside,
     /// The byte is the last one of the record.
@@ -19,16 +19,16 @@ pub(crate) enum Step {
 
 /// Finds the end of a record, byte by byte.
 pub(crate) trait Splitter {
-    fn step(&mut self, byte: u8) -> Step;
+    fn step(&mut self, byte: u8) -> BytePosition;
 
     /// The number of these bytes that belong to the record, or `None` if the record continues after
     /// them.
     fn end(&mut self, bytes: &[u8]) -> Option<usize> {
         for (at, byte) in bytes.iter().enumerate() {
             match self.step(*byte) {
-                Step::Inside => {}
-                Step::Last => return Some(at + 1),
-                Step::Behind => return Some(at),
+                BytePosition::Inside => {}
+                BytePosition::Last => return Some(at + 1),
+                BytePosition::Behind => return Some(at),
             }
         }
         None
@@ -36,14 +36,14 @@ pub(crate) trait Splitter {
 }
 
 impl<S: Splitter> Splitter for &mut S {
-    fn step(&mut self, byte: u8) -> Step {
+    fn step(&mut self, byte: u8) -> BytePosition {
         (**self).step(byte)
     }
 }
 
-/// A piece of the text.
+/// The bytes of one record, as a [`Splitter`] has delimited it.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Piece {
+pub(crate) struct RecordBytes {
     /// The bytes of the piece, or `None` if there were more than [`RECORD_BYTES_MAX`].
     pub(crate) text: Option<Vec<u8>>,
     /// Whether the piece is complete, and not truncated by the end of the text.
@@ -52,21 +52,21 @@ pub(crate) struct Piece {
 
 /// Counts lines by their ends: `\n` and `\r\n`, and in tables also a single `\r`.
 #[derive(Debug, Default)]
-pub(crate) struct Lines {
+pub(crate) struct LineCounter {
     ended: u64,
     pub(crate) count_returns: bool,
     after_return: bool,
 }
 
-impl Lines {
+impl LineCounter {
     /// The line number of the next byte, counted from 1.
-    pub(crate) fn next(&self) -> u64 {
+    pub(crate) fn line_number(&self) -> u64 {
         // A `\r` at the end of the last record has ended that line. A `\n` after it would belong to
         // the record.
         self.ended + 1 + u64::from(self.after_return)
     }
 
-    pub(crate) fn pass(&mut self, bytes: &[u8]) {
+    pub(crate) fn advance(&mut self, bytes: &[u8]) {
         if !self.count_returns {
             self.ended += bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
             return;
@@ -81,16 +81,16 @@ impl Lines {
     }
 }
 
-/// Consumes the next piece of text. Returns `None` at the end.
-pub(crate) fn piece(
-    text: &mut Text,
-    lines: &mut Lines,
+/// Consumes the next record's bytes. Returns `None` at the end of the text.
+pub(crate) fn read_record(
+    text: &mut TextReader,
+    lines: &mut LineCounter,
     mut splitter: impl Splitter,
-) -> Result<Option<Piece>, Error> {
+) -> Result<Option<RecordBytes>, Error> {
     let mut kept = Vec::new();
     let mut too_long = false;
     loop {
-        let ahead = text.ahead();
+        let ahead = text.buffered();
         let end = splitter.end(ahead);
         let count = end.unwrap_or(ahead.len());
         too_long |= kept.len() + count > RECORD_BYTES_MAX;
@@ -99,26 +99,30 @@ pub(crate) fn piece(
         } else {
             kept.extend_from_slice(&ahead[..count]);
         }
-        lines.pass(&ahead[..count]);
-        text.take(count);
+        lines.advance(&ahead[..count]);
+        text.consume(count);
         let whole = end.is_some();
         if whole || text.ended() {
             if !whole && kept.is_empty() && !too_long {
                 return Ok(None);
             }
             let text = (!too_long).then_some(kept);
-            return Ok(Some(Piece { text, whole }));
+            return Ok(Some(RecordBytes { text, whole }));
         }
-        text.more()?;
+        text.read_more()?;
     }
 }
 
-/// A line.
+/// Splits a text into lines.
 pub(crate) struct Line;
 
 impl Splitter for Line {
-    fn step(&mut self, byte: u8) -> Step {
-        if byte == b'\n' { Step::Last } else { Step::Inside }
+    fn step(&mut self, byte: u8) -> BytePosition {
+        if byte == b'\n' {
+            BytePosition::Last
+        } else {
+            BytePosition::Inside
+        }
     }
 
     fn end(&mut self, bytes: &[u8]) -> Option<usize> {
@@ -136,7 +140,7 @@ pub(crate) struct Value {
 }
 
 impl Splitter for Value {
-    fn step(&mut self, byte: u8) -> Step {
+    fn step(&mut self, byte: u8) -> BytePosition {
         let first = !std::mem::replace(&mut self.begun, true);
         if self.in_text {
             match byte {
@@ -145,12 +149,12 @@ impl Splitter for Value {
                 b'"' => {
                     self.in_text = false;
                     if self.depth == 0 {
-                        return Step::Last;
+                        return BytePosition::Last;
                     }
                 }
                 _ => {}
             }
-            return Step::Inside;
+            return BytePosition::Inside;
         }
         match byte {
             b'"' => self.in_text = true,
@@ -158,27 +162,27 @@ impl Splitter for Value {
             b'}' | b']' if self.depth > 0 => {
                 self.depth -= 1;
                 if self.depth == 0 {
-                    return Step::Last;
+                    return BytePosition::Last;
                 }
             }
             // The end of a number or a word shows only in the byte after it.
             b',' | b']' | b'}' | b' ' | b'\t' | b'\r' | b'\n' if self.depth == 0 && !first => {
-                return Step::Behind;
+                return BytePosition::Behind;
             }
             _ => {}
         }
-        Step::Inside
+        BytePosition::Inside
     }
 }
 
 /// A row of a table. A quotation mark is special only at the beginning of a cell, as in RFC 4180.
 pub(crate) struct Row {
     separator: u8,
-    place: Place,
+    place: CsvState,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum CsvState {
     /// At the beginning of a cell, or after blanks there.
     CellBegins,
     InCell,
@@ -195,60 +199,60 @@ impl Row {
     pub(crate) fn new(separator: u8) -> Self {
         Row {
             separator,
-            place: Place::CellBegins,
+            place: CsvState::CellBegins,
         }
     }
 }
 
 impl Splitter for Row {
-    fn step(&mut self, byte: u8) -> Step {
+    fn step(&mut self, byte: u8) -> BytePosition {
         self.place = match (self.place, byte) {
-            (Place::AtReturn, b'\n') => return Step::Last,
-            (Place::AtReturn, _) => return Step::Behind,
-            (Place::InQuotes, b'"') => Place::AtQuote,
-            (Place::InQuotes, _) | (Place::CellBegins | Place::AtQuote, b'"') => Place::InQuotes,
-            (_, b'\n') => return Step::Last,
-            (_, b'\r') => Place::AtReturn,
-            (_, byte) if byte == self.separator => Place::CellBegins,
-            (Place::CellBegins, b' ') => Place::CellBegins,
-            (Place::AtQuote | Place::AfterQuotes, b' ') => Place::AfterQuotes,
-            _ => Place::InCell,
+            (CsvState::AtReturn, b'\n') => return BytePosition::Last,
+            (CsvState::AtReturn, _) => return BytePosition::Behind,
+            (CsvState::InQuotes, b'"') => CsvState::AtQuote,
+            (CsvState::InQuotes, _) | (CsvState::CellBegins | CsvState::AtQuote, b'"') => CsvState::InQuotes,
+            (_, b'\n') => return BytePosition::Last,
+            (_, b'\r') => CsvState::AtReturn,
+            (_, byte) if byte == self.separator => CsvState::CellBegins,
+            (CsvState::CellBegins, b' ') => CsvState::CellBegins,
+            (CsvState::AtQuote | CsvState::AfterQuotes, b' ') => CsvState::AfterQuotes,
+            _ => CsvState::InCell,
         };
-        Step::Inside
+        BytePosition::Inside
     }
 }
 
 /// Checks the quotation marks of a row that begins in `line`, and returns the error. Where one is
 /// missing, the next rows are taken for a part of the cell, and their accounts would be lost.
 pub(crate) fn check_quotes(row: &[u8], separator: u8, line: u64) -> Result<(), String> {
-    let Some((at, why)) = wrong_quote(row, separator) else {
+    let Some((at, why)) = find_invalid_quote(row, separator) else {
         return Ok(());
     };
-    let mut lines = Lines {
+    let mut lines = LineCounter {
         count_returns: true,
-        ..Lines::default()
+        ..LineCounter::default()
     };
-    lines.pass(&row[..at]);
-    let line = line + lines.next() - 1;
+    lines.advance(&row[..at]);
+    let line = line + lines.line_number() - 1;
     Err(format!("the quotation mark in line {line} {why}"))
 }
 
 /// The position of the first quotation mark that opens a cell but does not enclose it, and what is
 /// wrong with it.
-fn wrong_quote(row: &[u8], separator: u8) -> Option<(usize, &'static str)> {
+fn find_invalid_quote(row: &[u8], separator: u8) -> Option<(usize, &'static str)> {
     let mut splitter = Row::new(separator);
     let mut opened = 0;
     for (at, byte) in row.iter().enumerate() {
         let before = splitter.place;
         splitter.step(*byte);
         match (before, splitter.place) {
-            (Place::CellBegins, Place::InQuotes) => {
+            (CsvState::CellBegins, CsvState::InQuotes) => {
                 opened = at;
                 if at > 0 && row[at - 1] != separator {
                     return Some((at, "follows a blank; remove the blank"));
                 }
             }
-            (Place::AtQuote | Place::AfterQuotes, Place::InCell) => {
+            (CsvState::AtQuote | CsvState::AfterQuotes, CsvState::InCell) => {
                 let why = "is closed before the end of its cell: a quotation mark is missing, or one inside \
                            the cell is not doubled";
                 return Some((opened, why));
@@ -257,30 +261,30 @@ fn wrong_quote(row: &[u8], separator: u8) -> Option<(usize, &'static str)> {
         }
     }
     let why = "is not closed: the file is truncated, or a quotation mark is missing";
-    (splitter.place == Place::InQuotes).then_some((opened, why))
+    (splitter.place == CsvState::InQuotes).then_some((opened, why))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn pieces(content: &str, mut splitter: impl FnMut() -> Box<dyn Splitter>) -> Vec<(String, u64)> {
+    fn split_records(content: &str, mut splitter: impl FnMut() -> Box<dyn Splitter>) -> Vec<(String, u64)> {
         let input = Box::new(std::io::Cursor::new(content.as_bytes().to_vec()));
-        let mut text = Text::open("f".to_owned(), input, None).unwrap();
-        let mut lines = Lines {
+        let mut text = TextReader::open("f".to_owned(), input, None).unwrap();
+        let mut lines = LineCounter {
             count_returns: true,
-            ..Lines::default()
+            ..LineCounter::default()
         };
         let mut pieces = Vec::new();
-        while let Some(piece) = piece(&mut text, &mut lines, splitter()).unwrap() {
+        while let Some(piece) = read_record(&mut text, &mut lines, splitter()).unwrap() {
             let bytes = piece.text.unwrap();
-            pieces.push((String::from_utf8(bytes).unwrap(), lines.next()));
+            pieces.push((String::from_utf8(bytes).unwrap(), lines.line_number()));
         }
         pieces
     }
 
     impl Splitter for Box<dyn Splitter> {
-        fn step(&mut self, byte: u8) -> Step {
+        fn step(&mut self, byte: u8) -> BytePosition {
             self.as_mut().step(byte)
         }
     }
@@ -289,7 +293,7 @@ mod tests {
     fn a_value_ends_where_its_brackets_close() {
         let mut text = r#"{"a":"}\"{","b":[1,{}]}"#.to_owned();
         text.push_str(r#"{"c":2}"#);
-        let found = pieces(&text, || Box::new(Value::default()));
+        let found = split_records(&text, || Box::new(Value::default()));
         assert_eq!(found[0].0, r#"{"a":"}\"{","b":[1,{}]}"#);
         assert_eq!(found[1].0, r#"{"c":2}"#);
     }
@@ -297,7 +301,7 @@ mod tests {
     #[test]
     fn a_row_ends_outside_quotation_marks() {
         let text = "a;\"b;\r\nb\";c\r\nd;5\" pipe;e\rf;\"\"\"g\"\"\n\"\n\"h\"";
-        let found = pieces(text, || Box::new(Row::new(b';')));
+        let found = split_records(text, || Box::new(Row::new(b';')));
         assert_eq!(
             found,
             [

@@ -38,7 +38,7 @@ impl Columns {
 
     /// The fields that the columns need. `None`: all, because a mask cannot have so many.
     pub fn read_mask(&self) -> Option<FieldMask> {
-        let paths: Vec<String> = self.columns.iter().map(path).collect();
+        let paths: Vec<String> = self.columns.iter().map(field_path).collect();
         (paths.len() <= READ_PATHS_MAX).then_some(FieldMask { paths })
     }
 
@@ -46,7 +46,7 @@ impl Columns {
     pub(super) fn row(&mut self, account: &v1::Account) -> Vec<Option<Value>> {
         let columns = self.columns.iter().zip(&mut self.left_out);
         let values = columns.map(|(column, left_out)| {
-            let value = converted(value(column, account)?, column.value_type());
+            let value = cast_value(column_value(column, account)?, column.value_type());
             *left_out += u64::from(value.is_none());
             value
         });
@@ -62,7 +62,7 @@ impl Columns {
 }
 
 /// The field of an account that has the values of a column.
-fn path(column: &Column) -> String {
+fn field_path(column: &Column) -> String {
     match column {
         Column::Identifier(..) | Column::Identifiers(_) | Column::Verified(_) => "identifiers".to_owned(),
         Column::RestrictionEnds => "restrictions".to_owned(),
@@ -73,7 +73,7 @@ fn path(column: &Column) -> String {
 }
 
 /// The value of an account in a column.
-fn value(column: &Column, account: &v1::Account) -> Option<Value> {
+fn column_value(column: &Column, account: &v1::Account) -> Option<Value> {
     let text = |text: &str| (!text.is_empty()).then(|| Value::StringValue(text.to_owned()));
     let list = |values: Vec<String>| Some(Value::StringListValue(v1::StringList { values }));
     match column {
@@ -96,7 +96,7 @@ fn value(column: &Column, account: &v1::Account) -> Option<Value> {
         Column::Attribute(name, _) => account.attributes.get(name)?.value.clone(),
         Column::Label(name) => text(account.labels.get(name)?),
         Column::Restrictions => list(account.restrictions.iter().map(|one| one.code.clone()).collect()),
-        Column::RestrictionEnds => list(restriction_ends::items(&account.restrictions)),
+        Column::RestrictionEnds => list(restriction_ends::format_entries(&account.restrictions)),
         Column::Revision => i64::try_from(account.revision).ok().map(Value::Int64Value),
         Column::Time(field) => {
             let time = match *field {
@@ -123,12 +123,12 @@ fn identifiers<'a>(account: &'a v1::Account, kind: &str, issuer: &str) -> Vec<&'
 }
 
 /// The value with the type of its column, or `None` if it has another type.
-fn converted(value: Value, of_type: &str) -> Option<Value> {
+fn cast_value(value: Value, of_type: &str) -> Option<Value> {
     /// Every whole number up to this one is also a double.
     const WHOLE_DOUBLE_MAX: u64 = 1 << 53;
     match (of_type, value) {
         ("string", Value::StringValue(text)) => Some(Value::StringValue(text)),
-        ("string", value) => Some(Value::StringValue(cell::text(&value))),
+        ("string", value) => Some(Value::StringValue(cell::value_text(&value))),
         // JSON does not distinguish 3 and 3.0, so many programs store both.
         ("double", Value::Int64Value(number)) if number.unsigned_abs() <= WHOLE_DOUBLE_MAX => {
             Some(Value::DoubleValue(number as f64))
@@ -179,7 +179,7 @@ pub(super) mod tests {
     }
 
     fn cells(row: &[Option<Value>]) -> Vec<String> {
-        let text = |value: &Option<Value>| value.as_ref().map_or("-".to_owned(), cell::text);
+        let text = |value: &Option<Value>| value.as_ref().map_or("-".to_owned(), cell::value_text);
         row.iter().map(text).collect()
     }
 

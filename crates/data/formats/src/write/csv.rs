@@ -9,7 +9,7 @@ use crate::table::{Column, cell};
 /// A table with one row per account below the names of its columns.
 pub(super) struct Csv {
     pub(super) columns: Columns,
-    /// Text that has not been returned.
+    /// Encoded text that has not been returned to the caller yet.
     text: Vec<u8>,
 }
 
@@ -17,7 +17,7 @@ impl Csv {
     pub(super) fn new(columns: Columns) -> csv::Result<Self> {
         let mut text = Vec::new();
         let names: Vec<String> = columns.columns.iter().map(Column::name).collect();
-        write(&mut text, [names])?;
+        write_rows(&mut text, [names])?;
         Ok(Csv { columns, text })
     }
 
@@ -26,19 +26,24 @@ impl Csv {
         let columns = &mut self.columns;
         let rows = accounts.iter().map(|account| {
             let row = columns.row(account);
-            columns.columns.iter().zip(row).map(cell_of).collect::<Vec<_>>()
+            columns
+                .columns
+                .iter()
+                .zip(row)
+                .map(format_cell)
+                .collect::<Vec<_>>()
         });
-        write(&mut self.text, rows)?;
-        Ok(self.rest())
+        write_rows(&mut self.text, rows)?;
+        Ok(self.take_output())
     }
 
-    /// What remains of the file.
-    pub(super) fn rest(&mut self) -> Vec<u8> {
+    /// Returns the bytes that have not been returned yet.
+    pub(super) fn take_output(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.text)
     }
 }
 
-fn cell_of((column, value): (&Column, Option<Value>)) -> String {
+fn format_cell((column, value): (&Column, Option<Value>)) -> String {
     match value {
         None => String::new(),
         // An attribute can be an empty list. Another empty list means that there is no value.
@@ -47,11 +52,11 @@ fn cell_of((column, value): (&Column, Option<Value>)) -> String {
         {
             String::new()
         }
-        Some(value) => cell::of(&value),
+        Some(value) => cell::format(&value),
     }
 }
 
-fn write(text: &mut Vec<u8>, rows: impl IntoIterator<Item = Vec<String>>) -> csv::Result<()> {
+fn write_rows(text: &mut Vec<u8>, rows: impl IntoIterator<Item = Vec<String>>) -> csv::Result<()> {
     let mut writer = csv::WriterBuilder::new()
         .terminator(csv::Terminator::CRLF)
         .from_writer(text);
@@ -107,7 +112,7 @@ mod tests {
              zoe,Zoë,'+44 20 7946 0018,'+44 20 7946 0018,,-5\r\n\
              \"a\"\"b\",\"'=1+1,\r\n\",,,,\r\n"
         );
-        assert!(csv.rest().is_empty());
+        assert!(csv.take_output().is_empty());
     }
 
     #[test]
@@ -185,6 +190,6 @@ mod tests {
     #[test]
     fn a_table_without_accounts_has_its_header() {
         let mut csv = Csv::new(columns("email,attributes.country")).unwrap();
-        assert_eq!(csv.rest(), b"email,attributes.country\r\n");
+        assert_eq!(csv.take_output(), b"email,attributes.country\r\n");
     }
 }

@@ -47,18 +47,18 @@ impl Encoder {
     /// Adds accounts. Returns the next part of the file. Only JSON has their secrets.
     pub fn add(&mut self, batch: v1::ExportBatch) -> Result<Vec<u8>, Error> {
         match &mut self.0 {
-            Format::Json { restorable } => lines(batch, *restorable).map_err(Error::internal),
+            Format::Json { restorable } => encode_json_lines(batch, *restorable).map_err(Error::internal),
             Format::Csv(csv) => csv.add(&batch.accounts).map_err(Error::internal),
             Format::Parquet(parquet) => parquet.add(&batch.accounts).map_err(Error::internal),
         }
     }
 
-    /// What remains of the file after the last account.
+    /// Ends the file, and returns its remaining bytes.
     pub fn rest(&mut self) -> Result<Vec<u8>, Error> {
         match &mut self.0 {
             Format::Json { .. } => Ok(Vec::new()),
-            Format::Csv(csv) => Ok(csv.rest()),
-            Format::Parquet(parquet) => parquet.rest().map_err(Error::internal),
+            Format::Csv(csv) => Ok(csv.take_output()),
+            Format::Parquet(parquet) => parquet.finish().map_err(Error::internal),
         }
     }
 
@@ -74,12 +74,12 @@ impl Encoder {
 }
 
 /// One JSON object per line.
-fn lines(batch: v1::ExportBatch, restorable: bool) -> serde_json::Result<Vec<u8>> {
+fn encode_json_lines(batch: v1::ExportBatch, restorable: bool) -> serde_json::Result<Vec<u8>> {
     let mut lines = Vec::new();
     let mut secrets = batch.secrets.into_iter();
     for account in batch.accounts {
         let mut account = if restorable {
-            AccountJson::complete(account)
+            AccountJson::restorable(account)
         } else {
             AccountJson::from(account)
         };

@@ -18,9 +18,9 @@ use super::columns::Columns;
 use crate::table::Column;
 
 /// A row group ends when its values take this much memory, in bytes.
-const GROUP_BYTES_MAX: usize = 32 * 1024 * 1024;
+const ROW_GROUP_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Memory for the levels of a value, in bytes.
+/// The memory for one value's definition and repetition levels, in bytes.
 const LEVELS_BYTES: usize = 4;
 
 /// A Parquet file that is being written.
@@ -28,13 +28,13 @@ pub(super) struct Parquet {
     pub(super) columns: Columns,
     writer: SerializedFileWriter<Vec<u8>>,
     /// The current row group, by column.
-    group: Vec<Buffer>,
+    group: Vec<ColumnBuffer>,
     group_bytes: usize,
 }
 
 /// The values of a column in the current row group.
-struct Buffer {
-    values: Values,
+struct ColumnBuffer {
+    values: ColumnValues,
     is_list: bool,
     /// Parquet's definition levels. 0: no value. 1: a value or an empty list. 2: a text in a list.
     definition_levels: Vec<i16>,
@@ -42,7 +42,7 @@ struct Buffer {
     repetition_levels: Vec<i16>,
 }
 
-enum Values {
+enum ColumnValues {
     Bytes(Vec<ByteArray>),
     Int64(Vec<i64>),
     Double(Vec<f64>),
@@ -51,14 +51,14 @@ enum Values {
 
 impl Parquet {
     pub(super) fn new(columns: Columns) -> Result<Self> {
-        let fields = columns.columns.iter().map(field).collect::<Result<_>>()?;
+        let fields = columns.columns.iter().map(column_schema).collect::<Result<_>>()?;
         let schema = Type::group_type_builder("accounts").with_fields(fields).build()?;
         let properties = WriterProperties::builder()
             .set_compression(Compression::SNAPPY)
             .build();
         Ok(Parquet {
             writer: SerializedFileWriter::new(Vec::new(), Arc::new(schema), Arc::new(properties))?,
-            group: columns.columns.iter().map(Buffer::new).collect(),
+            group: columns.columns.iter().map(ColumnBuffer::new).collect(),
             group_bytes: 0,
             columns,
         })
@@ -68,18 +68,18 @@ impl Parquet {
     pub(super) fn add(&mut self, accounts: &[v1::Account]) -> Result<Vec<u8>> {
         for account in accounts {
             for (buffer, value) in self.group.iter_mut().zip(self.columns.row(account)) {
-                self.group_bytes += LEVELS_BYTES + value.as_ref().map_or(0, memory);
+                self.group_bytes += LEVELS_BYTES + value.as_ref().map_or(0, estimate_bytes);
                 buffer.add(value);
             }
-            if self.group_bytes >= GROUP_BYTES_MAX {
+            if self.group_bytes >= ROW_GROUP_BYTES_MAX {
                 self.end_group()?;
             }
         }
         Ok(std::mem::take(self.writer.inner_mut()))
     }
 
-    /// What remains of the file.
-    pub(super) fn rest(&mut self) -> Result<Vec<u8>> {
+    /// Ends the file, and returns its remaining bytes.
+    pub(super) fn finish(&mut self) -> Result<Vec<u8>> {
         if self.group_bytes > 0 {
             self.end_group()?;
         }
@@ -94,7 +94,7 @@ impl Parquet {
                 buffer.write(&mut writer)?;
                 writer.close()?;
             }
-            *buffer = Buffer::new(column);
+            *buffer = ColumnBuffer::new(column);
         }
         group.close()?;
         self.group_bytes = 0;
@@ -104,7 +104,7 @@ impl Parquet {
 }
 
 /// Approximate memory for a value, in bytes.
-fn memory(value: &Value) -> usize {
+fn estimate_bytes(value: &Value) -> usize {
     let bytes = |length: usize| size_of::<ByteArray>() + length;
     match value {
         Value::StringValue(text) => bytes(text.len()),
@@ -114,9 +114,9 @@ fn memory(value: &Value) -> usize {
     }
 }
 
-/// The definition of a column. Its name does not have the type of its values, because the file
-/// states the type.
-fn field(column: &Column) -> Result<TypePtr> {
+/// The Parquet schema of a column. Its name has no `:TYPE` suffix, because the file states the
+/// type.
+fn column_schema(column: &Column) -> Result<TypePtr> {
     let (stored_as, meaning) = match column.value_type() {
         "int64" => (PhysicalType::INT64, None),
         "double" => (PhysicalType::DOUBLE, None),
@@ -147,14 +147,14 @@ fn field(column: &Column) -> Result<TypePtr> {
     Ok(Arc::new(list.build()?))
 }
 
-impl Buffer {
+impl ColumnBuffer {
     fn new(column: &Column) -> Self {
-        Buffer {
+        ColumnBuffer {
             values: match column.value_type() {
-                "int64" | "timestamp" => Values::Int64(Vec::new()),
-                "double" => Values::Double(Vec::new()),
-                "bool" => Values::Bool(Vec::new()),
-                _ => Values::Bytes(Vec::new()),
+                "int64" | "timestamp" => ColumnValues::Int64(Vec::new()),
+                "double" => ColumnValues::Double(Vec::new()),
+                "bool" => ColumnValues::Bool(Vec::new()),
+                _ => ColumnValues::Bytes(Vec::new()),
             },
             is_list: column.value_type() == "string_list",
             definition_levels: Vec::new(),
@@ -169,7 +169,7 @@ impl Buffer {
             self.repetition_levels.push(repetition);
         };
         match (&mut self.values, value) {
-            (Values::Bytes(all), Some(Value::StringListValue(list))) => {
+            (ColumnValues::Bytes(all), Some(Value::StringListValue(list))) => {
                 if list.values.is_empty() {
                     levels(1, 0);
                 }
@@ -178,27 +178,27 @@ impl Buffer {
                     all.push(text.into_bytes().into());
                 }
             }
-            (Values::Bytes(all), Some(Value::StringValue(text))) => {
+            (ColumnValues::Bytes(all), Some(Value::StringValue(text))) => {
                 levels(1, 0);
                 all.push(text.into_bytes().into());
             }
-            (Values::Bytes(all), Some(Value::BytesValue(bytes))) => {
+            (ColumnValues::Bytes(all), Some(Value::BytesValue(bytes))) => {
                 levels(1, 0);
                 all.push(bytes.into());
             }
-            (Values::Int64(all), Some(Value::Int64Value(number))) => {
+            (ColumnValues::Int64(all), Some(Value::Int64Value(number))) => {
                 levels(1, 0);
                 all.push(number);
             }
-            (Values::Int64(all), Some(Value::TimestampValue(time))) => {
+            (ColumnValues::Int64(all), Some(Value::TimestampValue(time))) => {
                 levels(1, 0);
                 all.push(time.seconds * 1_000_000 + i64::from(time.nanos / 1_000));
             }
-            (Values::Double(all), Some(Value::DoubleValue(number))) => {
+            (ColumnValues::Double(all), Some(Value::DoubleValue(number))) => {
                 levels(1, 0);
                 all.push(number);
             }
-            (Values::Bool(all), Some(Value::BoolValue(truth))) => {
+            (ColumnValues::Bool(all), Some(Value::BoolValue(truth))) => {
                 levels(1, 0);
                 all.push(truth);
             }
@@ -211,16 +211,16 @@ impl Buffer {
         let definition = Some(self.definition_levels.as_slice());
         let repetition = self.is_list.then_some(self.repetition_levels.as_slice());
         let written = match &self.values {
-            Values::Bytes(all) => writer
+            ColumnValues::Bytes(all) => writer
                 .typed::<ByteArrayType>()
                 .write_batch(all, definition, repetition),
-            Values::Int64(all) => writer
+            ColumnValues::Int64(all) => writer
                 .typed::<Int64Type>()
                 .write_batch(all, definition, repetition),
-            Values::Double(all) => writer
+            ColumnValues::Double(all) => writer
                 .typed::<DoubleType>()
                 .write_batch(all, definition, repetition),
-            Values::Bool(all) => writer
+            ColumnValues::Bool(all) => writer
                 .typed::<BoolType>()
                 .write_batch(all, definition, repetition),
         };
@@ -263,7 +263,7 @@ mod tests {
         ];
         let mut parquet = Parquet::new(columns).unwrap();
         let mut file = parquet.add(&accounts).unwrap();
-        file.extend(parquet.rest().unwrap());
+        file.extend(parquet.finish().unwrap());
 
         let text = |text: &str| Field::Str(text.to_owned());
         let rows = rows(&reader(&file));
@@ -303,10 +303,10 @@ mod tests {
         let mut file = Vec::new();
         for _ in 0..70 {
             file.extend(parquet.add(std::slice::from_ref(&account)).unwrap());
-            assert!(parquet.group_bytes < GROUP_BYTES_MAX);
+            assert!(parquet.group_bytes < ROW_GROUP_BYTES_MAX);
         }
         assert!(!file.is_empty(), "full row groups are returned at once");
-        file.extend(parquet.rest().unwrap());
+        file.extend(parquet.finish().unwrap());
         let reader = reader(&file);
         let groups = reader.metadata().row_groups().iter();
         let sizes: Vec<i64> = groups.map(|group| group.num_rows()).collect();
@@ -316,7 +316,7 @@ mod tests {
     #[test]
     fn a_file_without_accounts_has_its_columns() {
         let mut parquet = Parquet::new(columns("email,revision")).unwrap();
-        let reader = reader(&parquet.rest().unwrap());
+        let reader = reader(&parquet.finish().unwrap());
         let metadata = reader.metadata().file_metadata();
         assert_eq!(
             (metadata.num_rows(), metadata.schema_descr().num_columns()),

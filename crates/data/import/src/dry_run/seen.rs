@@ -11,14 +11,14 @@ use holdfast_types::{Account, AccountId, CanonicalIdentifier, Identifier, Millis
 /// The accounts and identifiers that were checked so far. Only their hashes are kept, because the
 /// input may be very large.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct DryRunState {
     hasher: RandomState,
     accounts: HashSet<u64>,
-    /// The account that has an identifier.
-    owners: HashMap<u64, Owner>,
-    /// The account that is being checked.
+    /// The owner of each identifier, keyed by the hash of its claim.
+    owners: HashMap<u64, IdentifierOwner>,
+    /// The hash of the ID of the account that is being checked.
     current: u64,
-    /// That account as the cluster has it.
+    /// The current account as the cluster stores it.
     pub(super) stored: Option<Account>,
     /// Whether an account can lose an identifier to another one.
     displaces: bool,
@@ -27,23 +27,23 @@ pub(super) struct Seen {
 }
 
 /// The owner of an identifier.
-struct Owner {
+struct IdentifierOwner {
     account: u64,
-    /// Whether it has verified the identifier.
+    /// Whether the owner has verified the identifier.
     verified: bool,
 }
 
-impl Seen {
-    /// No accounts. `displaces` says whether an account can lose an identifier to another one.
+impl DryRunState {
+    /// An empty state. `displaces` says whether an account can lose an identifier to another one.
     pub(super) fn new(displaces: bool) -> Self {
-        Seen {
+        DryRunState {
             displaces,
-            ..Seen::default()
+            ..DryRunState::default()
         }
     }
 
     /// Begins with the next account. Returns whether it was checked before.
-    pub(super) fn begin(&mut self, id: &str) -> bool {
+    pub(super) fn begin_account(&mut self, id: &str) -> bool {
         self.current = self.hasher.hash_one(id);
         self.others.get_mut().clear();
         self.accounts.contains(&self.current)
@@ -56,7 +56,7 @@ impl Seen {
             if let RowKey::Claim(identifier) = key {
                 let claim = self.hasher.hash_one(identifier.claim_bytes());
                 let held = ClaimState::Held { verified: true };
-                let owner = Owner {
+                let owner = IdentifierOwner {
                     account: self.current,
                     verified: matches!(row, Some(Row::Claim(written)) if written.state == held),
                 };
@@ -66,7 +66,7 @@ impl Seen {
     }
 }
 
-impl View for Seen {
+impl View for DryRunState {
     type Error = String;
 
     fn row(&self, key: &RowKey) -> Result<Option<Versioned<Row>>, String> {
@@ -87,7 +87,7 @@ impl View for Seen {
     }
 }
 
-impl Seen {
+impl DryRunState {
     /// The claim on an identifier of the stored account.
     fn own_claim(&self, identifier: &CanonicalIdentifier) -> Option<Claim> {
         let (stored, claim) = (self.stored.as_ref()?, identifier.claim_bytes());
@@ -110,7 +110,7 @@ impl Seen {
         let Some(owner) = owner.filter(|owner| owner.account != self.current) else {
             return Ok(None);
         };
-        // Who has it does not matter, only that it is another account.
+        // Invent an ID for the owner. It only matters that it is another account.
         let other = AccountId::new(format!("another-{claim:x}")).map_err(|why| why.to_string())?;
         if self.displaces {
             let account = account_with(other.clone(), identifier);

@@ -10,17 +10,18 @@ use super::{Mode, Report};
 /// The result of a whole input.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Summary {
-    /// For programs.
+    /// The summary as JSON.
     pub document: Value,
-    /// For people.
+    /// The summary as text.
     pub text: String,
     /// The number of records that all runs of this import have rejected.
     pub rejected: u64,
 }
 
 impl Report {
-    /// Ends the report. `show` gets the summary and what is done. If it fails, the progress stays
-    /// stored. If `again`, the same import may be run once more, and that run gets the counts.
+    /// Ends the report. `show` gets the summary and a phrase such as "the import is complete". If
+    /// it fails, the progress stays saved. If `again`, the same import may be run once more, and
+    /// that run gets the counts.
     pub fn finish<E: From<Error>>(
         &mut self,
         again: bool,
@@ -32,7 +33,7 @@ impl Report {
                 .map_err(|error| Error::io("the file for rejected lines", &error))?;
         }
         self.stop();
-        self.warn();
+        self.print_warnings();
         let rejected: u64 = self.rejected.values().sum();
         let earlier: u64 = self.rejected_earlier.values().sum();
         let accepted = self.created + self.updated + self.skipped;
@@ -83,14 +84,14 @@ impl Report {
         };
         show(&summary, done)?;
         if again && rejected + earlier > 0 {
-            self.note(self.last_index);
+            self.save_progress(self.last_index);
         } else {
-            self.saved.forget();
+            self.saved.remove_file();
         }
         Ok(summary)
     }
 
-    fn warn(&self) {
+    fn print_warnings(&self) {
         if self.last_index == 0 {
             let done = if self.mode == Mode::Compare {
                 "compared"
@@ -150,11 +151,11 @@ impl Report {
         for (reason, count) in &self.rejected {
             text.push_str(&format!("\n  {:>10}  {reason}", thousands(*count)));
         }
-        text + &self.details()
+        text + &self.summary_details()
     }
 
     /// The lines of the summary below its counts of records.
-    fn details(&self) -> String {
+    fn summary_details(&self) -> String {
         let mut text = String::new();
         if self.credentials > 0 {
             let stored = if self.dry_run { "to store" } else { "stored" };
@@ -179,7 +180,7 @@ impl Report {
             }
         }
         for (title, counts) in [
-            ("These had no place", &self.remarks.left_out),
+            ("These were left out", &self.remarks.left_out),
             ("These had an effect or were changed", &self.remarks.changed),
         ] {
             if let Some((head, rows)) = counts.table() {

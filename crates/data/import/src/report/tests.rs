@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::*;
 
-struct Dark;
+struct SilentScreen;
 
-impl Screen for Dark {
+impl Screen for SilentScreen {
     fn say(&self, _text: &str) {}
 
     fn table(&self, head: &[&str], rows: Vec<Vec<String>>) -> String {
@@ -49,7 +49,7 @@ fn report(import_id: RequestId, rejects: Option<&Path>) -> Report {
         "line",
         rejects.map(Path::to_owned),
         saved,
-        Box::new(Dark),
+        Box::new(SilentScreen),
     )
 }
 
@@ -100,9 +100,9 @@ fn rejections_are_listed_in_the_order_of_the_file() {
     assert_eq!(
         listed,
         [
-            (Some(1), MALFORMED),
+            (Some(1), MALFORMED_REASON),
             (Some(2), "IDENTIFIER_UNAVAILABLE"),
-            (Some(3), MALFORMED)
+            (Some(3), MALFORMED_REASON)
         ]
     );
     assert_eq!(entries[1]["input"]["n"], 2);
@@ -115,7 +115,7 @@ fn a_rejection_that_could_not_be_listed_is_reported_again_by_the_next_run() {
     let import_id = holdfast_client::new_request_id();
     let saved = SavedProgress::open(import_id, &[&file]);
     let full = Some(PathBuf::from("/dev/full"));
-    let mut report = Report::new(import_id, "line", full, saved, Box::new(Dark));
+    let mut report = Report::new(import_id, "line", full, saved, Box::new(SilentScreen));
     report.begin(0).unwrap();
     report.read(pending(1, None));
     let earlier = report.saved.noted.checked_sub(Duration::from_secs(1));
@@ -130,16 +130,16 @@ fn a_rejection_that_could_not_be_listed_is_reported_again_by_the_next_run() {
 fn without_a_file_only_the_first_rejections_are_printed() {
     let mut report = report(holdfast_client::new_request_id(), None);
     report.begin(0).unwrap();
-    for line in 1..=PRINTED_MAX {
+    for line in 1..=PRINTED_REJECTS_MAX {
         report.read(pending(line, Some("no JSON")));
     }
-    assert_eq!(report.more_unlisted(), None);
+    assert_eq!(report.unlisted_note(), None);
     for line in 1..=1_234 {
-        report.read(pending(PRINTED_MAX + line, Some("no JSON")));
+        report.read(pending(PRINTED_REJECTS_MAX + line, Some("no JSON")));
     }
-    let more = report.more_unlisted().unwrap();
+    let more = report.unlisted_note().unwrap();
     assert_eq!(more, "… and 1,234 more; use --rejects FILE to list all of them");
-    assert_eq!(finish(&mut report, false), PRINTED_MAX + 1_234);
+    assert_eq!(finish(&mut report, false), PRINTED_REJECTS_MAX + 1_234);
 }
 
 /// A run without stored progress receives all results again. Results that are older than the
@@ -172,7 +172,7 @@ fn a_single_credential_is_singular() {
     assert!(report.summary(1, 0).ends_with("\n1,234 credentials stored"));
 }
 
-/// The account is there, unless it existed before and the import left it alone.
+/// The account is imported without the credential, unless it existed and the import skipped it.
 #[test]
 fn a_record_with_an_invalid_credential_is_rejected_after_its_account_was_imported() {
     let invalid = |line| Pending {
@@ -217,8 +217,8 @@ fn rejections_of_earlier_runs_are_counted() {
         let mut again = report(import_id, Some(&path));
         assert_eq!(again.saved.indexes().unwrap().last(), Some(&2));
         again.begin(2).unwrap();
-        again.passed_over(&pending(1, Some("no JSON")));
-        again.passed_over(&pending(2, None));
+        again.skip_completed(&pending(1, Some("no JSON")));
+        again.skip_completed(&pending(2, None));
         assert_eq!(finish(&mut again, true), 1);
         assert_eq!(std::fs::read_to_string(&path).unwrap().lines().count(), 1);
     }

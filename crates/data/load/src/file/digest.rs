@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 /// The length and digest of the part of an input that has been read.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Seen {
+pub(super) struct InputPrefix {
     bytes: u64,
     digest: u128,
     has_ended: bool,
@@ -22,12 +22,12 @@ pub(super) struct Digest {
     bytes: u64,
     has_ended: bool,
     /// What the earlier run had read. Cleared once this run has read as far.
-    pub(super) earlier: Option<Seen>,
+    pub(super) earlier: Option<InputPrefix>,
     pub(super) differs: bool,
 }
 
 impl Digest {
-    pub(super) fn new(earlier: Option<Seen>) -> Arc<Mutex<Self>> {
+    pub(super) fn new(earlier: Option<InputPrefix>) -> Arc<Mutex<Self>> {
         Arc::new(Mutex::new(Digest {
             earlier,
             ..Digest::default()
@@ -35,8 +35,8 @@ impl Digest {
     }
 
     /// The input prefix that a resumed run must match.
-    pub(super) fn seen(&self) -> Seen {
-        self.earlier.unwrap_or(Seen {
+    pub(super) fn prefix(&self) -> InputPrefix {
+        self.earlier.unwrap_or(InputPrefix {
             bytes: self.bytes,
             digest: self.hasher.digest128(),
             has_ended: self.has_ended,
@@ -62,9 +62,9 @@ impl Digest {
 }
 
 /// A reader that fails once its input differs from the earlier run's.
-pub(super) struct Checked(pub(super) Box<dyn Read + Send>, pub(super) Arc<Mutex<Digest>>);
+pub(super) struct VerifyingReader(pub(super) Box<dyn Read + Send>, pub(super) Arc<Mutex<Digest>>);
 
-impl Read for Checked {
+impl Read for VerifyingReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.0.read(buffer)?;
         let mut digest = self.1.lock();
@@ -82,16 +82,19 @@ impl Read for Checked {
 mod tests {
     use super::*;
 
-    fn after(earlier: Option<Seen>, parts: &[&str]) -> (Seen, bool) {
+    fn digest_parts(earlier: Option<InputPrefix>, parts: &[&str]) -> (InputPrefix, bool) {
         let digest = Digest::new(earlier);
         let mut digest = digest.lock();
         parts.iter().for_each(|part| digest.add(part.as_bytes()));
-        (digest.seen(), digest.differs)
+        (digest.prefix(), digest.differs)
     }
 
     #[test]
     fn a_stream_must_begin_as_before_and_end_where_it_did() {
-        let (begun, ended) = (after(None, &["ab", "c"]).0, after(None, &["abc", ""]).0);
+        let (begun, ended) = (
+            digest_parts(None, &["ab", "c"]).0,
+            digest_parts(None, &["abc", ""]).0,
+        );
         let cases: [(&[&str], bool, bool); 5] = [
             (&["a", "bc", ""], false, false),
             (&["a", "bcd"], false, true),
@@ -101,11 +104,11 @@ mod tests {
         ];
         for (parts, from_begun, from_ended) in cases {
             assert_eq!(
-                [begun, ended].map(|seen| after(Some(seen), parts).1),
+                [begun, ended].map(|seen| digest_parts(Some(seen), parts).1),
                 [from_begun, from_ended],
                 "{parts:?}"
             );
         }
-        assert!(after(Some(begun), &["a", "bcd"]).0 == after(None, &["abcd"]).0);
+        assert!(digest_parts(Some(begun), &["a", "bcd"]).0 == digest_parts(None, &["abcd"]).0);
     }
 }

@@ -16,7 +16,7 @@ use crate::{Error, ErrorKind};
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(600);
 
 /// Checks that a subject can be published to.
-pub(super) fn check(subject: &str) -> Result<(), Error> {
+pub(super) fn check_subject(subject: &str) -> Result<(), Error> {
     let is_wrong = |token: &str| token.is_empty() || token == "*" || token == ">";
     if subject.split('.').any(is_wrong) || subject.contains(char::is_whitespace) {
         return Err(Error::invalid(
@@ -26,9 +26,13 @@ pub(super) fn check(subject: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Takes everything about login and TLS from the URL.
-pub(super) fn options(address: &mut Address, password: Option<String>) -> Result<ConnectOptions, Error> {
-    // Servers that this one names would otherwise be used without TLS.
+/// Builds the login and TLS options from the URL.
+pub(super) fn connect_options(
+    address: &mut Address,
+    password: Option<String>,
+) -> Result<ConnectOptions, Error> {
+    // Require TLS explicitly. Otherwise the servers that this one advertises would be used without
+    // it.
     let is_tls = address.scheme == "tls";
     let mut options = ConnectOptions::new().name("holdfast").require_tls(is_tls);
     options = match (address.user.take(), password) {
@@ -36,13 +40,13 @@ pub(super) fn options(address: &mut Address, password: Option<String>) -> Result
         (Some(token), None) | (None, Some(token)) => options.token(token),
         (None, None) => options,
     };
-    if let Some(file) = address.take("creds")? {
+    if let Some(file) = address.take_option("creds")? {
         let text = std::fs::read_to_string(&file).map_err(|error| Error::io(&file, &error))?;
         options = options
             .credentials(&text)
             .map_err(|_| Error::invalid(format!("{file} is not a credentials file of NATS")))?;
     }
-    if let Some(file) = address.take("tlsca")? {
+    if let Some(file) = address.take_option("tlsca")? {
         options = options.add_root_certificates(file.into()).require_tls(true);
     }
     if !address.other_options().is_empty() {
@@ -54,19 +58,21 @@ pub(super) fn options(address: &mut Address, password: Option<String>) -> Result
 }
 
 /// Connects, and finds or creates the stream. `subject` may end with wildcards.
-pub(super) async fn begin(
+pub(super) async fn connect(
     options: ConnectOptions,
     servers: &[String],
     subject: &str,
     wanted: Option<&str>,
     notify: Notify,
 ) -> Result<Context, Trouble> {
-    let client = Box::pin(options.connect(servers)).await.map_err(unconnected)?;
+    let client = Box::pin(options.connect(servers))
+        .await
+        .map_err(classify_connect_error)?;
     let context = jetstream::new(client);
     let found = match context.stream_by_subject(subject).await {
         Ok(found) => found,
         Err(error) if error.kind() == GetStreamByNameErrorKind::NotFound => {
-            let name = create(&context, subject, wanted).await?;
+            let name = create_stream(&context, subject, wanted).await?;
             notify(&format!(
                 "created the stream {name}, which keeps all messages until you limit it"
             ));
@@ -86,7 +92,7 @@ pub(super) async fn begin(
 }
 
 /// Creates a stream for the subject, and returns its name.
-async fn create(context: &Context, subject: &str, wanted: Option<&str>) -> Result<String, Trouble> {
+async fn create_stream(context: &Context, subject: &str, wanted: Option<&str>) -> Result<String, Trouble> {
     let name = wanted.map_or_else(
         || subject.trim_end_matches(".*.*").replace('.', "-"),
         str::to_owned,
@@ -111,11 +117,11 @@ async fn create(context: &Context, subject: &str, wanted: Option<&str>) -> Resul
     }
 }
 
-fn unconnected(error: ConnectError) -> Trouble {
+fn classify_connect_error(error: ConnectError) -> Trouble {
     let why = error.to_string();
     match error.kind() {
         _ if why.contains("invalid peer certificate") => {
-            Trouble::Lasting(Error::invalid(why).hint("name the server's authority with ?tlsca=FILE"))
+            Trouble::Lasting(Error::invalid(why).hint("name the server's CA with ?tlsca=FILE"))
         }
         ConnectErrorKind::Io | ConnectErrorKind::Dns | ConnectErrorKind::TimedOut => Trouble::Passing(why),
         ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => {
@@ -131,9 +137,9 @@ mod tests {
 
     #[test]
     fn a_subject_has_no_wildcards() {
-        assert!(check("accounts.changes").is_ok());
+        assert!(check_subject("accounts.changes").is_ok());
         for wrong in ["", "accounts.", "accounts.*", ">", "my accounts"] {
-            assert!(check(wrong).is_err(), "{wrong}");
+            assert!(check_subject(wrong).is_err(), "{wrong}");
         }
     }
 }

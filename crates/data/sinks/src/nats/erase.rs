@@ -22,13 +22,13 @@ use crate::Error;
 use crate::outage::Trouble;
 
 /// The characters of an id that are encoded. A dot or a star would mean something in a subject.
-const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
+const PERCENT_ENCODED_CHARS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 
 /// `SUBJECT.REALM.ACCOUNT` for the account with this name.
 pub(super) fn subject_of(subject: &str, name: &str) -> String {
     let ids = name.split('/').skip(1).step_by(2);
     ids.fold(subject.to_owned(), |subject, id| {
-        format!("{subject}.{}", utf8_percent_encode(id, ENCODED))
+        format!("{subject}.{}", utf8_percent_encode(id, PERCENT_ENCODED_CHARS))
     })
 }
 
@@ -41,31 +41,31 @@ pub(super) fn is_purge(change: &v1::AccountChange) -> bool {
     }
 }
 
-/// A purge that the stream has stored.
+/// A purge message that the stream has stored.
 pub(super) struct Purge {
-    /// The subject of its account.
+    /// The NATS subject of the purged account.
     pub(super) subject: String,
     pub(super) sequence: u64,
 }
 
-/// What one subject has before a purge.
+/// The messages of one NATS subject that precede a purge.
 #[derive(Default)]
-struct Messages {
+struct SubjectHistory {
     sequences: Vec<u64>,
-    /// The subjects of the accounts with which a merge still holds.
+    /// The subjects of the accounts that are still merged with this one.
     partners: BTreeSet<String>,
     /// The sequence and the partner of the last merge, unless it was undone.
     last_merge: Option<(u64, String)>,
 }
 
 /// Deletes the person's messages before the purge.
-pub(super) async fn erase(stream: &Stream<()>, purge: &Purge) -> Result<(), Trouble> {
+pub(super) async fn erase_history(stream: &Stream<()>, purge: &Purge) -> Result<(), Trouble> {
     let mut doomed = Vec::new();
     let mut waiting = vec![(purge.subject.clone(), None)];
     while let Some((subject, survivor)) = waiting.pop() {
-        let mut found = read(stream, &subject, purge.sequence).await?;
+        let mut found = read_history(stream, &subject, purge.sequence).await?;
         if let Some(survivor) = survivor {
-            // Both accounts must say that they are one person.
+            // Follow a merge only if the messages of both accounts record it.
             let Some((merge, _)) = found.last_merge.filter(|(_, partner)| *partner == survivor) else {
                 continue;
             };
@@ -80,19 +80,19 @@ pub(super) async fn erase(stream: &Stream<()>, purge: &Purge) -> Result<(), Trou
         doomed.push(found.sequences);
     }
     for sequence in doomed.into_iter().rev().flatten() {
-        delete(stream, sequence).await?;
+        delete_message(stream, sequence).await?;
     }
     Ok(())
 }
 
-async fn read(stream: &Stream<()>, subject: &str, before: u64) -> Result<Messages, Trouble> {
-    let mut found = Messages::default();
+async fn read_history(stream: &Stream<()>, subject: &str, before: u64) -> Result<SubjectHistory, Trouble> {
+    let mut found = SubjectHistory::default();
     let realm = subject.rsplit_once('.').map_or("", |(realm, _)| realm);
     loop {
         let next = found.sequences.last().map_or(1, |last| last + 1);
         let message = match Box::pin(stream.get_first_raw_message_by_subject(subject, next)).await {
             Ok(message) if message.sequence >= before => return Ok(found),
-            // A server that does not know how to search ignores the subject.
+            // A NATS server before 2.9 ignores the subject filter.
             Ok(message) if message.subject.as_str() != subject => {
                 let why = "erase=true needs release 2.9 of the NATS server or a later one";
                 return Err(Trouble::Lasting(Error::invalid(why)));
@@ -101,7 +101,7 @@ async fn read(stream: &Stream<()>, subject: &str, before: u64) -> Result<Message
             Err(error) => {
                 return match error.kind() {
                     RawMessageErrorKind::NoMessageFound => Ok(found),
-                    RawMessageErrorKind::JetStream(refusal) => Err(refused(&refusal)),
+                    RawMessageErrorKind::JetStream(refusal) => Err(classify_refusal(&refusal)),
                     _ => Err(Trouble::Passing(format!(
                         "cannot read an earlier message: {error}"
                     ))),
@@ -114,7 +114,7 @@ async fn read(stream: &Stream<()>, subject: &str, before: u64) -> Result<Message
         let Some(other) = change["other_account_id"].as_str() else {
             continue;
         };
-        let partner = format!("{realm}.{}", utf8_percent_encode(other, ENCODED));
+        let partner = format!("{realm}.{}", utf8_percent_encode(other, PERCENT_ENCODED_CHARS));
         if change["kind"] == "MERGED" {
             found.last_merge = Some((message.sequence, partner.clone()));
             found.partners.insert(partner);
@@ -125,7 +125,7 @@ async fn read(stream: &Stream<()>, subject: &str, before: u64) -> Result<Message
     }
 }
 
-async fn delete(stream: &Stream<()>, sequence: u64) -> Result<(), Trouble> {
+async fn delete_message(stream: &Stream<()>, sequence: u64) -> Result<(), Trouble> {
     let Err(error) = Box::pin(stream.delete_message(sequence)).await else {
         return Ok(());
     };
@@ -139,10 +139,10 @@ async fn delete(stream: &Stream<()>, sequence: u64) -> Result<(), Trouble> {
     if read.is_err_and(|error| error.kind() == RawMessageErrorKind::NoMessageFound) {
         return Ok(());
     }
-    Err(refused(&refusal))
+    Err(classify_refusal(&refusal))
 }
 
-fn refused(refusal: &jetstream::Error) -> Trouble {
+fn classify_refusal(refusal: &jetstream::Error) -> Trouble {
     let why = format!("cannot delete the earlier messages of a purged account: {refusal}");
     if refusal.code() == 400 || refusal.error_code() == ErrorCode::STREAM_MESSAGE_DELETE_FAILED {
         return Trouble::Lasting(

@@ -1,4 +1,4 @@
-//! The rows that a batch of changes leaves behind.
+//! The rows to upsert and to delete for a batch of changes.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,14 @@ use crate::{Error, ErrorKind};
 
 /// The accounts that a batch of changes has altered, in their state after the last change.
 #[derive(Debug, PartialEq)]
-pub(super) struct Rows {
+pub(super) struct RowChanges {
     /// Accounts to write, as a JSON array. `None`: there are none.
     pub(super) kept: Option<String>,
     /// Ids of accounts that have no row: they were purged, or are in a state that is not followed.
     pub(super) removed: Vec<String>,
 }
 
-impl Rows {
+impl RowChanges {
     /// `states`: only accounts in these states have a row. Empty: all that are not purged.
     pub(super) fn new(changes: Vec<v1::AccountChange>, states: &[v1::AccountState]) -> Result<Self, Error> {
         let mut accounts = BTreeMap::new();
@@ -46,7 +46,7 @@ impl Rows {
             replace_nul(&mut account);
             kept.push(account);
         }
-        Ok(Rows {
+        Ok(RowChanges {
             kept: (!kept.is_empty()).then(|| Value::Array(kept).to_string()),
             removed,
         })
@@ -96,7 +96,7 @@ mod tests {
             change("ada", 2, Suspended),
             change("ben", 2, Deleted),
         ];
-        let rows = Rows::new(changes.clone(), &[]).unwrap();
+        let rows = RowChanges::new(changes.clone(), &[]).unwrap();
         let kept = rows.kept.unwrap();
         let expected = json!([
             { "account_id": "ada", "revision": 2, "state": "SUSPENDED", "attributes": { "note": "a\u{fffd}b" } }
@@ -104,8 +104,8 @@ mod tests {
         assert_eq!(serde_json::from_str::<Value>(&kept).unwrap(), expected);
         assert_eq!(rows.removed, ["ben"]);
 
-        let rows = Rows::new(changes, &[Active]).unwrap();
+        let rows = RowChanges::new(changes, &[Active]).unwrap();
         assert_eq!((rows.kept, rows.removed.len()), (None, 2));
-        assert!(Rows::new(vec![v1::AccountChange::default()], &[]).is_err());
+        assert!(RowChanges::new(vec![v1::AccountChange::default()], &[]).is_err());
     }
 }

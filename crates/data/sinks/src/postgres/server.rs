@@ -14,21 +14,21 @@ use crate::address::Address;
 use crate::outage::Trouble;
 use crate::{Error, ErrorKind};
 
-/// Maximum time to connect and log in.
-const LOGIN_MAX: Duration = Duration::from_secs(20);
+/// The timeout for connecting and logging in.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Options that the URL can replace. A server that has vanished is noticed within a minute, and of
 /// several hosts, the one that accepts writes is used.
-const DEFAULTS: &str = "application_name=holdfast&connect_timeout=10&tcp_user_timeout=30\
+const DEFAULT_OPTIONS: &str = "application_name=holdfast&connect_timeout=10&tcp_user_timeout=30\
                         &keepalives_idle=30&keepalives_interval=10&keepalives_retries=3\
                         &target_session_attrs=read-write";
 
 /// Where Debian's PostgreSQL has its socket.
-const SOCKET: &str = "/var/run/postgresql";
+const SOCKET_DIRECTORY: &str = "/var/run/postgresql";
 
-/// Variables of `psql` that protect a connection in ways that this command cannot, with the values
-/// that ask for nothing. A service may stand for any other setting.
-const UNSUPPORTED: [(&str, &[&str]); 7] = [
+/// Environment variables of `psql` for protections that this command lacks, each with its harmless
+/// values. `PGSERVICE` is refused, because a service file may contain any setting.
+const UNSUPPORTED_VARIABLES: [(&str, &[&str]); 7] = [
     ("PGSSLCRL", &[]),
     ("PGSSLCRLDIR", &[]),
     ("PGSSLCERTMODE", &["allow"]),
@@ -38,7 +38,7 @@ const UNSUPPORTED: [(&str, &[&str]); 7] = [
     ("PGSERVICE", &[]),
 ];
 
-/// How to reach a server.
+/// The connection settings of a PostgreSQL server.
 pub struct Server {
     /// The URL without user name, password and options, for messages.
     pub name: String,
@@ -47,7 +47,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// The server at a URL, which messages call `setting`. Does not connect yet.
+    /// Parses a server's URL. Errors name the URL as `setting`. Does not connect yet.
     pub fn at(url: &str, setting: &str) -> Result<Self, Error> {
         if !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
             let why = format!("{setting} is not a URL such as postgres://USER@HOST/DATABASE");
@@ -59,7 +59,7 @@ impl Server {
         Self::in_environment(address, password)
     }
 
-    /// A server at `address`, with the variables of this process.
+    /// A server at `address`, completed from this process's `PG*` environment variables.
     pub(super) fn in_environment(address: Address, password: Option<String>) -> Result<Self, Error> {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let password = password.or_else(|| std::env::var("PGPASSWORD").ok());
@@ -72,31 +72,31 @@ impl Server {
         password: Option<String>,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, Error> {
-        for (name, harmless) in UNSUPPORTED {
+        for (name, harmless) in UNSUPPORTED_VARIABLES {
             if variable(name).is_some_and(|value| !harmless.contains(&value.as_str())) {
                 let why = format!("{name} is set, but this command cannot do what it asks for");
                 return Err(Error::invalid(why).hint("unset it if the connection is safe without it"));
             }
         }
         let name = address.name();
-        let (mode, tls) = tls::chosen(&mut address, &variable)?;
+        let (mode, tls) = tls::configure(&mut address, &variable)?;
         let binding = variable("PGCHANNELBINDING").unwrap_or("prefer".to_owned());
-        // User name and password are set separately, so an error cannot repeat them.
+        // User name and password are set separately, so that no parse error contains them.
         let url = format!(
-            "{name}?{DEFAULTS}&channel_binding={binding}&{}",
+            "{name}?{DEFAULT_OPTIONS}&channel_binding={binding}&{}",
             address.other_options()
         );
         let mut config = url
             .parse::<Config>()
-            .map_err(|error| Error::invalid(format!("{name}: {}", describe(&error))))?;
+            .map_err(|error| Error::invalid(format!("{name}: {}", describe_error(&error))))?;
         if let Some(user) = address.user {
             config.user(user);
         }
         if let Some(password) = password {
             config.password(password);
         }
-        add_usual(&mut config, variable)?;
-        // A socket of this machine has no TLS, whatever the settings say.
+        apply_pg_environment(&mut config, variable)?;
+        // A Unix socket has no TLS, whatever the settings say.
         let mut hosts = config.get_hosts().iter();
         let is_local = config.get_hostaddrs().is_empty() && hosts.all(|host| matches!(host, Host::Unix(_)));
         config.ssl_mode(if is_local { SslMode::Disable } else { mode });
@@ -106,8 +106,8 @@ impl Server {
     /// Connects and logs in.
     pub async fn connect(&self) -> Result<Client, Trouble> {
         let login = Box::pin(self.config.connect(self.tls.clone()));
-        let Ok(connected) = tokio::time::timeout(LOGIN_MAX, login).await else {
-            let why = format!("the server did not answer within {} s", LOGIN_MAX.as_secs());
+        let Ok(connected) = tokio::time::timeout(LOGIN_TIMEOUT, login).await else {
+            let why = format!("the server did not answer within {} s", LOGIN_TIMEOUT.as_secs());
             return Err(Trouble::Passing(why));
         };
         let (client, connection) = connected?;
@@ -117,8 +117,8 @@ impl Server {
     }
 }
 
-/// Adds what the URL leaves out, from the same variables as `psql`.
-fn add_usual(config: &mut Config, variable: impl Fn(&str) -> Option<String>) -> Result<(), Error> {
+/// Fills in what the URL leaves out, from the same environment variables as `psql`.
+fn apply_pg_environment(config: &mut Config, variable: impl Fn(&str) -> Option<String>) -> Result<(), Error> {
     if config.get_user().is_none()
         && let Some(user) = variable("PGUSER")
     {
@@ -132,8 +132,8 @@ fn add_usual(config: &mut Config, variable: impl Fn(&str) -> Option<String>) -> 
     if !config.get_hosts().is_empty() || !config.get_hostaddrs().is_empty() {
         return Ok(());
     }
-    let usual = if Path::new(SOCKET).exists() {
-        SOCKET
+    let usual = if Path::new(SOCKET_DIRECTORY).exists() {
+        SOCKET_DIRECTORY
     } else {
         "localhost"
     };
@@ -154,13 +154,13 @@ fn add_usual(config: &mut Config, variable: impl Fn(&str) -> Option<String>) -> 
 
 impl From<tokio_postgres::Error> for Trouble {
     fn from(error: tokio_postgres::Error) -> Self {
-        let why = describe(&error);
+        let why = describe_error(&error);
         let cause = error
             .source()
             .and_then(|cause| cause.downcast_ref::<std::io::Error>());
         match cause.and_then(|cause| cause.get_ref()?.downcast_ref::<rustls::Error>()) {
             Some(rustls::Error::InvalidCertificate(_)) => {
-                let hint = "sslrootcert=FILE names the server's certificate or its authority, and sslmode=verify-ca \
+                let hint = "sslrootcert=FILE names the server's certificate or its CA, and sslmode=verify-ca \
                             accepts any host name";
                 return Trouble::Lasting(Error::invalid(why).hint(hint));
             }
@@ -193,8 +193,8 @@ impl From<tokio_postgres::Error> for Trouble {
     }
 }
 
-/// The text of an error. Leaves out the server's details, which may repeat values of an account.
-fn describe(error: &tokio_postgres::Error) -> String {
+/// The text of an error. Leaves out the server's details, which may contain values of an account.
+fn describe_error(error: &tokio_postgres::Error) -> String {
     if let Some(error) = error.as_db_error() {
         return format!("{} ({})", error.message(), error.code().code());
     }
@@ -293,7 +293,7 @@ mod tests {
             Some(value.to_owned())
         };
         let mut config = Config::new();
-        add_usual(&mut config, variable).unwrap();
+        apply_pg_environment(&mut config, variable).unwrap();
         assert_eq!((config.get_hosts().len(), config.get_ports()), (2, &[5433][..]));
         assert_eq!(
             (config.get_user(), config.get_dbname()),
@@ -301,13 +301,13 @@ mod tests {
         );
 
         let mut config = "postgres://me@db/other".parse::<Config>().unwrap();
-        add_usual(&mut config, variable).unwrap();
+        apply_pg_environment(&mut config, variable).unwrap();
         assert_eq!((config.get_hosts().len(), config.get_ports()), (1, &[5432][..]));
         assert_eq!(
             (config.get_user(), config.get_dbname()),
             (Some("me"), Some("other"))
         );
-        assert!(add_usual(&mut Config::new(), |_| Some("x".to_owned())).is_err());
+        assert!(apply_pg_environment(&mut Config::new(), |_| Some("x".to_owned())).is_err());
     }
 
     #[test]

@@ -3,12 +3,12 @@
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Transaction};
 
-use super::rows::Rows;
+use super::rows::RowChanges;
 use crate::Error;
 use crate::outage::Trouble;
 
 /// The table with the cursors of all copies in the same schema.
-const CURSORS: &str = "holdfast_cursors";
+const CURSOR_TABLE: &str = "holdfast_cursors";
 
 /// PostgreSQL cuts off longer names.
 const NAME_BYTES_MAX: usize = 63;
@@ -19,37 +19,37 @@ const COLUMNS: [(&str, &str, &str); 9] = [
     ("revision", "bigint", "(a->>'revision')::bigint"),
     ("state", "text", "a->>'state'"),
     ("display_name", "text", "coalesce(a->>'display_name', '')"),
-    ("create_time", TIME, "(a->>'create_time')::timestamptz"),
-    ("update_time", TIME, "(a->>'update_time')::timestamptz"),
+    ("create_time", TIMESTAMP_TYPE, "(a->>'create_time')::timestamptz"),
+    ("update_time", TIMESTAMP_TYPE, "(a->>'update_time')::timestamptz"),
     ("identifiers", "jsonb", "coalesce(a->'identifiers', '[]')"),
     ("attributes", "jsonb", "coalesce(a->'attributes', '{}')"),
     ("account", "jsonb", "a"),
 ];
-const TIME: &str = "timestamp with time zone";
+const TIMESTAMP_TYPE: &str = "timestamp with time zone";
 
 /// A table of accounts.
 pub(super) struct Table {
-    /// Quoted, with its schema if the URL names one.
+    /// The quoted table name, with its schema if the URL names one.
     pub(super) name: String,
-    /// Not quoted and without schema, as in the table of cursors.
+    /// The table's key in the table of cursors: its name without quotes and schema.
     key: String,
     /// The table of cursors, quoted.
     cursors: String,
 }
 
 /// The result of an attempt to replace the cursor.
-pub(super) enum Moved {
-    /// This transaction has replaced it, and still has to write the changes.
+pub(super) enum CursorUpdate {
+    /// This transaction has replaced the cursor, and still has to write the changes.
     Now,
-    /// An earlier transaction has replaced it, and has written the changes.
+    /// An earlier transaction has replaced the cursor, and has written the changes.
     Before,
-    /// It is neither of the two, but this one. `None`: it was deleted.
+    /// The stored cursor is neither the old nor the new one. `None`: it was deleted.
     Elsewhere(Option<Vec<u8>>),
 }
 
 impl Table {
-    /// `name` is `TABLE` or `SCHEMA.TABLE`.
-    pub(super) fn named(name: &str) -> Result<Self, Error> {
+    /// Parses a table name, which is `TABLE` or `SCHEMA.TABLE`.
+    pub(super) fn parse(name: &str) -> Result<Self, Error> {
         let (schema, key) = match name.split_once('.') {
             Some((schema, key)) => (Some(schema), key),
             None => (None, name),
@@ -61,11 +61,11 @@ impl Table {
                 "the table in --to must be TABLE or SCHEMA.TABLE, each with 1 to {NAME_BYTES_MAX} bytes"
             )));
         }
-        let schema = schema.map_or(String::new(), |schema| quoted(schema) + ".");
+        let schema = schema.map_or(String::new(), |schema| quote_identifier(schema) + ".");
         Ok(Table {
-            name: format!("{schema}{}", quoted(key)),
+            name: format!("{schema}{}", quote_identifier(key)),
             key: key.to_owned(),
-            cursors: format!("{schema}{}", quoted(CURSORS)),
+            cursors: format!("{schema}{}", quote_identifier(CURSOR_TABLE)),
         })
     }
 
@@ -77,18 +77,18 @@ impl Table {
     pub(super) async fn prepare(&self, client: &mut Client) -> Result<Vec<u8>, Trouble> {
         let transaction = client.transaction().await?;
         let Table { name, cursors, .. } = self;
-        if columns(&transaction, cursors).await?.is_empty() {
+        if read_columns(&transaction, cursors).await?.is_empty() {
             let create =
                 format!("CREATE TABLE {cursors} (table_name text PRIMARY KEY, cursor bytea NOT NULL)");
             transaction.batch_execute(&create).await?;
         }
-        let found = columns(&transaction, name).await?;
+        let found = read_columns(&transaction, name).await?;
         let stored = if found.is_empty() {
-            transaction.batch_execute(&self.definition()).await?;
+            transaction.batch_execute(&self.create_table_sql()).await?;
             None
         } else {
-            let stored = self.cursor(&transaction).await?;
-            self.check(&found, stored.is_none())?;
+            let stored = self.read_cursor(&transaction).await?;
+            self.check_columns(&found, stored.is_none())?;
             match self.has_rows(&transaction).await? {
                 true => stored,
                 false => None,
@@ -97,7 +97,7 @@ impl Table {
         let cursor = match stored {
             Some(cursor) => cursor,
             None => {
-                self.begin(&transaction).await?;
+                self.reset_cursor(&transaction).await?;
                 Vec::new()
             }
         };
@@ -106,9 +106,9 @@ impl Table {
     }
 
     /// Stores an empty cursor for an empty table.
-    async fn begin(&self, transaction: &Transaction<'_>) -> Result<(), Trouble> {
+    async fn reset_cursor(&self, transaction: &Transaction<'_>) -> Result<(), Trouble> {
         if self.has_rows(transaction).await? {
-            return Err(self.refused("has rows that `holdfast watch` did not write"));
+            return Err(self.not_a_copy_error("has rows that `holdfast watch` did not write"));
         }
         // There may be a cursor of a table that was dropped.
         let store = format!(
@@ -134,7 +134,7 @@ impl Table {
         transaction: &Transaction<'_>,
         from: &[u8],
         to: &[u8],
-    ) -> Result<Moved, Trouble> {
+    ) -> Result<CursorUpdate, Trouble> {
         let update = format!(
             "UPDATE {} SET cursor = $3 WHERE table_name = $1 AND cursor = $2",
             self.cursors
@@ -146,21 +146,25 @@ impl Table {
             )
             .await?;
         if moved > 0 {
-            return Ok(Moved::Now);
+            return Ok(CursorUpdate::Now);
         }
-        let stored = self.cursor(transaction).await?;
+        let stored = self.read_cursor(transaction).await?;
         Ok(if stored.as_deref() == Some(to) {
-            Moved::Before
+            CursorUpdate::Before
         } else {
-            Moved::Elsewhere(stored)
+            CursorUpdate::Elsewhere(stored)
         })
     }
 
     /// Writes and removes rows.
-    pub(super) async fn write(&self, transaction: &Transaction<'_>, rows: &Rows) -> Result<(), Trouble> {
+    pub(super) async fn write(
+        &self,
+        transaction: &Transaction<'_>,
+        rows: &RowChanges,
+    ) -> Result<(), Trouble> {
         if let Some(kept) = &rows.kept {
             transaction
-                .execute_typed(&self.upsert(), &[(kept, Type::TEXT)])
+                .execute_typed(&self.upsert_sql(), &[(kept, Type::TEXT)])
                 .await?;
         }
         if !rows.removed.is_empty() {
@@ -174,7 +178,7 @@ impl Table {
 
     /// The stored cursor. `None`: there is none for this table. If a process was killed while it
     /// committed, this waits for the result.
-    async fn cursor(&self, transaction: &Transaction<'_>) -> Result<Option<Vec<u8>>, Trouble> {
+    async fn read_cursor(&self, transaction: &Transaction<'_>) -> Result<Option<Vec<u8>>, Trouble> {
         let select = format!(
             "SELECT cursor FROM {} WHERE table_name = $1 FOR UPDATE",
             self.cursors
@@ -187,13 +191,13 @@ impl Table {
 
     /// Fails if the table lacks a column. A table that is used for the first time must not have
     /// others either. Later, its owner may add some.
-    fn check(&self, found: &[(String, String)], is_first_use: bool) -> Result<(), Trouble> {
+    fn check_columns(&self, found: &[(String, String)], is_first_use: bool) -> Result<(), Trouble> {
         for (name, kind, _) in COLUMNS {
             if !found
                 .iter()
                 .any(|column| (column.0.as_str(), column.1.as_str()) == (name, kind))
             {
-                return Err(self.refused(&format!("has no column {name} of type {kind}")));
+                return Err(self.not_a_copy_error(&format!("has no column {name} of type {kind}")));
             }
         }
         let other = found
@@ -201,19 +205,19 @@ impl Table {
             .find(|(name, _)| COLUMNS.iter().all(|column| column.0 != name));
         match other {
             Some((name, _)) if is_first_use => {
-                Err(self.refused(&format!("has a column {name}, which accounts do not have")))
+                Err(self.not_a_copy_error(&format!("has a column {name}, which accounts do not have")))
             }
             _ => Ok(()),
         }
     }
 
-    fn refused(&self, why: &str) -> Trouble {
+    fn not_a_copy_error(&self, why: &str) -> Trouble {
         let why = format!("the table {} is not a copy of accounts: it {why}", self.name);
         let hint = "name another table in the URL with ?table=NAME; it is created if it does not exist";
         Trouble::Lasting(Error::invalid(why).hint(hint))
     }
 
-    fn definition(&self) -> String {
+    fn create_table_sql(&self) -> String {
         let columns = COLUMNS.map(|(name, kind, _)| format!("{name} {kind} NOT NULL"));
         format!(
             "CREATE TABLE {} ({}, PRIMARY KEY (account_id))",
@@ -223,7 +227,7 @@ impl Table {
     }
 
     /// Inserts or replaces the accounts in a JSON array.
-    fn upsert(&self) -> String {
+    fn upsert_sql(&self) -> String {
         let names = COLUMNS.map(|(name, _, _)| name).join(", ");
         let values = COLUMNS.map(|(_, _, value)| value).join(", ");
         let new = COLUMNS.map(|(name, _, _)| format!("excluded.{name}")).join(", ");
@@ -236,15 +240,15 @@ impl Table {
 }
 
 /// Name and type of each column of a table. Empty if it does not exist.
-async fn columns(transaction: &Transaction<'_>, table: &str) -> Result<Vec<(String, String)>, Trouble> {
+async fn read_columns(transaction: &Transaction<'_>, table: &str) -> Result<Vec<(String, String)>, Trouble> {
     let select = "SELECT attname::text, format_type(atttypid, NULL) FROM pg_attribute \
                   WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped";
     let rows = transaction.query_typed(select, &[(&table, Type::TEXT)]).await?;
     Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
 }
 
-/// An identifier in SQL.
-fn quoted(name: &str) -> String {
+/// Quotes an SQL identifier.
+fn quote_identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
@@ -254,26 +258,26 @@ mod tests {
 
     #[test]
     fn names_are_quoted() {
-        let table = Table::named("Crm.acc\"ounts; --").unwrap();
+        let table = Table::parse("Crm.acc\"ounts; --").unwrap();
         assert_eq!(table.name, r#""Crm"."acc""ounts; --""#);
         assert_eq!(table.cursors, r#""Crm"."holdfast_cursors""#);
-        assert_eq!(Table::named("accounts").unwrap().name, r#""accounts""#);
+        assert_eq!(Table::parse("accounts").unwrap().name, r#""accounts""#);
         for wrong in ["", ".", "crm.", ".accounts", "a.b.c", "x".repeat(64).as_str()] {
-            assert!(Table::named(wrong).is_err(), "{wrong}");
+            assert!(Table::parse(wrong).is_err(), "{wrong}");
         }
     }
 
     #[test]
     fn only_a_copy_of_accounts_is_accepted() {
-        let table = Table::named("accounts").unwrap();
+        let table = Table::parse("accounts").unwrap();
         let column = |name: &str, kind: &str| (name.to_owned(), kind.to_owned());
         let mut found = Vec::from(COLUMNS.map(|(name, kind, _)| column(name, kind)));
-        assert!(table.check(&found, true).is_ok());
+        assert!(table.check_columns(&found, true).is_ok());
         found.push(column("email", "text"));
-        assert!(table.check(&found, false).is_ok());
-        assert!(table.check(&found, true).is_err());
+        assert!(table.check_columns(&found, false).is_ok());
+        assert!(table.check_columns(&found, true).is_err());
         found[1] = column("revision", "integer");
-        let refused = table.check(&found, false).unwrap_err();
+        let refused = table.check_columns(&found, false).unwrap_err();
         assert!(
             format!("{refused:?}").contains("revision of type bigint"),
             "{refused:?}"

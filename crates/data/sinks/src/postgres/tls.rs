@@ -22,26 +22,26 @@ use self::verifier::{Trust, Verifier};
 use crate::address::Address;
 use crate::{Error, ErrorKind};
 
-/// What `psql` trusts if no file is named, below the home directory.
-const USUAL_AUTHORITIES: &str = ".postgresql/root.crt";
-/// The revoked certificates that `psql` refuses. This command cannot read the file.
-const USUAL_REVOCATIONS: &str = ".postgresql/root.crl";
+/// The CA file that `psql` trusts by default, relative to the home directory.
+const DEFAULT_CA_FILE: &str = ".postgresql/root.crt";
+/// The default certificate revocation list of `psql`. This command cannot read it.
+const DEFAULT_CRL_FILE: &str = ".postgresql/root.crl";
 
 /// What is checked of the server's certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Checked {
+enum CertificateCheck {
     Nothing,
     Issuer,
     IssuerAndName,
 }
 
-/// Takes the options for TLS from the URL. `variable` reads the environment.
-pub(super) fn chosen(
+/// Builds the TLS mode and connector from the URL's options. `variable` reads the environment.
+pub(super) fn configure(
     address: &mut Address,
     variable: &impl Fn(&str) -> Option<String>,
 ) -> Result<(SslMode, MakeRustlsConnect), Error> {
     let mut setting = |option: &str, name: &str| {
-        let value = address.take(option)?;
+        let value = address.take_option(option)?;
         Ok::<_, Error>(value.or_else(|| variable(name)))
     };
     let is_required = variable("PGREQUIRESSL").is_some_and(|value| value.starts_with('1'));
@@ -54,9 +54,9 @@ pub(super) fn chosen(
         let file = format!("{}/{name}", variable("HOME")?);
         Path::new(&file).exists().then_some(file)
     };
-    let usual = at_home(USUAL_AUTHORITIES);
-    let (mode, checked) = meaning(mode.as_deref(), named.is_some(), usual.is_some())?;
-    if let Some(file) = at_home(USUAL_REVOCATIONS).filter(|_| checked != Checked::Nothing) {
+    let usual = at_home(DEFAULT_CA_FILE);
+    let (mode, checked) = parse_ssl_mode(mode.as_deref(), named.is_some(), usual.is_some())?;
+    if let Some(file) = at_home(DEFAULT_CRL_FILE).filter(|_| checked != CertificateCheck::Nothing) {
         let why = format!("{file} revokes certificates, but this command would still accept them");
         return Err(Error::invalid(why).hint("run it as a user without that file, if that is safe"));
     }
@@ -64,16 +64,16 @@ pub(super) fn chosen(
     let provider = Arc::new(ring::default_provider());
     let verifier = Verifier {
         algorithms: provider.signature_verification_algorithms,
-        trust: trust(checked, file.as_deref())?,
+        trust: load_trust(checked, file.as_deref())?,
     };
     let config = ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&versions(version_min.as_deref())?)
+        .with_protocol_versions(&protocol_versions(version_min.as_deref())?)
         .map_err(|error| Error::new(ErrorKind::Internal, format!("cannot use TLS: {error}")))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = match identity {
         (Some(certificate), Some(key)) => config
-            .with_client_auth_cert(certificates(&certificate)?, private_key(&key)?)
+            .with_client_auth_cert(read_certificates(&certificate)?, read_private_key(&key)?)
             .map_err(|error| Error::invalid(format!("{certificate} and {key} cannot be used: {error}")))?,
         (None, None) => config.with_no_client_auth(),
         _ => {
@@ -85,16 +85,20 @@ pub(super) fn chosen(
     Ok((mode, MakeRustlsConnect::new(config)))
 }
 
-/// What `sslmode` means, if authorities are named or the usual file with them exists.
-fn meaning(mode: Option<&str>, is_named: bool, has_usual: bool) -> Result<(SslMode, Checked), Error> {
+/// Interprets `sslmode`. `is_named`: a CA file is configured. `has_usual`: the default one exists.
+fn parse_ssl_mode(
+    mode: Option<&str>,
+    is_named: bool,
+    has_usual: bool,
+) -> Result<(SslMode, CertificateCheck), Error> {
     Ok(match mode.unwrap_or("prefer") {
-        "disable" => (SslMode::Disable, Checked::Nothing),
-        "verify-ca" => (SslMode::Require, Checked::Issuer),
-        "verify-full" => (SslMode::Require, Checked::IssuerAndName),
-        "allow" | "prefer" | "require" if is_named => (SslMode::Require, Checked::IssuerAndName),
-        "allow" | "prefer" => (SslMode::Prefer, Checked::Nothing),
-        "require" if has_usual => (SslMode::Require, Checked::Issuer),
-        "require" => (SslMode::Require, Checked::Nothing),
+        "disable" => (SslMode::Disable, CertificateCheck::Nothing),
+        "verify-ca" => (SslMode::Require, CertificateCheck::Issuer),
+        "verify-full" => (SslMode::Require, CertificateCheck::IssuerAndName),
+        "allow" | "prefer" | "require" if is_named => (SslMode::Require, CertificateCheck::IssuerAndName),
+        "allow" | "prefer" => (SslMode::Prefer, CertificateCheck::Nothing),
+        "require" if has_usual => (SslMode::Require, CertificateCheck::Issuer),
+        "require" => (SslMode::Require, CertificateCheck::Nothing),
         _ => {
             return Err(Error::invalid(
                 "sslmode (or PGSSLMODE) must be disable, allow, prefer, require, verify-ca or verify-full",
@@ -103,7 +107,7 @@ fn meaning(mode: Option<&str>, is_named: bool, has_usual: bool) -> Result<(SslMo
     })
 }
 
-fn versions(min: Option<&str>) -> Result<Vec<&'static SupportedProtocolVersion>, Error> {
+fn protocol_versions(min: Option<&str>) -> Result<Vec<&'static SupportedProtocolVersion>, Error> {
     match min.map(str::to_ascii_lowercase).as_deref() {
         None | Some("tlsv1" | "tlsv1.1" | "tlsv1.2") => Ok(vec![&TLS13, &TLS12]),
         Some("tlsv1.3") => Ok(vec![&TLS13]),
@@ -114,26 +118,26 @@ fn versions(min: Option<&str>) -> Result<Vec<&'static SupportedProtocolVersion>,
 }
 
 /// Trusts the certificates in a file, or else those that this machine trusts.
-fn trust(checked: Checked, file: Option<&str>) -> Result<Option<Trust>, Error> {
+fn load_trust(checked: CertificateCheck, file: Option<&str>) -> Result<Option<Trust>, Error> {
     let refused = |why: &str| Error::invalid(why).hint("name a PEM file in the URL with sslrootcert=FILE");
     match (checked, file) {
-        (Checked::Nothing, _) => Ok(None),
+        (CertificateCheck::Nothing, _) => Ok(None),
         (_, Some(file)) => {
-            let checks_name = checked == Checked::IssuerAndName;
-            Ok(Some(Trust::of_file(certificates(file)?, checks_name)))
+            let checks_name = checked == CertificateCheck::IssuerAndName;
+            Ok(Some(Trust::from_ca_file(read_certificates(file)?, checks_name)))
         }
-        (Checked::Issuer, None) => Err(refused(
+        (CertificateCheck::Issuer, None) => Err(refused(
             "anyone can get a certificate that this machine trusts, so verify-ca would prove nothing",
         )),
-        (Checked::IssuerAndName, None) => match rustls_native_certs::load_native_certs().certs {
-            found if found.is_empty() => Err(refused("this machine has no certificates of authorities")),
-            found => Ok(Some(Trust::of_machine(found))),
+        (CertificateCheck::IssuerAndName, None) => match rustls_native_certs::load_native_certs().certs {
+            found if found.is_empty() => Err(refused("this machine has no CA certificates")),
+            found => Ok(Some(Trust::from_system_cas(found))),
         },
     }
 }
 
 /// The certificates in a PEM file.
-fn certificates(file: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
+fn read_certificates(file: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
     let pem = std::fs::read(file).map_err(|error| Error::io(file, &error))?;
     let found: Vec<_> = CertificateDer::pem_slice_iter(&pem)
         .filter_map(Result::ok)
@@ -146,7 +150,7 @@ fn certificates(file: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
     Ok(found)
 }
 
-fn private_key(file: &str) -> Result<PrivateKeyDer<'static>, Error> {
+fn read_private_key(file: &str) -> Result<PrivateKeyDer<'static>, Error> {
     let pem = std::fs::read(file).map_err(|error| Error::io(file, &error))?;
     PrivateKeyDer::from_pem_slice(&pem).map_err(|_| {
         Error::invalid(format!(

@@ -1,25 +1,25 @@
-//! Random jobs of transfers, beside other callers, against a model of the balances. The code under
-//! test finds the ties, blames the fields, makes the knots and orders them. The model then carries
-//! out each knot, as one transaction would.
+//! Tests random jobs of transfers, mixed with other callers, against a model of the balances. The
+//! code under test finds the tied changes, builds the atomic groups and orders them. The model then
+//! applies each atomic group, as one transaction would.
 
 use holdfast_accounts::{ChangeEvent, ChangeKind};
-use holdfast_storage::schema::founding::fresh_realm;
+use holdfast_storage::schema::bootstrap::fresh_realm;
 use holdfast_types::{AccountId, Actor, Millis, RealmId, RequestId, Stamp};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
 use crate::blame::Blame;
-use crate::survey::{Event, Wanted};
+use crate::survey::{Event, WantedRows};
 use crate::ties::Ties;
 use crate::timeline::Entry;
-use crate::{Change, Edit, Field, Job, knots};
+use crate::{Change, Edit, Field, Job, atomic_groups};
 
-const ACCOUNTS: usize = 5;
-const JOB: &str = "job";
+const ACCOUNT_COUNT: usize = 5;
+const JOB_ACTOR: &str = "job";
 const BALANCE: Field = Field::Text("display_name");
 
-type Balances = [i64; ACCOUNTS];
+type Balances = [i64; ACCOUNT_COUNT];
 
 /// One request in a log entry of its own. Without `from`, it is a deposit.
 #[derive(Debug, Clone, Copy)]
@@ -46,15 +46,16 @@ fn balance(value: Option<&Value>) -> i64 {
 }
 
 impl Log {
-    fn of(payments: &[Payment]) -> Self {
-        let mut log = Log(vec![("bank", [0; ACCOUNTS])]);
+    fn from_payments(payments: &[Payment]) -> Self {
+        let mut log = Log(vec![("bank", [0; ACCOUNT_COUNT])]);
         for payment in payments {
             let mut after = log.balances();
             after[payment.to] += payment.amount;
             if let Some(from) = payment.from {
                 after[from] -= payment.amount;
             }
-            log.0.push((if payment.is_of_job { JOB } else { "shop" }, after));
+            log.0
+                .push((if payment.is_of_job { JOB_ACTOR } else { "shop" }, after));
         }
         log
     }
@@ -96,50 +97,54 @@ impl Log {
             )],
             ..Entry::default()
         };
-        let changed = (0..ACCOUNTS).filter(|account| before[*account] != after[*account]);
+        let changed = (0..ACCOUNT_COUNT).filter(|account| before[*account] != after[*account]);
         changed.map(|account| (account, entry(account))).collect()
     }
 
     fn plans(&self) -> Vec<Plan> {
         let realm = fresh_realm(RealmId::default_realm()).unwrap();
         let job = Job {
-            actor: Some(JOB.into()),
+            actor: Some(JOB_ACTOR.into()),
             ..Job::default()
         };
         let requests = Vec::from_iter((1..self.0.len()).map(|index| self.entries(index)));
-        let (mut ties, mut wanted) = (Ties::default(), Wanted::default());
+        let (mut ties, mut wanted) = (Ties::default(), WantedRows::default());
         for request in &requests {
             let events = Vec::from_iter(request.iter().map(|(_, entry)| entry.events[0].clone()));
-            ties.note((&realm, &job), &events, &[], &mut wanted).unwrap();
+            ties.record_requests((&realm, &job), &events, &[], &mut wanted)
+                .unwrap();
         }
         let plan = |account: usize| {
             let mut blame = Blame::new(&job, &realm, &ties, format!("a{account}"), Millis(1_000));
             let own = requests.iter().flatten().filter(|(of, _)| *of == account);
-            own.for_each(|(_, entry)| blame.entry(entry));
+            own.for_each(|(_, entry)| blame.add_entry(entry));
             let now = BTreeMap::from([(BALANCE, value(self.balances()[account]).unwrap())]);
             Plan {
                 edit: Edit {
                     account: format!("a{account}"),
-                    changes: blame.changes(now),
+                    changes: blame.revert_changes(now),
                     ..Edit::default()
                 },
                 account: Default::default(),
                 item_event: None,
                 is_new: false,
                 last_event: Millis(0),
-                shares: blame.shares,
+                tied_sets: blame.tied_sets,
             }
         };
-        (0..ACCOUNTS).map(plan).collect()
+        (0..ACCOUNT_COUNT).map(plan).collect()
     }
 
     /// Undoes the job, and is killed after this many requests. Returns whether it saw a conflict.
     fn undo(&mut self, requests_max: usize) -> bool {
         let mut plans = self.plans();
-        let knots = knots::tie(&mut plans);
-        let (mut run, end) = (Unwinding::new(&mut plans, &knots), self.0.len() + requests_max);
+        let atomic_groups = atomic_groups::build(&mut plans);
+        let (mut run, end) = (
+            RevertScheduler::new(&mut plans, &atomic_groups),
+            self.0.len() + requests_max,
+        );
         while let Some((_, number)) = run.ready.pop().filter(|_| self.0.len() < end) {
-            let outcome = run.obstacle(number).map_or(Outcome::Done, Outcome::Left);
+            let outcome = run.find_conflict(number).map_or(Outcome::Done, Outcome::Left);
             if outcome == Outcome::Done {
                 let mut after = self.balances();
                 for (account, positions) in &run.open[&number].0 {
@@ -160,7 +165,12 @@ impl Log {
 /// The job only transfers. Others also make deposits. The amounts are so small that balances often
 /// return to earlier values by chance.
 fn payments() -> impl Strategy<Value = Vec<Payment>> {
-    let payment = (prop::bool::weighted(0.8), 0..ACCOUNTS, 0..ACCOUNTS, 1..4_i64);
+    let payment = (
+        prop::bool::weighted(0.8),
+        0..ACCOUNT_COUNT,
+        0..ACCOUNT_COUNT,
+        1..4_i64,
+    );
     let payment = payment.prop_map(|(is_of_job, from, to, amount)| Payment {
         is_of_job: is_of_job && from != to,
         from: Some(from).filter(|from| *from != to),
@@ -170,8 +180,8 @@ fn payments() -> impl Strategy<Value = Vec<Payment>> {
     prop::collection::vec(payment, 1..12)
 }
 
-/// The same payments with amounts that no others add up to.
-fn distinct(payments: Vec<Payment>) -> Vec<Payment> {
+/// The same payments with powers of two as amounts, so that no sum of others equals an amount.
+fn with_distinct_amounts(payments: Vec<Payment>) -> Vec<Payment> {
     let with_amount = |(at, payment): (usize, Payment)| Payment {
         amount: 1 << at,
         ..payment
@@ -179,7 +189,7 @@ fn distinct(payments: Vec<Payment>) -> Vec<Payment> {
     payments.into_iter().enumerate().map(with_amount).collect()
 }
 
-const ALL: usize = 100;
+const UNLIMITED_REQUESTS: usize = 100;
 
 proptest! {
     #![proptest_config(ProptestConfig {
@@ -191,32 +201,32 @@ proptest! {
 
     #[test]
     fn every_request_of_an_undo_keeps_the_sum(payments in payments(), killed_after in 0..4_usize) {
-        let mut log = Log::of(&payments);
+        let mut log = Log::from_payments(&payments);
         let (sum, known) = (log.balances().iter().sum::<i64>(), log.0.len());
         log.undo(killed_after);
-        log.undo(ALL);
+        log.undo(UNLIMITED_REQUESTS);
         for (_, balances) in &log.0[known..] {
             prop_assert_eq!(balances.iter().sum::<i64>(), sum);
         }
     }
 
     #[test]
-    fn a_job_that_ran_alone_goes_back_whole(payments in payments().prop_map(distinct)) {
-        let mut log = Log::of(&Vec::from_iter(payments.into_iter().filter(|one| one.is_of_job)));
-        prop_assert!(!log.undo(ALL));
-        prop_assert_eq!(log.balances(), [0; ACCOUNTS]);
+    fn a_job_that_ran_alone_goes_back_whole(payments in payments().prop_map(with_distinct_amounts)) {
+        let mut log = Log::from_payments(&Vec::from_iter(payments.into_iter().filter(|one| one.is_of_job)));
+        prop_assert!(!log.undo(UNLIMITED_REQUESTS));
+        prop_assert_eq!(log.balances(), [0; ACCOUNT_COUNT]);
     }
 
     #[test]
-    fn only_whole_transfers_of_the_job_go_back(payments in payments().prop_map(distinct)) {
-        let mut log = Log::of(&payments);
+    fn only_whole_transfers_of_the_job_go_back(payments in payments().prop_map(with_distinct_amounts)) {
+        let mut log = Log::from_payments(&payments);
         let known = log.0.len();
-        let has_conflict = log.undo(ALL);
+        let has_conflict = log.undo(UNLIMITED_REQUESTS);
         let mut left = payments;
         for pair in log.0[known - 1..].windows(2) {
             let is_reversed = |one: &Payment| {
-                let change = Log::of(&[*one]).balances();
-                one.is_of_job && (0..ACCOUNTS).all(|at| pair[0].1[at] - pair[1].1[at] == change[at])
+                let change = Log::from_payments(&[*one]).balances();
+                one.is_of_job && (0..ACCOUNT_COUNT).all(|at| pair[0].1[at] - pair[1].1[at] == change[at])
             };
             left.remove(left.iter().position(is_reversed).expect("it reverses one transfer"));
         }
@@ -225,13 +235,13 @@ proptest! {
 
     #[test]
     fn a_killed_undo_ends_the_same_when_repeated(
-        payments in payments().prop_map(distinct),
+        payments in payments().prop_map(with_distinct_amounts),
         killed_after in 0..4_usize,
     ) {
-        let mut whole = Log::of(&payments);
+        let mut whole = Log::from_payments(&payments);
         let mut killed = whole.clone();
         killed.undo(killed_after);
-        prop_assert_eq!(killed.undo(ALL), whole.undo(ALL));
+        prop_assert_eq!(killed.undo(UNLIMITED_REQUESTS), whole.undo(UNLIMITED_REQUESTS));
         prop_assert_eq!((killed.balances(), killed.0.len()), (whole.balances(), whole.0.len()));
     }
 }

@@ -4,16 +4,16 @@
 use holdfast_accounts::limits::{ATTRIBUTES_MAX, STRINGS_MAX};
 use serde_json::Value;
 
-use super::{Draft, yaml};
+use super::{AccountDraft, yaml};
 use crate::json::{self, AttributeForm};
 use crate::providers::fields::{self, Fields, is_empty};
-use crate::providers::left_out::NO_FIELD;
+use crate::providers::left_out::NO_FIELD_REASON;
 use crate::providers::suspect::{self, Suspicion};
 use crate::providers::{keys, names};
 
-impl Draft {
-    /// Adds the fields that the reader of a service has not taken. Those in `bookkeeping` are only
-    /// for the service's own use, and are left out.
+impl AccountDraft {
+    /// Adds the fields that the provider's reader has not consumed. The fields in `bookkeeping` are
+    /// internal to the provider, and are left out.
     pub(in crate::providers) fn take_remaining(
         &mut self,
         mut fields: Fields,
@@ -21,61 +21,71 @@ impl Draft {
     ) -> Result<(), String> {
         for name in bookkeeping {
             if let Some(value) = fields.take(name) {
-                self.rest.leave_out(name, &value, NO_FIELD);
+                self.rest.leave_out(name, &value, NO_FIELD_REASON);
             }
         }
         fields
-            .rest()
-            .try_for_each(|(name, value)| self.field(&name, value))
+            .into_remaining()
+            .try_for_each(|(name, value)| self.add_field(&name, value))
     }
 
     /// Adds a field whose meaning the service does not define, such as metadata. An object becomes
     /// an attribute for each of its fields.
-    pub(in crate::providers) fn field(&mut self, name: &str, value: Value) -> Result<(), String> {
+    pub(in crate::providers) fn add_field(&mut self, name: &str, value: Value) -> Result<(), String> {
         let mapping = self.mapping.clone();
-        let taken = match (mapping.meet(name), value) {
-            (Some(meaning), value) => self.take(meaning, name, value),
+        let taken = match (mapping.mark_seen(name), value) {
+            (Some(meaning), value) => self.add_value(meaning, name, value),
             (None, Value::Object(fields)) => {
                 let mut fields = fields.into_iter();
-                return fields.try_for_each(|(field, value)| self.field(&format!("{name}.{field}"), value));
+                return fields
+                    .try_for_each(|(field, value)| self.add_field(&format!("{name}.{field}"), value));
             }
-            (None, value) => self.unknown(name, name, value),
+            (None, value) => self.add_unknown(name, name, value),
         };
         taken.map_err(|why| format!("{name}: {why}"))
     }
 
-    /// Adds what is harmless of a value as an attribute.
-    pub(super) fn unknown(&mut self, name: &str, attribute: &str, mut value: Value) -> Result<(), String> {
-        self.examine(name, &mut value)?;
+    /// Adds a field of unknown meaning as an attribute, after removing any secrets from it.
+    pub(super) fn add_unknown(
+        &mut self,
+        name: &str,
+        attribute: &str,
+        mut value: Value,
+    ) -> Result<(), String> {
+        self.screen_value(name, &mut value)?;
         if !name.is_ascii() {
             self.rest
                 .note(name, "the attribute has this name in Latin letters");
         }
-        self.attribute(attribute, value);
+        self.add_attribute(attribute, value);
         Ok(())
     }
 
-    /// Takes the assigned fields out of a value that has a meaning itself, so that nothing else in
-    /// it is suspect.
-    pub(super) fn without_mapped(&mut self, name: &str, mut value: Value) -> Result<Value, String> {
-        if self.mapping.looks_into(name) {
+    /// Extracts the mapped fields nested in a value that is mapped itself. The remainder of the
+    /// value is not checked for secrets.
+    pub(super) fn extract_mapped(&mut self, name: &str, mut value: Value) -> Result<Value, String> {
+        if self.mapping.maps_nested_field(name) {
             let before = std::mem::replace(&mut self.is_trusting, true);
-            self.examine(name, &mut value)?;
+            self.screen_value(name, &mut value)?;
             self.is_trusting = before;
         }
         Ok(value)
     }
 
     /// Records that these fields cannot be stored.
-    pub(in crate::providers) fn leave_out(&mut self, path: &str, fields: Fields) -> Result<(), String> {
+    pub(in crate::providers) fn leave_out_fields(
+        &mut self,
+        path: &str,
+        fields: Fields,
+    ) -> Result<(), String> {
         let known = self.suspects.len();
-        for (name, mut value) in fields.rest() {
+        for (name, mut value) in fields.into_remaining() {
             let name = format!("{path}{name}");
-            self.examine_inner(&name, &mut value)
+            self.screen_nested(&name, &mut value)
                 .map_err(|why| format!("{name}: {why}"))?;
-            self.rest.leave_out(&name, &value, NO_FIELD);
+            self.rest.leave_out(&name, &value, NO_FIELD_REASON);
         }
-        // What is not stored reveals no secret.
+        // A random-looking value needs no decision, because it is not stored.
         let new = self.suspects.split_off(known);
         let new = new
             .into_iter()
@@ -84,12 +94,12 @@ impl Draft {
         Ok(())
     }
 
-    /// Removes from a value what must not be in an attribute, and notes what is suspect.
-    fn examine(&mut self, name: &str, value: &mut Value) -> Result<(), String> {
+    /// Removes secrets and mapped fields from a value, recursively, and records suspicious fields.
+    fn screen_value(&mut self, name: &str, value: &mut Value) -> Result<(), String> {
         match value {
             _ if is_empty(value) => {}
             Value::Object(fields) => {
-                // `{"name":"api_key","value":…}` is a field, too.
+                // In `{"name":"api_key","value":…}`, treat the value as a field named `api_key`.
                 let label = ["name", "Name", "key", "type"]
                     .iter()
                     .find_map(|key| fields.get(*key)?.as_str());
@@ -97,7 +107,7 @@ impl Draft {
                 let mut removed = Vec::new();
                 for (field, value) in fields.iter_mut() {
                     let own = label.as_ref().filter(|_| field.eq_ignore_ascii_case("value"));
-                    if self.examine_inner(&format!("{name}.{}", own.unwrap_or(field)), value)? {
+                    if self.screen_nested(&format!("{name}.{}", own.unwrap_or(field)), value)? {
                         removed.push(field.clone());
                     }
                 }
@@ -107,39 +117,39 @@ impl Draft {
                 let mut kept = Vec::with_capacity(list.len());
                 for mut item in std::mem::take(list) {
                     let was_null = item.is_null();
-                    self.examine(name, &mut item)?;
+                    self.screen_value(name, &mut item)?;
                     kept.extend((was_null || !item.is_null()).then_some(item));
                 }
                 *list = kept;
             }
-            Value::String(text) if let Some(parsed) = parsed(text) => {
+            Value::String(text) if let Some(parsed) = parse_embedded_json(text) => {
                 let mut examined = parsed.clone();
-                self.examine(name, &mut examined)?;
+                self.screen_value(name, &mut examined)?;
                 if examined != parsed {
                     *text = examined.to_string();
                 }
             }
             Value::String(text) if yaml::is_yaml(text) => {
-                *text = self.examine_yaml(name, text)?;
+                *text = self.screen_yaml(name, text)?;
                 if suspect::is_suspect_as_a_whole(name) {
-                    self.examine_single(name, value);
+                    self.screen_scalar(name, value);
                 }
             }
-            _ => self.examine_single(name, value),
+            _ => self.screen_scalar(name, value),
         }
         Ok(())
     }
 
-    /// Examines each value in a text with YAML. Returns the lines from which none was taken out.
-    fn examine_yaml(&mut self, name: &str, text: &str) -> Result<String, String> {
+    /// Examines each value in a YAML text. Returns the lines from which no value was removed.
+    fn screen_yaml(&mut self, name: &str, text: &str) -> Result<String, String> {
         let mut kept = String::new();
-        for line in yaml::lines(name, text) {
+        for line in yaml::parse_lines(name, text) {
             let mut is_harmless = true;
             for (path, text) in line.values {
                 let mut value = Value::from(text);
-                match self.mapping.clone().meet(&path).filter(|_| path != name) {
-                    Some(meaning) => self.take(meaning, &path, value.take())?,
-                    None => self.examine_single(&path, &mut value),
+                match self.mapping.clone().mark_seen(&path).filter(|_| path != name) {
+                    Some(meaning) => self.add_value(meaning, &path, value.take())?,
+                    None => self.screen_scalar(&path, &mut value),
                 }
                 is_harmless &= !value.is_null();
             }
@@ -150,63 +160,66 @@ impl Draft {
         Ok(kept)
     }
 
-    /// Examines a field inside another one. Returns whether it was taken out.
-    fn examine_inner(&mut self, name: &str, value: &mut Value) -> Result<bool, String> {
+    /// Examines a nested field. Returns whether it was removed from its parent.
+    fn screen_nested(&mut self, name: &str, value: &mut Value) -> Result<bool, String> {
         let was_null = value.is_null();
-        match self.mapping.clone().meet(name) {
-            Some(meaning) => self.take(meaning, name, value.take())?,
-            None => self.examine(name, value)?,
+        match self.mapping.clone().mark_seen(name) {
+            Some(meaning) => self.add_value(meaning, name, value.take())?,
+            None => self.screen_value(name, value)?,
         }
         Ok(value.is_null() && !was_null)
     }
 
-    fn examine_single(&mut self, name: &str, value: &mut Value) {
+    fn screen_scalar(&mut self, name: &str, value: &mut Value) {
         if self.is_trusting {
             return;
         }
-        let text = fields::text(value).unwrap_or_default();
+        let text = fields::scalar_text(value).unwrap_or_default();
         let is_provider = ["provider", "providers"].iter().any(|end| name.ends_with(end));
         // The path may name the provider, as `identities.google.userId` does.
         let is_login = || {
             name.contains("identities")
                 && name
                     .split(['.', '[', ']'])
-                    .any(|part| names::issuer(part).is_some())
+                    .any(|part| names::known_issuer(part).is_some())
         };
-        if (is_provider && names::issuer(text.trim_start_matches("oauth_")).is_some()) || is_login() {
+        if (is_provider && names::known_issuer(text.trim_start_matches("oauth_")).is_some()) || is_login() {
             self.provider
-                .get_or_insert_with(|| keys::before_token(name).to_owned());
+                .get_or_insert_with(|| keys::truncate_at_token(name).to_owned());
         }
-        let Some(suspicion) = suspect::suspicion(name, text.trim()) else {
+        let Some(suspicion) = suspect::classify_field(name, text.trim()) else {
             return;
         };
         self.rest.findings.push((name.to_owned(), suspicion));
-        let name = keys::before_token(name);
+        let name = keys::truncate_at_token(name);
         match suspicion {
-            Suspicion::Totp => self.totp(name, text.trim()),
-            Suspicion::RecoveryCodes => self.recovery_code(name, text.trim()),
+            Suspicion::Totp => self.add_totp(name, text.trim()),
+            Suspicion::RecoveryCodes => self.add_recovery_code(name, text.trim()),
             Suspicion::Secret => self.rest.leave_out_secret(name),
-            // The doubt may be settled, and a secret must not be stored even then.
+            // Remove the value now: a secret must not be stored even if no ambiguity is reported
+            // later.
             Suspicion::Password | Suspicion::Factor | Suspicion::AppSecret => {
                 self.rest.leave_out_secret(name);
                 self.suspects.push((name.to_owned(), suspicion));
             }
-            Suspicion::Bar | Suspicion::Random => return self.suspects.push((name.to_owned(), suspicion)),
+            Suspicion::LoginBlock | Suspicion::Random => {
+                return self.suspects.push((name.to_owned(), suspicion));
+            }
         }
         *value = Value::Null;
     }
 
     /// Adds an attribute. A name that is not allowed is replaced by the closest one that is.
-    pub(in crate::providers) fn attribute(&mut self, name: &str, value: Value) {
+    pub(in crate::providers) fn add_attribute(&mut self, name: &str, value: Value) {
         /// One attribute is reserved for the time of creation, which is added last.
-        const MAX: usize = ATTRIBUTES_MAX - 1;
+        const ATTRIBUTES_USABLE_MAX: usize = ATTRIBUTES_MAX - 1;
         if is_empty(&value) {
             return;
         }
         let attributes = &mut self.account.attributes;
-        let mut free = names::attribute(name);
+        let mut free = names::to_attribute_name(name);
         if attributes.contains_key(&free) {
-            free = names::distinct_attribute(name);
+            free = names::suffixed_attribute_name(name);
             self.rest.note(
                 name,
                 "another field has the same name, so the attribute's name has a suffix",
@@ -215,24 +228,24 @@ impl Draft {
         if attributes.contains_key(&free) {
             self.rest
                 .leave_out(name, &value, "another field has the same name");
-        } else if attributes.len() >= MAX {
+        } else if attributes.len() >= ATTRIBUTES_USABLE_MAX {
             self.rest
                 .leave_out(name, &value, "the account has too many attributes");
         } else {
-            attributes.insert(free, form(value));
+            attributes.insert(free, to_attribute(value));
         }
     }
 }
 
-/// The object or list in a text with JSON.
-fn parsed(text: &str) -> Option<Value> {
+/// Parses a string that contains a JSON object or array.
+fn parse_embedded_json(text: &str) -> Option<Value> {
     let is_json = text.trim_start().starts_with(['{', '[']);
     let mut object = is_json.then(|| json::object(&format!("{{\"\":{text}}}")))?.ok()?;
     object.remove("").filter(|_| object.is_empty())
 }
 
-/// The attribute for a single value or a list.
-fn form(value: Value) -> AttributeForm {
+/// Converts a JSON value to an attribute of the closest type.
+fn to_attribute(value: Value) -> AttributeForm {
     match value {
         Value::Bool(truth) => AttributeForm::Bool(truth),
         Value::String(text) => AttributeForm::String(text),
@@ -242,7 +255,7 @@ fn form(value: Value) -> AttributeForm {
             _ => AttributeForm::String(number.to_string()),
         },
         Value::Array(list) if list.len() <= STRINGS_MAX => {
-            let texts: Option<Vec<String>> = list.iter().map(fields::text).collect();
+            let texts: Option<Vec<String>> = list.iter().map(fields::scalar_text).collect();
             // A list of objects is kept as JSON.
             texts.map_or_else(
                 || AttributeForm::String(Value::from(list).to_string()),

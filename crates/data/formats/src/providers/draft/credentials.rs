@@ -10,13 +10,13 @@ use holdfast_wire::convert::import::valid_credentials;
 use holdfast_wire::v1;
 use v1::credential::Value;
 
-use super::Draft;
+use super::AccountDraft;
 use crate::json::{self, CredentialJson};
 use crate::providers::credential::{self, Credential};
 use crate::providers::meaning::Meaning;
-use crate::providers::password::{self, Parts, Unusable};
-use crate::providers::suspect::{Doubt, Suspicion};
-use crate::providers::{bar, guess, names};
+use crate::providers::password::{self, HashError, HashParts};
+use crate::providers::suspect::{AmbiguousField, Suspicion};
+use crate::providers::{guess, login_block, names};
 use crate::table::cell;
 use crate::text::quoted;
 
@@ -25,14 +25,14 @@ const SECOND_FACTOR_LOST: &str = "second_factor_lost";
 
 /// What is known about a user's second factors.
 #[derive(Default)]
-pub(super) struct Factors {
-    /// A field that shows that the user has one.
+pub(super) struct SecondFactors {
+    /// A field that shows that the user has a second factor.
     shown_by: Option<String>,
-    /// Whether one has been reported as lost.
+    /// Whether a second factor has been reported as lost.
     is_lost: bool,
-    /// Whether a field says that the user has none. A secret is then that of an unfinished setup.
+    /// Whether a field says that MFA is off. A TOTP secret then belongs to an unfinished setup.
     is_off: bool,
-    /// The secret of an authenticator app with its field, and its settings.
+    /// The name of the field with the TOTP secret, and the secret.
     secret: Option<(String, String)>,
     is_hex: bool,
     settings: Vec<(&'static str, String)>,
@@ -40,53 +40,56 @@ pub(super) struct Factors {
     codes: Option<(String, Vec<String>)>,
 }
 
-impl Draft {
+impl AccountDraft {
     /// Adds a credential from this field.
-    pub(in crate::providers) fn credential(&mut self, field: &str, credential: Credential) {
+    pub(in crate::providers) fn add_credential(&mut self, field: &str, credential: Credential) {
         let is_password = matches!(credential.value, Value::PasswordHash(_));
         if self.mapping.without_credentials || self.is_ignored(field) {
             return self
                 .rest
-                .unwanted(&credential.kind(), self.mapping.without_credentials);
+                .ignore_credential(&credential.kind(), self.mapping.without_credentials);
         }
         // The cluster would reject the whole account because of one invalid credential.
         let all = self.rest.credentials.iter().chain([&credential]);
         let (_, faults) = valid_credentials(all.cloned().map(Credential::into_message).collect());
         match faults.first() {
-            Some(fault) if is_password => self.lose(field, &fault.description),
+            Some(fault) if is_password => self.lose_credential(field, &fault.description),
             Some(fault) => self.lose_factor(field, &fault.description),
             None => self.rest.credentials.push(credential),
         }
     }
 
     /// Adds credentials in the JSON of an export.
-    pub(super) fn listed_credentials(&mut self, field: &str, list: &str) -> Result<(), String> {
+    pub(super) fn add_credential_list(&mut self, field: &str, list: &str) -> Result<(), String> {
         for listed in json::list::<CredentialJson>(list)? {
             let mut past = listed.into_message()?;
             if let Some(value) = past.value.take() {
-                let mut credential = Credential::from(value).named(std::mem::take(&mut past.display_name));
+                let mut credential =
+                    Credential::from(value).with_name(std::mem::take(&mut past.display_name));
                 credential.past = Some(Box::new(past));
-                self.credential(field, credential);
+                self.add_credential(field, credential);
             }
         }
         Ok(())
     }
 
     fn is_ignored(&self, field: &str) -> bool {
-        self.mapping.meet(field) == Some(&Meaning::Ignore)
+        self.mapping.mark_seen(field) == Some(&Meaning::Ignore)
     }
 
     /// Records that a credential cannot be stored, unless the user does not want it anyway.
-    pub(in crate::providers) fn lose(&mut self, field: &str, why: &str) {
+    pub(in crate::providers) fn lose_credential(&mut self, field: &str, why: &str) {
         match self.mapping.without_credentials || self.is_ignored(field) {
-            true => self.rest.unwanted(field, self.mapping.without_credentials),
+            true => self
+                .rest
+                .ignore_credential(field, self.mapping.without_credentials),
             false => self.rest.lost.push(FieldViolation::new(field, why)),
         }
     }
 
     /// Records that a second factor cannot be stored.
     pub(in crate::providers) fn lose_factor(&mut self, field: &str, why: &str) {
-        self.lose(field, why);
+        self.lose_credential(field, why);
         if !self.is_ignored(field) && !self.factors.is_lost {
             self.factors.shown_by = Some(field.to_owned());
             self.factors.is_lost = true;
@@ -94,27 +97,27 @@ impl Draft {
     }
 
     /// Records that this field shows that the user has a second factor.
-    pub(in crate::providers) fn has_factor(&mut self, field: &str) {
+    pub(in crate::providers) fn mark_has_factor(&mut self, field: &str) {
         self.factors.shown_by.get_or_insert_with(|| field.to_owned());
     }
 
     /// Adds a password from its parts.
-    pub(in crate::providers) fn password(&mut self, field: &str, parts: Parts) {
-        match parts.hash(&self.mapping.hash) {
-            Ok(hash) => self.password_hash(field, hash),
-            Err(unusable) => self.lose(field, &unusable.why()),
+    pub(in crate::providers) fn add_password(&mut self, field: &str, parts: HashParts) {
+        match parts.build_hash(&self.mapping.hash) {
+            Ok(hash) => self.add_password_hash(field, hash),
+            Err(unusable) => self.lose_credential(field, &unusable.message()),
         }
     }
 
-    pub(in crate::providers) fn password_hash(&mut self, field: &str, hash: String) {
+    pub(in crate::providers) fn add_password_hash(&mut self, field: &str, hash: String) {
         if hash::read(&hash) == Reading::Unlisted {
             let why = "the hash has a scheme that Holdfast does not list; the login service must know it";
             self.rest.note(field, why);
         }
-        self.credential(field, Credential::of_password(hash));
+        self.add_credential(field, Credential::from_password_hash(hash));
     }
 
-    pub(in crate::providers) fn password_part(
+    pub(in crate::providers) fn add_password_part(
         &mut self,
         field: &str,
         setting: &'static str,
@@ -129,12 +132,12 @@ impl Draft {
                 self.restrict(field, "locked");
                 text.remove(0);
             }
-            if password::is_absent(&text) {
+            if password::means_no_password(&text) {
                 return self.rest.note(field, "the user has no password");
             }
             if self.password.0.get("hash").is_some() {
                 let other = "another column has the user's current password";
-                if !is_former(&self.password.1) || is_former(field) {
+                if !is_old_password_column(&self.password.1) || is_old_password_column(field) {
                     return self.rest.leave_out_credential(field, other);
                 }
                 self.rest.leave_out_credential(&self.password.1, other);
@@ -144,13 +147,13 @@ impl Draft {
         self.password.0.set(setting, text);
     }
 
-    pub(super) fn totp_part(&mut self, field: &str, part: &'static str, text: String) {
+    pub(super) fn add_totp_part(&mut self, field: &str, part: &'static str, text: String) {
         match part {
-            // A column such as `mfa` may only say whether there is one.
-            "secret" if bar::is_negation(&text) || bar::is_set(&text).is_ok() => {
-                self.second_factor(field, &text)
+            // A column such as `mfa` may be a flag, and not the secret.
+            "secret" if login_block::is_negation(&text) || login_block::parse_flag(&text).is_ok() => {
+                self.add_factor_flag(field, &text)
             }
-            "secret" if self.factors.secret.is_some() => self.totp(field, &text),
+            "secret" if self.factors.secret.is_some() => self.add_totp(field, &text),
             "secret" => self.factors.secret = Some((field.to_owned(), text)),
             "secret_hex" => {
                 self.factors.is_hex = true;
@@ -161,39 +164,39 @@ impl Draft {
     }
 
     /// Adds the secret of an authenticator app, in Base32 or as an `otpauth://` address.
-    pub(in crate::providers) fn totp(&mut self, field: &str, text: &str) {
-        self.add_totp(field, credential::totp(text, &self.factors.settings));
+    pub(in crate::providers) fn add_totp(&mut self, field: &str, text: &str) {
+        self.add_parsed_totp(field, credential::parse_totp(text, &self.factors.settings));
     }
 
-    fn add_totp(&mut self, field: &str, totp: Result<v1::Totp, String>) {
+    fn add_parsed_totp(&mut self, field: &str, totp: Result<v1::Totp, String>) {
         match totp {
-            Ok(totp) => self.credential(field, Value::Totp(totp).into()),
+            Ok(totp) => self.add_credential(field, Value::Totp(totp).into()),
             Err(why) => self.lose_factor(field, &why),
         }
     }
 
     /// Adds a value that says whether the user has a second factor.
-    pub(in crate::providers) fn second_factor(&mut self, field: &str, text: &str) {
+    pub(in crate::providers) fn add_factor_flag(&mut self, field: &str, text: &str) {
         // The column may be the list of the factors.
         if matches!(text, "[]" | "{}") {
             return;
         }
-        if !bar::is_negation(text) {
-            return self.has_factor(field);
+        if !login_block::is_negation(text) {
+            return self.mark_has_factor(field);
         }
-        // The flag of another kind of factor says nothing about an authenticator app.
-        let name = names::plain(field);
+        // A flag for SMS or email codes does not turn the TOTP secret off.
+        let name = names::normalize(field);
         self.factors.is_off |= !["sms", "mail", "phone"].iter().any(|kind| name.contains(kind));
     }
 
     /// Adds the status of the factor whose type this row has. Returns false if the value is not
     /// about that factor, and may be the status of the account.
-    pub(super) fn factor_status(&mut self, text: &str) -> bool {
+    pub(super) fn add_factor_status(&mut self, text: &str) -> bool {
         let is_only_sign = self.factors.shown_by.as_deref().is_none_or(guess::is_factor_type);
         let has_factor = self.factors.shown_by.is_some() || self.factors.secret.is_some();
-        let is_unfinished = ["unverified", "unconfirmed"].contains(&names::plain(text).as_str());
+        let is_unfinished = ["unverified", "unconfirmed"].contains(&names::normalize(text).as_str());
         if !(is_unfinished && has_factor && is_only_sign) {
-            return bar::status(text) == bar::Effect::None;
+            return login_block::status_effect(text) == login_block::LoginEffect::None;
         }
         self.factors.shown_by = None;
         self.factors.is_off = true;
@@ -201,13 +204,13 @@ impl Draft {
     }
 
     /// Adds recovery codes from a list in JSON, as PostgreSQL writes it, or with separators.
-    pub(super) fn recovery_codes(&mut self, field: &str, list: &str) {
+    pub(super) fn add_recovery_codes(&mut self, field: &str, list: &str) {
         let items = list.trim_matches(['{', '}']);
-        let codes = match cell::list(items) {
+        let codes = match cell::parse_list(items) {
             Ok(codes) if list.starts_with('[') => codes,
             // A hash can contain commas, and then it is in quotation marks.
             _ if items.starts_with('"') => {
-                cell::list(&format!("[{items}]")).unwrap_or_else(|_| vec![items.to_owned()])
+                cell::parse_list(&format!("[{items}]")).unwrap_or_else(|_| vec![items.to_owned()])
             }
             _ => items
                 .split([',', ';', '|', ' ', '\n'])
@@ -215,11 +218,11 @@ impl Draft {
                 .collect(),
         };
         for code in codes.iter().filter(|code| !code.is_empty()) {
-            self.recovery_code(field, code);
+            self.add_recovery_code(field, code);
         }
     }
 
-    pub(super) fn recovery_code(&mut self, field: &str, code: &str) {
+    pub(super) fn add_recovery_code(&mut self, field: &str, code: &str) {
         let (_, codes) = self
             .factors
             .codes
@@ -227,8 +230,8 @@ impl Draft {
         codes.push(code.to_owned());
     }
 
-    /// Adds the credentials whose parts were in several fields. Returns the suspicions that no
-    /// longer matter.
+    /// Adds the credentials whose parts were in several fields. Returns the kinds of suspicious
+    /// fields that need not be reported, because a known field has supplied that credential.
     pub(super) fn finish_credentials(&mut self) -> Vec<Suspicion> {
         self.finish_password();
         let is_unused = self.factors.is_off && self.factors.shown_by.is_none();
@@ -236,17 +239,18 @@ impl Draft {
         match self.factors.secret.take() {
             Some((field, _)) if is_unused => self.rest.leave_out_credential(&field, unused),
             Some((field, text)) if self.factors.is_hex => {
-                let secret = credential::bytes(&text, "hex").ok_or_else(|| "is not hexadecimal".to_owned());
-                let totp = secret.and_then(|secret| credential::totp_of(secret, &self.factors.settings));
-                self.add_totp(&field, totp);
+                let secret =
+                    credential::decode_bytes(&text, "hex").ok_or_else(|| "is not hexadecimal".to_owned());
+                let totp = secret.and_then(|secret| credential::build_totp(secret, &self.factors.settings));
+                self.add_parsed_totp(&field, totp);
             }
-            Some((field, text)) => self.totp(&field, &text),
+            Some((field, text)) => self.add_totp(&field, &text),
             None => {}
         }
         match self.factors.codes.take() {
             Some((field, _)) if is_unused => self.rest.leave_out_credential(&field, unused),
             Some((field, codes)) if codes.iter().all(|code| hash::fault(code).is_none()) => {
-                self.credential(&field, Credential::of_recovery_codes(codes));
+                self.add_credential(&field, Credential::from_recovery_codes(codes));
             }
             Some((field, _)) => self.lose_factor(
                 &field,
@@ -281,28 +285,31 @@ impl Draft {
         if parts.get("hash").is_none() {
             return;
         }
-        // If the file has parts, all of its users lack the same setting.
+        // With a salt or algorithm column, a missing setting affects all users of the file.
         let has_parts = parts.get("salt").or(parts.get("algorithm")).is_some();
-        // The source of a move gets the hash back, and Spring cannot check it without its label.
+        // A move writes the hash back to the old database, where Spring needs its `{bcrypt}`
+        // prefix.
         let text = parts
             .get("hash")
             .filter(|_| self.mapping.is_view)
             .map(str::to_owned);
-        match parts.hash(&self.mapping.hash) {
+        match parts.build_hash(&self.mapping.hash) {
             Ok(hash) => {
                 let labelled = text.filter(|text| hash::unlabelled(text) == hash);
-                self.password_hash(&field, labelled.unwrap_or(hash));
+                self.add_password_hash(&field, labelled.unwrap_or(hash));
                 self.rest.password_field = Some(field);
             }
-            Err(Unusable::Missing(setting))
+            Err(HashError::Missing(setting))
                 if has_parts && !self.mapping.without_credentials && !self.mapping.is_view =>
             {
                 let what = "cannot be checked without knowing how it was made";
-                self.rest
-                    .doubts
-                    .push(Doubt::new(&field, what, &format!("Add --hash {setting}")));
+                self.rest.doubts.push(AmbiguousField::new(
+                    &field,
+                    what,
+                    &format!("Add --hash {setting}"),
+                ));
             }
-            Err(unusable) => self.lose(&field, &unusable.why()),
+            Err(unusable) => self.lose_credential(&field, &unusable.message()),
         }
     }
 
@@ -321,13 +328,13 @@ impl Draft {
             "{what}, so the account has the restriction {SECOND_FACTOR_LOST}. Lift it when the user has a new one, \
              or add --map {ignore} to let such users in without{price}"
         );
-        self.lose(field, &why);
+        self.lose_credential(field, &why);
     }
 }
 
 /// Whether the name says that a column has the password from before a change.
-fn is_former(field: &str) -> bool {
-    let name = names::plain(field);
+fn is_old_password_column(field: &str) -> bool {
+    let name = names::normalize(field);
     ["old", "legacy", "prev", "former"]
         .iter()
         .any(|word| name.contains(word))

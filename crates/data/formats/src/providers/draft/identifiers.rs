@@ -5,42 +5,42 @@ use holdfast_types::{AccountId, IdentifierKind, RealmConfig};
 use holdfast_wire::v1;
 use serde_json::Value;
 
-use super::Draft;
+use super::AccountDraft;
 use crate::json::{self, IdentifierJson, VerificationJson};
 use crate::providers::Service;
 use crate::providers::fields::Fields;
 
-impl Draft {
+impl AccountDraft {
     /// Uses the service's id for the account, so that references to it stay valid. An id that
     /// Holdfast does not allow becomes an external identifier. So does an id that contains an email
     /// address, because ids appear in logs.
-    pub(in crate::providers) fn id(&mut self, service: Service, id: &str) {
+    pub(in crate::providers) fn set_id(&mut self, service: Service, id: &str) {
         if AccountId::new(id).is_ok() && !id.contains('@') {
             id.clone_into(&mut self.account.account_id);
         } else {
-            self.external(service.name(), id);
+            self.add_external(service.name(), id);
         }
     }
 
-    /// Adds an email address. One without a full domain, such as `admin@localhost`, becomes an
-    /// attribute. Any other invalid one is kept, so that the import rejects the account and says
-    /// why.
-    pub(in crate::providers) fn email(&mut self, value: &str, verified: bool) {
+    /// Adds an email address. An address without a full domain, such as `admin@localhost`, becomes
+    /// an attribute. Any other invalid address is kept, so that the import rejects the account and
+    /// says why.
+    pub(in crate::providers) fn add_email(&mut self, value: &str, verified: bool) {
         let kind = IdentifierKind::Email;
-        if self.identifier(kind, "", value, verified).is_some() {
+        if self.add_identifier(kind, "", value, verified).is_some() {
             return;
         }
         match canonicalize(kind, &format!("{value}.example"), "", &RealmConfig::default()) {
             Ok(_) => self.demote_identifier(kind, "email", value),
-            Err(_) => self.unchecked(kind, "", value, verified),
+            Err(_) => self.add_unvalidated(kind, "", value, verified),
         }
     }
 
     /// Adds a phone number. If it is not in international form, it becomes an attribute. `login`
     /// says whether the user could log in with it.
-    pub(in crate::providers) fn phone(&mut self, value: &str, verified: bool, login: bool) {
+    pub(in crate::providers) fn add_phone(&mut self, value: &str, verified: bool, login: bool) {
         let count = self.rest.claims.len();
-        match self.identifier(IdentifierKind::Phone, "", value, verified) {
+        match self.add_identifier(IdentifierKind::Phone, "", value, verified) {
             None => self.demote_identifier(IdentifierKind::Phone, "phone_number", value),
             Some(at) if at == count && !login => {
                 self.account.identifiers[at].login_enabled = Some(false);
@@ -50,30 +50,32 @@ impl Draft {
     }
 
     /// Adds an `email`, `phone` or `username`.
-    pub(in crate::providers) fn identifier_of_table(&mut self, kind: &str, value: &str, verified: bool) {
+    pub(in crate::providers) fn add_table_identifier(&mut self, kind: &str, value: &str, verified: bool) {
         match kind {
-            "email" => self.email(value, verified),
-            "phone" if self.mapping.omits_plus => self.phone(&with_plus(value.to_owned()), verified, true),
-            "phone" => self.phone_of_table(value, verified),
-            _ => self.username_of_table(value, verified),
+            "email" => self.add_email(value, verified),
+            "phone" if self.mapping.omits_plus => {
+                self.add_phone(&restore_plus_prefix(value.to_owned()), verified, true)
+            }
+            "phone" => self.add_table_phone(value, verified),
+            _ => self.add_table_username(value, verified),
         }
     }
 
     /// Adds a phone number that may lack its country code. If no region is known for it, the
     /// cluster decides, and says that the realm needs one.
-    fn phone_of_table(&mut self, value: &str, verified: bool) {
-        const DIGITS_MIN: usize = 4;
+    fn add_table_phone(&mut self, value: &str, verified: bool) {
+        const PHONE_DIGITS_MIN: usize = 4;
         let is_national = !value.starts_with('+')
             && !value.contains(char::is_alphabetic)
-            && value.matches(char::is_numeric).count() >= DIGITS_MIN;
+            && value.matches(char::is_numeric).count() >= PHONE_DIGITS_MIN;
         match is_national && self.mapping.rules.default_phone_region.is_empty() && !self.mapping.mirrors {
-            true => self.unchecked(IdentifierKind::Phone, "", value, verified),
-            false => self.phone(value, verified, true),
+            true => self.add_unvalidated(IdentifierKind::Phone, "", value, verified),
+            false => self.add_phone(value, verified, true),
         }
     }
 
     /// Adds identifiers in the JSON of an export. The list may repeat those of other columns.
-    pub(super) fn listed_identifiers(&mut self, list: &str) -> Result<(), String> {
+    pub(super) fn add_identifier_list(&mut self, list: &str) -> Result<(), String> {
         for mut listed in json::list::<IdentifierJson>(list)? {
             let kind = match json::kind(&listed.kind) {
                 Ok(v1::IdentifierKind::Email) => IdentifierKind::Email,
@@ -82,15 +84,16 @@ impl Draft {
                 Ok(v1::IdentifierKind::External) => IdentifierKind::External,
                 _ => return Err("each kind must be email, phone, username or external".to_owned()),
             };
-            let at = self.identifier(kind, &listed.issuer, &listed.value, false);
-            let at = at.unwrap_or_else(|| self.add(kind, &listed.issuer, &listed.value, Vec::new()));
+            let at = self.add_identifier(kind, &listed.issuer, &listed.value, false);
+            let at =
+                at.unwrap_or_else(|| self.push_identifier(kind, &listed.issuer, &listed.value, Vec::new()));
             let known = &mut self.account.identifiers[at];
             listed.kind = std::mem::take(&mut known.kind);
             if let Some(given) = &mut listed.verification
                 && given.method.is_empty()
                 && given.is_verified()
             {
-                given.method = verification().method;
+                given.method = import_verification().method;
             }
             listed.verification = listed.verification.or(known.verification.take());
             *known = listed;
@@ -101,12 +104,13 @@ impl Draft {
     /// Adds a user name. Many programs allow an email address or a phone number as user name. These
     /// become identifiers of their own kind. Any other name that Holdfast does not allow becomes an
     /// external identifier of the realm's `username_issuer`, or else an attribute.
-    pub(in crate::providers) fn username(&mut self, value: &str) {
-        self.username_of_table(value, false);
+    pub(in crate::providers) fn add_username(&mut self, value: &str) {
+        self.add_table_username(value, false);
     }
 
-    /// Like [`Draft::username`]. A verified user name does not verify the address that it may be.
-    fn username_of_table(&mut self, value: &str, verified: bool) {
+    /// Like [`AccountDraft::add_username`]. `verified` is ignored if the name is an email or a
+    /// phone number.
+    fn add_table_username(&mut self, value: &str, verified: bool) {
         let kind = match value {
             _ if value.contains('@') => IdentifierKind::Email,
             _ if value.starts_with('+') => IdentifierKind::Phone,
@@ -114,7 +118,7 @@ impl Draft {
         };
         let verified = verified && kind == IdentifierKind::Username;
         let count = self.rest.claims.len();
-        if let Some(at) = self.identifier(kind, "", value, verified) {
+        if let Some(at) = self.add_identifier(kind, "", value, verified) {
             if at == count && kind != IdentifierKind::Username && self.mapping.is_view {
                 let what = "it became an email address or a phone number, so the account has no user name";
                 self.rest.note("username", what);
@@ -124,7 +128,7 @@ impl Draft {
         let issuer = self.mapping.rules.username_issuer.clone();
         if !issuer.is_empty()
             && self
-                .identifier(IdentifierKind::External, &issuer, value, verified)
+                .add_identifier(IdentifierKind::External, &issuer, value, verified)
                 .is_some()
         {
             return self
@@ -134,30 +138,31 @@ impl Draft {
         self.demote_identifier(kind, "username", value);
     }
 
-    /// Adds a subject at another issuer, of which a table does not say whether it is verified.
-    pub(in crate::providers) fn external_of_table(&mut self, issuer: &str, subject: &str) {
+    /// Adds an external identifier from a table. It is unverified, because the table does not say.
+    pub(in crate::providers) fn add_table_external(&mut self, issuer: &str, subject: &str) {
         if self
-            .identifier(IdentifierKind::External, issuer, subject, false)
+            .add_identifier(IdentifierKind::External, issuer, subject, false)
             .is_none()
         {
-            self.unchecked(IdentifierKind::External, issuer, subject, false);
+            self.add_unvalidated(IdentifierKind::External, issuer, subject, false);
         }
     }
 
     fn demote_identifier(&mut self, kind: IdentifierKind, name: &str, value: &str) {
-        self.demoted.get_or_insert_with(|| identifier(kind, "", value));
+        self.demoted
+            .get_or_insert_with(|| new_identifier(kind, "", value));
         let why = "it is not a valid identifier, so it became an attribute and cannot be used to log in";
-        self.demote(name, value, why);
+        self.demote_to_attribute(name, value, why);
     }
 
-    /// Adds an identifier that only the cluster can judge.
-    fn unchecked(&mut self, kind: IdentifierKind, issuer: &str, value: &str, verified: bool) {
-        let new = identifier(kind, issuer, value);
+    /// Adds an identifier that failed local validation, so that the cluster accepts or rejects it.
+    fn add_unvalidated(&mut self, kind: IdentifierKind, issuer: &str, value: &str, verified: bool) {
+        let new = new_identifier(kind, issuer, value);
         let is_same = |known: &IdentifierJson| (&known.kind, &known.value) == (&new.kind, &new.value);
         let known = self.account.identifiers.iter().position(is_same);
-        let at = known.unwrap_or_else(|| self.add(kind, issuer, value, Vec::new()));
+        let at = known.unwrap_or_else(|| self.push_identifier(kind, issuer, value, Vec::new()));
         if verified {
-            self.account.identifiers[at].verification = Some(verification());
+            self.account.identifiers[at].verification = Some(import_verification());
         }
     }
 
@@ -176,9 +181,9 @@ impl Draft {
 
     /// Adds the user's subject at another issuer. The user has logged in there, so it counts as
     /// verified.
-    pub(in crate::providers) fn external(&mut self, issuer: &str, subject: &str) {
+    pub(in crate::providers) fn add_external(&mut self, issuer: &str, subject: &str) {
         if self
-            .identifier(IdentifierKind::External, issuer, subject, true)
+            .add_identifier(IdentifierKind::External, issuer, subject, true)
             .is_none()
         {
             let why = "it cannot be an external identifier";
@@ -188,7 +193,7 @@ impl Draft {
 
     /// Adds an identifier, unless the account has it already. Returns its position, or `None` if it
     /// is not valid.
-    fn identifier(
+    fn add_identifier(
         &mut self,
         kind: IdentifierKind,
         issuer: &str,
@@ -199,32 +204,32 @@ impl Draft {
         let claim = canonical.claim_bytes();
         let at = match self.rest.claims.iter().position(|known| *known == claim) {
             Some(at) => at,
-            None => self.add(kind, issuer, value, claim),
+            None => self.push_identifier(kind, issuer, value, claim),
         };
         if verified {
-            self.account.identifiers[at].verification = Some(verification());
+            self.account.identifiers[at].verification = Some(import_verification());
         }
         Some(at)
     }
 
     /// Adds an identifier and returns its position.
-    fn add(&mut self, kind: IdentifierKind, issuer: &str, value: &str, claim: Vec<u8>) -> usize {
-        self.account.identifiers.push(identifier(kind, issuer, value));
+    fn push_identifier(&mut self, kind: IdentifierKind, issuer: &str, value: &str, claim: Vec<u8>) -> usize {
+        self.account.identifiers.push(new_identifier(kind, issuer, value));
         self.rest.claims.push(claim);
         self.rest.claims.len() - 1
     }
 
     /// Takes the email address, and whether it is verified.
     pub(in crate::providers) fn take_email(&mut self, fields: &mut Fields) -> Result<(), String> {
-        let verified = fields.truth("email_verified")? == Some(true);
-        if let Some(email) = fields.text("email")? {
-            self.email(&email, verified);
+        let verified = fields.take_bool("email_verified")? == Some(true);
+        if let Some(email) = fields.take_text("email")? {
+            self.add_email(&email, verified);
         }
         Ok(())
     }
 }
 
-fn identifier(kind: IdentifierKind, issuer: &str, value: &str) -> IdentifierJson {
+fn new_identifier(kind: IdentifierKind, issuer: &str, value: &str) -> IdentifierJson {
     IdentifierJson {
         kind: kind.name().to_lowercase(),
         issuer: issuer.to_owned(),
@@ -233,7 +238,7 @@ fn identifier(kind: IdentifierKind, issuer: &str, value: &str) -> IdentifierJson
     }
 }
 
-fn verification() -> VerificationJson {
+fn import_verification() -> VerificationJson {
     VerificationJson {
         state: "VERIFIED".to_owned(),
         method: "import".to_owned(),
@@ -243,7 +248,7 @@ fn verification() -> VerificationJson {
 
 /// Restores the `+` of a phone number if a spreadsheet has removed it. Only for services that
 /// always store it.
-pub(in crate::providers) fn with_plus(number: String) -> String {
+pub(in crate::providers) fn restore_plus_prefix(number: String) -> String {
     if number.bytes().all(|byte| byte.is_ascii_digit()) {
         format!("+{number}")
     } else {

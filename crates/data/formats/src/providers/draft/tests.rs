@@ -4,27 +4,27 @@ use serde_json::json;
 
 use super::*;
 use crate::providers::Service;
-use crate::providers::tests::{outcome, read, read_with};
+use crate::providers::tests::{describe_result, read, read_with};
 
 const BCRYPT: &str = "$2y$05$tAt6lpxaoyGLveI8iX1a1uCHfOnOlHV5Jsfnwy.lBiC3G3XHaGZO2";
 
-fn noted(rest: &Rest) -> Vec<&str> {
+fn changed_fields(rest: &ExtraData) -> Vec<&str> {
     let changed = rest.remarks.iter().filter(|one| one.example.is_none());
     changed.map(|one| one.field.as_str()).collect()
 }
 
 #[test]
 fn an_identifier_that_a_service_has_twice_is_added_once() {
-    let mut draft = Draft::default();
-    draft.username("Ann@example.org");
-    draft.email("ann@example.org", true);
-    draft.username("ann");
-    draft.username("Ann");
+    let mut draft = AccountDraft::default();
+    draft.add_username("Ann@example.org");
+    draft.add_email("ann@example.org", true);
+    draft.add_username("ann");
+    draft.add_username("Ann");
     let expected = json!([
         { "kind": "email", "value": "Ann@example.org", "verification": { "state": "VERIFIED", "method": "import" } },
         { "kind": "username", "value": "ann" },
     ]);
-    assert_eq!(outcome(draft.finish()).0["identifiers"], expected);
+    assert_eq!(describe_result(draft.finish()).0["identifiers"], expected);
 }
 
 #[test]
@@ -34,8 +34,8 @@ fn an_id_that_is_not_allowed_becomes_an_identifier() {
         ("samlp|acme|ann@example.org", false),
         ("a/b", false),
     ] {
-        let mut draft = Draft::default();
-        draft.id(Service::Auth0, id);
+        let mut draft = AccountDraft::default();
+        draft.set_id(Service::Auth0, id);
         let (account, _) = draft.finish();
         assert_eq!(account.account_id == id, is_kept, "{id}");
         assert_eq!(account.identifiers.is_empty(), is_kept, "{id}");
@@ -44,42 +44,42 @@ fn an_id_that_is_not_allowed_becomes_an_identifier() {
 
 #[test]
 fn values_that_are_no_identifiers_become_attributes_and_are_counted() {
-    let mut draft = Draft::default();
-    draft.email("root@localhost", true);
-    draft.phone("0351 21 1234567", false, true);
-    draft.username("Gamer 13579");
-    draft.username("root");
+    let mut draft = AccountDraft::default();
+    draft.add_email("root@localhost", true);
+    draft.add_phone("0351 21 1234567", false, true);
+    draft.add_username("Gamer 13579");
+    draft.add_username("root");
     let (account, rest) = draft.finish();
     assert_eq!(account.identifiers.len(), 1);
     let demoted = ["email", "phone_number", "username"];
     assert_eq!(account.attributes.keys().collect::<Vec<_>>(), demoted);
-    assert_eq!(noted(&rest), demoted);
+    assert_eq!(changed_fields(&rest), demoted);
     assert!(rest.remarks[0].why.ends_with("cannot be used to log in"));
 }
 
 #[test]
 fn an_only_identifier_stays_so_that_its_line_is_rejected() {
-    let mut draft = Draft::default();
-    draft.email("root@localhost", true);
+    let mut draft = AccountDraft::default();
+    draft.add_email("root@localhost", true);
     assert_eq!(draft.finish().0.identifiers[0].value, "root@localhost");
 }
 
 #[test]
 fn metadata_becomes_attributes_with_their_types() {
-    let mut draft = Draft::default();
+    let mut draft = AccountDraft::default();
     let metadata = json!({
         "plan": "gold", "visits": 12, "score": 1.5, "card": u64::MAX, "beta": false, "roles": ["a", "b"],
         "address": { "City": "Lisbon", "empty": null }, "devices": [{ "id": 1 }], "api_key": "x", "Plan": "b",
     });
-    draft.field("app_metadata", metadata).unwrap();
-    let (account, left_out) = outcome(draft.finish());
+    draft.add_field("app_metadata", metadata).unwrap();
+    let (account, left_out) = describe_result(draft.finish());
     let expected = json!({
         "app_metadata.address.city": "Lisbon",
         "app_metadata.beta": false,
         "app_metadata.card": "18446744073709551615",
         "app_metadata.devices": "[{\"id\":1}]",
         "app_metadata.plan": "b",
-        names::distinct_attribute("app_metadata.plan"): "gold",
+        names::suffixed_attribute_name("app_metadata.plan"): "gold",
         "app_metadata.roles": ["a", "b"],
         "app_metadata.score": 1.5,
         "app_metadata.visits": 12,
@@ -126,11 +126,11 @@ fn a_doubt_about_metadata_is_settled_by_a_mapping() {
 
 #[test]
 fn a_display_name_is_made_up_if_there_is_none() {
-    let mut draft = Draft::default();
-    draft.email("ann@example.org", false);
+    let mut draft = AccountDraft::default();
+    draft.add_email("ann@example.org", false);
     draft.account.display_name = "ann@example.org".to_owned();
-    draft.attribute("given_name", json!("Ann"));
-    draft.attribute("family_name", json!("Smith"));
+    draft.add_attribute("given_name", json!("Ann"));
+    draft.add_attribute("family_name", json!("Smith"));
     assert_eq!(draft.finish().0.display_name, "Ann Smith");
 }
 
@@ -142,11 +142,11 @@ fn a_flaw_in_a_display_name_does_not_cost_the_account() {
         ("\u{202a}Kim\u{202c}", "Kim"),
         (&long, &cut),
     ] {
-        let mut draft = Draft::default();
+        let mut draft = AccountDraft::default();
         draft.account.display_name = name.to_owned();
         let (account, rest) = draft.finish();
         assert_eq!(
-            (account.display_name.as_str(), noted(&rest)),
+            (account.display_name.as_str(), changed_fields(&rest)),
             (expected, vec!["display_name"])
         );
     }

@@ -10,25 +10,26 @@ use regex::Regex;
 use crate::providers::names;
 
 /// The start of an entry: `name: `, `:name: `, `- name: ` or `"name":`.
-static KEY: LazyLock<Regex> =
-    LazyLock::new(|| names::pattern(r#"^[\s-]*(?::?([\w.-]{1,64}):(?:\s|$)|:?["']([^"']{1,64})["']:)"#));
+static KEY_PATTERN: LazyLock<Regex> = LazyLock::new(|| {
+    names::compile_regex(r#"^[\s-]*(?::?([\w.-]{1,64}):(?:\s|$)|:?["']([^"']{1,64})["']:)"#)
+});
 
-/// A line of the text.
-pub(super) struct Line<'t> {
-    /// With its line end.
+/// A line of a YAML text.
+pub(super) struct YamlLine<'t> {
+    /// The line, including its line end.
     pub(super) text: &'t str,
-    /// The path of each value in it, such as `settings.otp.secret`, and the value.
+    /// The path of each value in the line, such as `settings.otp.secret`, and the value.
     pub(super) values: Vec<(String, &'t str)>,
 }
 
-/// Whether the text begins like a document, or with an entry.
+/// Whether the text begins with YAML's `---` or with a key.
 pub(super) fn is_yaml(text: &str) -> bool {
-    text.starts_with("---") || (text.contains(':') && KEY.is_match(text))
+    text.starts_with("---") || (text.contains(':') && KEY_PATTERN.is_match(text))
 }
 
-/// The lines of the text in the field `name`.
-pub(super) fn lines<'t>(name: &str, text: &'t str) -> impl Iterator<Item = Line<'t>> {
-    // The entries that the line is in, each with its indentation and its path.
+/// Splits the YAML text of the field `name` into lines, each with the paths of its values.
+pub(super) fn parse_lines<'t>(name: &str, text: &'t str) -> impl Iterator<Item = YamlLine<'t>> {
+    // The YAML keys that enclose the current line, each with its indentation and its path.
     let mut open: Vec<(usize, String)> = Vec::new();
     text.split_inclusive('\n').map(move |text| {
         let indentation = text.len() - text.trim_start_matches([' ', '-']).len();
@@ -36,19 +37,21 @@ pub(super) fn lines<'t>(name: &str, text: &'t str) -> impl Iterator<Item = Line<
             open.retain(|(outer, _)| *outer < indentation);
         }
         let outer = open.last().map_or(name, |(_, path)| path);
-        let (path, rest) = entry(outer, text);
+        let (path, rest) = split_key(outer, text);
         let values = match rest.trim_start().starts_with(['{', '[']) {
             true => rest
                 .split(['{', '}', '[', ']', ','])
-                .map(|item| entry(&path, item))
+                .map(|item| split_key(&path, item))
                 .collect(),
             false => vec![(path.clone(), rest)],
         };
         if rest.len() < text.len() {
             open.push((indentation, path));
         }
-        let values = values.into_iter().map(|(path, value)| (path, bare(value)));
-        Line {
+        let values = values
+            .into_iter()
+            .map(|(path, value)| (path, strip_yaml_syntax(value)));
+        YamlLine {
             text,
             values: values.filter(|(_, value)| !value.is_empty()).collect(),
         }
@@ -56,15 +59,15 @@ pub(super) fn lines<'t>(name: &str, text: &'t str) -> impl Iterator<Item = Line<
 }
 
 /// The path of an entry and the text after its name. Without a name, the path is `outer`.
-fn entry<'t>(outer: &str, text: &'t str) -> (String, &'t str) {
-    match KEY.captures(text).map(|found| found.extract()) {
+fn split_key<'t>(outer: &str, text: &'t str) -> (String, &'t str) {
+    match KEY_PATTERN.captures(text).map(|found| found.extract()) {
         Some((start, [key])) => (format!("{outer}.{key}"), &text[start.len()..]),
         None => (outer.to_owned(), text),
     }
 }
 
-/// A value without the marks of lists, tags, symbols and quotations. Empty if there is none.
-fn bare(value: &str) -> &str {
+/// Strips YAML's list markers, tags, symbol colons and quotes from a value. Empty for null.
+fn strip_yaml_syntax(value: &str) -> &str {
     let mut value = value
         .trim()
         .trim_start_matches("---")
@@ -87,7 +90,7 @@ mod tests {
     fn each_value_has_its_path() {
         let text = "--- !ruby/hash:Settings\n:otp:\n  :secret: 'A B'\nroles:\n- :admin\nkey: !binary |-\n  QUJD\n\n  REVG\n\
                     mail: {daily: true, \"to\":\"x\"}\nnone: ~\n";
-        let values: Vec<String> = lines("c", text)
+        let values: Vec<String> = parse_lines("c", text)
             .flat_map(|line| line.values)
             .map(|(path, value)| format!("{path}={value}"))
             .collect();
@@ -100,7 +103,10 @@ mod tests {
             "c.mail.to=x",
         ];
         assert_eq!(values, expected);
-        assert_eq!(lines("c", text).map(|line| line.text).collect::<String>(), text);
+        assert_eq!(
+            parse_lines("c", text).map(|line| line.text).collect::<String>(),
+            text
+        );
     }
 
     #[test]

@@ -8,12 +8,12 @@ use serde_json::Value;
 
 use crate::binary;
 use crate::providers::credential::{self, Credential};
-use crate::providers::draft::Draft;
+use crate::providers::draft::AccountDraft;
 use crate::providers::fields::{self, Fields};
-use crate::providers::password::{self, Parts};
+use crate::providers::password::{self, HashParts};
 
-/// Keycloak's parameters of Argon2, with the parts of a password that they are.
-const PARAMETERS: [(&str, &str); 5] = [
+/// Keycloak's Argon2 parameters, each with the hash setting that it maps to.
+const ARGON2_PARAMETERS: [(&str, &str); 5] = [
     ("hashLength", "length"),
     ("memory", "memory"),
     ("type", "type"),
@@ -21,26 +21,30 @@ const PARAMETERS: [(&str, &str); 5] = [
     ("parallelism", "parallelism"),
 ];
 
-const DAMAGED: &str = "is damaged or incomplete";
+const DAMAGED_MESSAGE: &str = "is damaged or incomplete";
 
 /// Adds a credential of the user with this id.
-pub(super) fn take(draft: &mut Draft, mut fields: Fields, user: Option<&str>) -> Result<(), String> {
-    let kind = fields.text("type")?.unwrap_or_default();
+pub(super) fn add_credential(
+    draft: &mut AccountDraft,
+    mut fields: Fields,
+    user: Option<&str>,
+) -> Result<(), String> {
+    let kind = fields.take_text("type")?.unwrap_or_default();
     let field = format!("credentials.{kind}");
-    let name = fields.take_single("userLabel").unwrap_or_default();
+    let name = fields.take_scalar("userLabel").unwrap_or_default();
     for part in ["secretData", "credentialData"] {
-        // What is missing of a damaged part shows below.
-        let inner = fields.objects(part).unwrap_or_default();
+        // Ignore invalid JSON here. The fields that it lacks are reported below.
+        let inner = fields.take_objects(part).unwrap_or_default();
         inner
             .into_iter()
-            .flat_map(Fields::rest)
+            .flat_map(Fields::into_remaining)
             .for_each(|(name, value)| fields.add(name, value));
     }
     let factor = match kind.as_str() {
         "password" => {
-            match password(&mut fields) {
-                Ok(parts) => draft.password(&field, parts),
-                Err(why) => draft.lose(&field, &why),
+            match parse_password(&mut fields) {
+                Ok(parts) => draft.add_password(&field, parts),
+                Err(why) => draft.lose_credential(&field, &why),
             }
             return Ok(());
         }
@@ -50,22 +54,24 @@ pub(super) fn take(draft: &mut Draft, mut fields: Fields, user: Option<&str>) ->
                 .leave_out_credential(&field, "Holdfast keeps no earlier passwords");
             return Ok(());
         }
-        "otp" | "totp" | "hotp" => one_time_codes(&kind, &mut fields),
-        "webauthn" | "webauthn-passwordless" => passkey(&mut fields, user).ok_or_else(|| DAMAGED.to_owned()),
-        "recovery-authn-codes" => recovery_codes(&mut fields).ok_or_else(|| DAMAGED.to_owned()),
+        "otp" | "totp" | "hotp" => parse_totp(&kind, &mut fields),
+        "webauthn" | "webauthn-passwordless" => {
+            parse_passkey(&mut fields, user).ok_or_else(|| DAMAGED_MESSAGE.to_owned())
+        }
+        "recovery-authn-codes" => parse_recovery_codes(&mut fields).ok_or_else(|| DAMAGED_MESSAGE.to_owned()),
         _ => Err("is a kind of credential that Holdfast does not store".to_owned()),
     };
     match factor {
-        Ok(credential) => draft.credential(&field, credential.named(name)),
+        Ok(credential) => draft.add_credential(&field, credential.with_name(name)),
         Err(why) => draft.lose_factor(&field, &why),
     }
     Ok(())
 }
 
 /// The hash of a password, with its parameters.
-fn password(fields: &mut Fields) -> Result<Parts, String> {
-    let mut parts = Parts::default();
-    let hash = fields.text_of(["hashedSaltedValue", "value"])?;
+fn parse_password(fields: &mut Fields) -> Result<HashParts, String> {
+    let mut parts = HashParts::default();
+    let hash = fields.take_either_text(["hashedSaltedValue", "value"])?;
     parts.set(
         "hash",
         hash.ok_or("has no hash; Keycloak's API omits it, but `kc.sh export` writes it")?,
@@ -75,7 +81,7 @@ fn password(fields: &mut Fields) -> Result<Parts, String> {
         ("hashIterations", "iterations"),
         ("algorithm", "algorithm"),
     ] {
-        parts.set(part, fields.text(field)?.unwrap_or_default());
+        parts.set(part, fields.take_text(field)?.unwrap_or_default());
     }
     // Keycloak's first algorithm has no suffix and uses SHA-1.
     if parts
@@ -85,62 +91,64 @@ fn password(fields: &mut Fields) -> Result<Parts, String> {
         parts.set("algorithm", "pbkdf2-sha1");
     }
     for (name, values) in fields
-        .objects("additionalParameters")?
+        .take_objects("additionalParameters")?
         .into_iter()
-        .flat_map(Fields::rest)
+        .flat_map(Fields::into_remaining)
     {
-        let known = PARAMETERS.iter().find(|(known, _)| *known == name);
+        let known = ARGON2_PARAMETERS.iter().find(|(known, _)| *known == name);
         let (_, part) =
             known.ok_or_else(|| format!("has the parameter `{name}`, whose meaning is not known"))?;
         parts.set(
             part,
-            fields::text(values.get(0).unwrap_or(&values)).unwrap_or_default(),
+            fields::scalar_text(values.get(0).unwrap_or(&values)).unwrap_or_default(),
         );
     }
-    parts.assume("type", "id");
+    parts.set_default("type", "id");
     parts.set("salt_encoding", "base64");
     Ok(parts)
 }
 
 /// The secret of an authenticator app.
-fn one_time_codes(kind: &str, fields: &mut Fields) -> Result<Credential, String> {
-    if fields.text("subType")?.as_deref().unwrap_or(kind) != "totp" {
+fn parse_totp(kind: &str, fields: &mut Fields) -> Result<Credential, String> {
+    if fields.take_text("subType")?.as_deref().unwrap_or(kind) != "totp" {
         return Err("has codes that depend on a counter (HOTP), which Holdfast does not store".to_owned());
     }
-    let value = fields.text_of(["hashedSaltedValue", "value"])?.ok_or(DAMAGED)?;
-    let secret = match fields.text("secretEncoding")?.as_deref() {
-        Some("BASE32") => binary::base32(&value).ok_or(DAMAGED)?,
+    let value = fields
+        .take_either_text(["hashedSaltedValue", "value"])?
+        .ok_or(DAMAGED_MESSAGE)?;
+    let secret = match fields.take_text("secretEncoding")?.as_deref() {
+        Some("BASE32") => binary::base32(&value).ok_or(DAMAGED_MESSAGE)?,
         Some(_) => return Err("has a secret in an unknown encoding".to_owned()),
         None => value.into_bytes(),
     };
     let mut settings = Vec::new();
     for name in ["algorithm", "digits", "period"] {
-        // Older exports have 0 for the realm's usual value.
+        // In older exports, 0 means the realm's default.
         settings.extend(
             fields
-                .text(name)?
+                .take_text(name)?
                 .filter(|value| value != "0")
                 .map(|value| (name, value)),
         );
     }
-    Ok(v1::credential::Value::Totp(credential::totp_of(secret, &settings)?).into())
+    Ok(v1::credential::Value::Totp(credential::build_totp(secret, &settings)?).into())
 }
 
 /// A passkey, or a security key as a second factor. Keycloak stores both in the same way.
-fn passkey(fields: &mut Fields, user: Option<&str>) -> Option<Credential> {
+fn parse_passkey(fields: &mut Fields, user: Option<&str>) -> Option<Credential> {
     let transports = fields.take("transports");
     let transports = transports
         .as_ref()
         .and_then(Value::as_array)
         .into_iter()
         .flatten();
-    let mut bytes = |name: &str| binary::base64(&fields.take_single(name)?);
+    let mut bytes = |name: &str| binary::base64(&fields.take_scalar(name)?);
     let passkey = v1::Passkey {
         raw_id: bytes("credentialId")?.into(),
         public_key: bytes("credentialPublicKey")?.into(),
-        sign_count: fields.take_single("counter")?.parse().ok()?,
-        transports: transports.filter_map(fields::text).collect(),
-        aaguid: match fields.take_single("aaguid") {
+        sign_count: fields.take_scalar("counter")?.parse().ok()?,
+        transports: transports.filter_map(fields::scalar_text).collect(),
+        aaguid: match fields.take_scalar("aaguid") {
             Some(model) => uuid::Uuid::parse_str(&model).ok()?.as_bytes().to_vec().into(),
             None => Vec::new().into(),
         },
@@ -158,15 +166,15 @@ fn passkey(fields: &mut Fields, user: Option<&str>) -> Option<Credential> {
 
 /// The recovery codes that are left. Each is stored as its SHA-512 digest, which older releases
 /// call `RS512`.
-fn recovery_codes(fields: &mut Fields) -> Option<Credential> {
-    let is_known = matches!(fields.take_single("algorithm")?.as_str(), "RS512" | "SHA-512")
+fn parse_recovery_codes(fields: &mut Fields) -> Option<Credential> {
+    let is_known = matches!(fields.take_scalar("algorithm")?.as_str(), "RS512" | "SHA-512")
         && fields
-            .take_single("hashIterations")
+            .take_scalar("hashIterations")
             .is_none_or(|count| count == "1");
     let hash = |mut code: Fields| {
-        let digest = binary::base64(&code.take_single("encodedHashedValue")?)?;
-        (is_known && digest.len() == 64).then(|| password::phc("sha512", &[], &[], &digest))
+        let digest = binary::base64(&code.take_scalar("encodedHashedValue")?)?;
+        (is_known && digest.len() == 64).then(|| password::format_phc("sha512", &[], &[], &digest))
     };
-    let hashes: Option<Vec<String>> = fields.objects("codes").ok()?.into_iter().map(hash).collect();
-    hashes.map(Credential::of_recovery_codes)
+    let hashes: Option<Vec<String>> = fields.take_objects("codes").ok()?.into_iter().map(hash).collect();
+    hashes.map(Credential::from_recovery_codes)
 }

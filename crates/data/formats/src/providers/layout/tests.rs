@@ -4,25 +4,27 @@ use holdfast_wire::v1;
 use serde_json::json;
 
 use super::*;
-use crate::providers::tests::{mapping, outcome, pair};
+use crate::providers::tests::{describe_result, mapping, split_pair};
 
 const BCRYPT: &str = "$2y$05$tAt6lpxaoyGLveI8iX1a1uCHfOnOlHV5Jsfnwy.lBiC3G3XHaGZO2";
-const APP: &str = "GEZDGNBVGY3TQOJQ";
+const TOTP_SECRET: &str = "GEZDGNBVGY3TQOJQ";
 
 /// Reads a row, given as `COLUMN=VALUE` with `&` between them.
-fn read_with(row: &str, mapping: &Mapping) -> Result<(Value, Vec<String>), String> {
-    let row = row.replace("BCRYPT", BCRYPT).replace("APP", APP);
-    let pairs = row.split('&').map(pair);
+fn read_mapped_row(row: &str, mapping: &Mapping) -> Result<(Value, Vec<String>), String> {
+    let row = row.replace("BCRYPT", BCRYPT).replace("APP", TOTP_SECRET);
+    let pairs = row.split('&').map(split_pair);
     let (names, cells): (Vec<_>, Vec<_>) = pairs.unzip();
-    Layout::new(mapping, &names).account(cells).map(outcome)
+    Layout::new(mapping, &names)
+        .convert_cells(cells)
+        .map(describe_result)
 }
 
-fn read(row: &str) -> (Value, Vec<String>) {
-    read_with(row, &Mapping::default()).unwrap()
+fn read_row(row: &str) -> (Value, Vec<String>) {
+    read_mapped_row(row, &Mapping::default()).unwrap()
 }
 
 /// The identifiers, with `!` after verified ones, and then the restrictions.
-fn gist(account: &Value) -> String {
+fn summarize_account(account: &Value) -> String {
     let list = |name: &str| account[name].as_array().cloned().unwrap_or_default();
     let identifiers = list("identifiers").into_iter().map(|one| {
         let mark = if one["verification"].is_null() { "" } else { "!" };
@@ -84,8 +86,8 @@ fn the_tables_of_known_programs_are_read() {
             &["user_activation_key", "password (md5)"],
         ),
     ] {
-        let (account, rest) = read(row);
-        assert_eq!(gist(&account), expected, "{row}");
+        let (account, rest) = read_row(row);
+        assert_eq!(summarize_account(&account), expected, "{row}");
         assert_eq!(rest, besides, "{row}");
         assert!(
             !account.to_string().contains("abc") && !account.to_string().contains('$'),
@@ -115,16 +117,16 @@ fn a_flag_verifies_one_identifier() {
             "a@x.org! b@x.org",
         ),
     ] {
-        assert_eq!(gist(&read(row).0), expected, "{row}");
+        assert_eq!(summarize_account(&read_row(row).0), expected, "{row}");
     }
 }
 
 #[test]
 fn words_for_no_value_are_no_values() {
     let (account, _) =
-        read(r"email=a@x.org&username=NULL&phone=NaN&first_name=\N&last_name=Null&deleted_at=0000-00-00");
+        read_row(r"email=a@x.org&username=NULL&phone=NaN&first_name=\N&last_name=Null&deleted_at=0000-00-00");
     assert_eq!(
-        (gist(&account).as_str(), &account["display_name"]),
+        (summarize_account(&account).as_str(), &account["display_name"]),
         ("a@x.org", &json!("Null"))
     );
 }
@@ -137,15 +139,15 @@ fn a_row_that_may_bar_its_user_is_never_active() {
         ("status=deleted", "was deleted"),
         ("is_active=NULL", "has no value"),
     ] {
-        let why = read_with(row, &Mapping::default()).unwrap_err();
+        let why = read_mapped_row(row, &Mapping::default()).unwrap_err();
         assert!(why.contains(words), "{row}: {why}");
     }
     assert_eq!(
-        read("status=7&ban_note=rude").1,
+        read_row("status=7&ban_note=rude").1,
         ["doubt ban_note", "doubt status"]
     );
     assert_eq!(
-        read("banned=t&ban_note=rude").1,
+        read_row("banned=t&ban_note=rude").1,
         [""; 0],
         "the user is barred anyway"
     );
@@ -154,8 +156,12 @@ fn a_row_that_may_bar_its_user_is_never_active() {
         ("active:1=status", "[inactive]"),
         ("attributes.s=status", ""),
     ] {
-        let (account, rest) = read_with("status=7", &mapping(&[map])).unwrap();
-        assert_eq!((gist(&account).as_str(), rest.len()), (expected, 0), "{map}");
+        let (account, rest) = read_mapped_row("status=7", &mapping(&[map])).unwrap();
+        assert_eq!(
+            (summarize_account(&account).as_str(), rest.len()),
+            (expected, 0),
+            "{map}"
+        );
     }
 }
 
@@ -189,9 +195,9 @@ fn a_credential_is_stored_lost_or_asked_about() {
         ("has_mfa=[]", &[], ""),
         ("yubikey=cccc", &["yubikey", "doubt yubikey"], ""),
     ] {
-        let (account, rest) = read(row);
+        let (account, rest) = read_row(row);
         assert_eq!(rest, besides, "{row}");
-        assert_eq!(gist(&account), restrictions, "{row}");
+        assert_eq!(summarize_account(&account), restrictions, "{row}");
     }
 }
 
@@ -200,21 +206,21 @@ fn without_credentials_none_is_lost_and_none_is_an_attribute() {
     let mut mapping = Mapping::default();
     mapping.without_credentials = true;
     let (account, rest) =
-        read_with("user_pass=hunter2&c3=BCRYPT&otp_secret=APP&has_mfa=t", &mapping).unwrap();
+        read_mapped_row("user_pass=hunter2&c3=BCRYPT&otp_secret=APP&has_mfa=t", &mapping).unwrap();
     assert_eq!(account, json!({}));
     assert_eq!(rest, ["c3", "user_pass", "one-time codes"]);
 }
 
 #[test]
 fn times_and_languages_are_converted() {
-    let (account, _) = read("created=06.10.2020&locale=pt_PT&blocked=TRUE&disabled=no&first name=Ann");
+    let (account, _) = read_row("created=06.10.2020&locale=pt_PT&blocked=TRUE&disabled=no&first name=Ann");
     assert_eq!(account["attributes"]["created_at"], "06.10.2020");
     assert_eq!(
         (&account["locale"], &account["display_name"]),
         (&json!("pt-PT"), &json!("Ann"))
     );
-    assert_eq!(gist(&account), "[blocked]");
-    let (account, _) = read("created=1601998535");
+    assert_eq!(summarize_account(&account), "[blocked]");
+    let (account, _) = read_row("created=1601998535");
     assert_eq!(
         account["attributes"]["created_at"]["timestamp"],
         "2020-10-06T15:35:35Z"
@@ -245,7 +251,7 @@ fn a_joined_table_of_factors_loses_none() {
             "[second_factor_lost]",
         ),
         ("factor_type=totp&status=unverified&secret=APP", &["secret"], ""),
-        // These are the status of the account.
+        // In the next rows, `status` is that of the account, not of the second factor.
         (
             "factor_type=totp&status=banned&secret=APP",
             &["one-time codes"],
@@ -258,16 +264,16 @@ fn a_joined_table_of_factors_loses_none() {
             "[unverified]",
         ),
     ] {
-        let (account, rest) = read(row);
+        let (account, rest) = read_row(row);
         assert_eq!(rest, besides, "{row}");
-        assert_eq!(gist(&account), restrictions, "{row}");
+        assert_eq!(summarize_account(&account), restrictions, "{row}");
     }
 }
 
 /// The first credential in a row, which is read with these arguments of `--map`.
-fn credential(row: &str, maps: &[&str]) -> v1::credential::Value {
-    let (names, cells): (Vec<_>, Vec<_>) = row.split('&').map(pair).unzip();
-    let (_, mut rest) = Layout::new(&mapping(maps), &names).account(cells).unwrap();
+fn first_credential(row: &str, maps: &[&str]) -> v1::credential::Value {
+    let (names, cells): (Vec<_>, Vec<_>) = row.split('&').map(split_pair).unzip();
+    let (_, mut rest) = Layout::new(&mapping(maps), &names).convert_cells(cells).unwrap();
     assert!(rest.doubts.is_empty() && rest.lost.is_empty(), "{row}: {rest:?}");
     rest.credentials.remove(0).value
 }
@@ -285,12 +291,12 @@ fn the_secret_of_an_app_has_the_settings_beside_it() {
     };
     expected.set_algorithm(v1::TotpAlgorithm::Sha256);
     let expected = v1::credential::Value::Totp(expected);
-    let base32 = format!("digits=8&totp_secret={APP}{APP}&step=60&algorithm=SHA256");
-    assert!(credential(&base32, &[]) == expected);
+    let base32 = format!("digits=8&totp_secret={TOTP_SECRET}{TOTP_SECRET}&step=60&algorithm=SHA256");
+    assert!(first_credential(&base32, &[]) == expected);
     let hex = "key=3132333435363738393031323334353637383930&step=60&digits=8&algorithm=SHA256";
-    assert!(credential(hex, &["totp_secret_hex=key"]) == expected);
+    assert!(first_credential(hex, &["totp_secret_hex=key"]) == expected);
     assert_eq!(
-        read("digits=8&step=2").0["attributes"],
+        read_row("digits=8&step=2").0["attributes"],
         json!({ "digits": "8", "step": "2" })
     );
 }
@@ -298,11 +304,11 @@ fn the_secret_of_an_app_has_the_settings_beside_it() {
 #[test]
 fn a_password_may_be_in_one_of_two_columns() {
     assert_eq!(
-        read("password=&old_hash=BCRYPT").1,
+        read_row("password=&old_hash=BCRYPT").1,
         ["old_hash", "doubt old_hash"]
     );
     assert_eq!(
-        read("password=BCRYPT&old_hash=BCRYPT").1,
+        read_row("password=BCRYPT&old_hash=BCRYPT").1,
         ["old_hash", "password (bcrypt)"]
     );
     let other = BCRYPT.replace("tAt6", "uBu7");
@@ -315,7 +321,7 @@ fn a_password_may_be_in_one_of_two_columns() {
         let expected = v1::credential::Value::PasswordHash(v1::PasswordHash {
             hash: BCRYPT.to_owned(),
         });
-        assert!(credential(&row, &maps) == expected, "{row}");
+        assert!(first_credential(&row, &maps) == expected, "{row}");
     }
 }
 
@@ -344,12 +350,12 @@ fn yaml_is_examined_like_json() {
             "---\nbanned: false\nplan: gold",
         ),
     ] {
-        let (account, rest) = read(&format!("c={yaml}"));
+        let (account, rest) = read_row(&format!("c={yaml}"));
         assert_eq!(rest, besides, "{yaml}");
         assert_eq!(account["attributes"]["c"], kept, "{yaml}");
     }
-    let mapped = read_with("c=---\nbanned: true", &mapping(&["restrictions.banned=c.banned"]));
-    assert_eq!(gist(&mapped.unwrap().0), "[banned]");
+    let mapped = read_mapped_row("c=---\nbanned: true", &mapping(&["restrictions.banned=c.banned"]));
+    assert_eq!(summarize_account(&mapped.unwrap().0), "[banned]");
 }
 
 #[test]
@@ -363,7 +369,7 @@ fn bars_have_their_ends() {
         ("ban_expires=END", "banned", json!(end)),
         ("unlock_at=END", "locked", json!(end)),
     ] {
-        let restriction = &read(&row.replace("END", end)).0["restrictions"][0];
+        let restriction = &read_row(&row.replace("END", end)).0["restrictions"][0];
         assert_eq!(
             (&restriction["code"], &restriction["expire_time"]),
             (&json!(code), &expected),
@@ -371,11 +377,11 @@ fn bars_have_their_ends() {
         );
     }
     for (time, expected) in [("2001-01-01", "[expired]"), (end, ""), ("", ""), ("infinity", "")] {
-        let read = read_with(
+        let read = read_mapped_row(
             &format!("valid_until={time}"),
             &mapping(&["active_until=valid_until"]),
         );
-        assert_eq!(gist(&read.unwrap().0), expected, "{time}");
+        assert_eq!(summarize_account(&read.unwrap().0), expected, "{time}");
     }
 }
 
@@ -384,7 +390,9 @@ fn a_login_at_a_provider_is_imported_or_reported() {
     let is_reported = |maps: &[&str]| {
         let names = ["meta", "subject"].map(str::to_owned);
         let cells = [r#"{"provider":"google"}"#, "1234"].map(str::to_owned);
-        let (_, rest) = Layout::new(&mapping(maps), &names).account(cells.into()).unwrap();
+        let (_, rest) = Layout::new(&mapping(maps), &names)
+            .convert_cells(cells.into())
+            .unwrap();
         rest.remarks.iter().any(|remark| remark.field == "meta.provider")
     };
     assert!(is_reported(&[]));
@@ -403,15 +411,15 @@ fn a_ban_that_began_before_its_passed_end_is_over() {
             &["doubt banned_until"],
         ),
     ] {
-        let (account, rest) = read(row);
-        assert_eq!(gist(&account), restrictions, "{row}");
+        let (account, rest) = read_row(row);
+        assert_eq!(summarize_account(&account), restrictions, "{row}");
         assert_eq!(rest, besides, "{row}");
     }
-    let told = read_with(
+    let told = read_mapped_row(
         "banned=t&end=2021-03-02",
         &mapping(&["restriction_ends.banned=end"]),
     );
-    assert_eq!(gist(&told.unwrap().0), "");
+    assert_eq!(summarize_account(&told.unwrap().0), "");
 }
 
 #[test]
@@ -423,18 +431,18 @@ fn the_times_of_directories_end_an_access() {
         ("9223372036854775807", ""),
         ("0", ""),
     ] {
-        let read = read_with(&format!("end={time}"), &mapping(&["active_until=end"]));
-        assert_eq!(gist(&read.unwrap().0), expected, "{time}");
+        let read = read_mapped_row(&format!("end={time}"), &mapping(&["active_until=end"]));
+        assert_eq!(summarize_account(&read.unwrap().0), expected, "{time}");
     }
 }
 
 #[test]
 fn an_unimportant_cell_costs_no_account() {
     for value in ["n/a", "-", "202-555-0143 x12", "#N/A"] {
-        let (account, _) = read(&format!(
+        let (account, _) = read_row(&format!(
             "email=a@x.org&phone={value}&plan=#N/A&size=1e+06&name=#REF!"
         ));
-        assert_eq!(gist(&account), "a@x.org");
+        assert_eq!(summarize_account(&account), "a@x.org");
         assert_eq!(
             account["attributes"],
             json!({ "phone_number": value, "plan": "#N/A", "size": "1e+06" })
@@ -457,7 +465,7 @@ fn the_hashes_of_kratos_and_magento_get_the_usual_form() {
     ] {
         let expected = v1::credential::Value::PasswordHash(v1::PasswordHash { hash });
         assert!(
-            credential(&format!("password={given}"), &[]) == expected,
+            first_credential(&format!("password={given}"), &[]) == expected,
             "{given}"
         );
     }

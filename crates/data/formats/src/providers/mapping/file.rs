@@ -11,10 +11,10 @@ use super::Mapping;
 use crate::providers::meaning::Meaning;
 use crate::{Error, text};
 
-/// Stands for a meaning that a person has to choose.
+/// The placeholder in a drafted mapping file for a meaning that the user must choose.
 pub(in crate::providers) const UNDECIDED: &str = "undecided";
 /// Maximum number of columns of a mapping. Each is compared with all others.
-pub(crate) const MAPPED_MAX: usize = 2_000;
+pub(crate) const MAPPED_COLUMNS_MAX: usize = 2_000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -43,11 +43,14 @@ impl Mapping {
         };
         let form =
             r#"below [columns], each line has the form "COLUMN" = "MEANING", with straight quotation marks"#;
-        // The parser's own report shows the line, and this may be the file with the users.
+        // Do not show the TOML parser's report. It quotes the line, and the user may have passed
+        // the data file by mistake.
         let file: File = toml::from_str(text)
             .map_err(|error| wrong(error.span().map_or(0, |span| span.start), error.message()).hint(form))?;
-        if !(1..=MAPPED_MAX).contains(&file.columns.len()) {
-            return Err(Error::invalid(format!("{name} must have 1 to {MAPPED_MAX} columns")).hint(form));
+        if !(1..=MAPPED_COLUMNS_MAX).contains(&file.columns.len()) {
+            return Err(
+                Error::invalid(format!("{name} must have 1 to {MAPPED_COLUMNS_MAX} columns")).hint(form),
+            );
         }
         let mut mapping = Mapping {
             is_confirmed: true,
@@ -57,7 +60,7 @@ impl Mapping {
         };
         for (setting, value) in &file.hash {
             let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            let said = mapping.hash.say(setting, &value);
+            let said = mapping.hash.set_by_name(setting, &value);
             said.map_err(|why| Error::invalid(format!("{name}, [hash]: {why}")))?;
         }
         let mut columns: Vec<_> = file.columns.iter().collect();
@@ -70,9 +73,9 @@ impl Mapping {
                 Some(UNDECIDED) => undecided.push(column),
                 Some(field) => {
                     let meaning =
-                        Meaning::named(field).map_err(|why| wrong(at, &format!("`{field}`: {why}")))?;
+                        Meaning::parse(field).map_err(|why| wrong(at, &format!("`{field}`: {why}")))?;
                     mapping
-                        .give(meaning, column)
+                        .assign(meaning, column)
                         .map_err(|why| wrong(at, &format!("there are {why}")))?;
                 }
             }
@@ -86,7 +89,7 @@ impl Mapping {
         Ok(mapping)
     }
 
-    /// A word that changes with the meanings and settings, but not with the file's comments.
+    /// A hash of the meanings and settings. The file's comments do not affect it.
     pub fn digest(&self) -> String {
         let columns: Vec<_> = self
             .given

@@ -1,15 +1,15 @@
 //! Reads JSON objects that are not one per line: in arrays, in lists of users, or simply one after
 //! the other.
 
-use super::{Found, Record, Records};
+use super::{Record, Records, UnparsedRecord};
 use crate::Error;
-use crate::providers::{Origin, Rest};
-use crate::read::users::{Paging, Seek};
-use crate::text::split::{Piece, Value, piece};
+use crate::providers::{ExtraData, Origin};
+use crate::read::users::{Paging, UserListScanner};
+use crate::text::split::{RecordBytes, Value, read_record};
 
 /// A JSON array or object whose elements are read one by one, with the line in which it begins.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Open {
+pub(super) enum OpenContainer {
     Array(u64),
     /// An object with a list of users.
     Object(u64),
@@ -17,55 +17,60 @@ pub(super) enum Open {
 
 impl Records {
     /// The next JSON object, inside or outside an array.
-    pub(super) fn next_item(&mut self) -> Result<Option<Found>, Error> {
+    pub(super) fn next_item(&mut self) -> Result<Option<UnparsedRecord>, Error> {
         loop {
-            let Some(byte) = self.text.ahead().first().copied() else {
+            let Some(byte) = self.text.buffered().first().copied() else {
                 if !self.text.ended() {
-                    self.text.more()?;
+                    self.text.read_more()?;
                     continue;
                 }
-                return Ok(self.truncated().map(Found::from));
+                return Ok(self.truncation_error().map(UnparsedRecord::from));
             };
-            if let Some(Open::Object(_)) = self.open.last() {
-                self.seek_users(Seek::inside())?;
+            if let Some(OpenContainer::Object(_)) = self.open.last() {
+                self.seek_users(UserListScanner::inside_object())?;
                 continue;
             }
             match byte {
-                b'[' if self.open.is_empty() => self.open.push(Open::Array(self.lines.next())),
+                b'[' if self.open.is_empty() => {
+                    self.open.push(OpenContainer::Array(self.lines.line_number()))
+                }
                 b']' if !self.open.is_empty() => {
                     self.open.pop();
                 }
                 // White space, commas, and byte order marks that remain in concatenated files.
                 b',' | b' ' | b'\t' | b'\r' | b'\n' | 0xef | 0xbb | 0xbf => {}
                 _ => {
-                    let line = self.lines.next();
+                    let line = self.lines.line_number();
                     let may_have_users = match self.parser.origin {
-                        Origin::Service(..) => !self.open.iter().any(|open| matches!(open, Open::Object(_))),
+                        Origin::Service(..) => !self
+                            .open
+                            .iter()
+                            .any(|open| matches!(open, OpenContainer::Object(_))),
                         Origin::Json(_) => self.open.is_empty(),
                         Origin::Holdfast | Origin::Table(_) => false,
                     };
                     let piece = if may_have_users && byte == b'{' {
-                        self.seek_users(Seek::default())?
+                        self.seek_users(UserListScanner::default())?
                     } else {
-                        piece(&mut self.text, &mut self.lines, Value::default())?
+                        read_record(&mut self.text, &mut self.lines, Value::default())?
                     };
                     let Some(piece) = piece else { continue };
                     self.items += 1;
-                    return Ok(Some(self.found(piece, line, self.items)));
+                    return Ok(Some(self.unparsed_record(piece, line, self.items)));
                 }
             }
-            self.lines.pass(&[byte]);
-            self.text.take(1);
+            self.lines.advance(&[byte]);
+            self.text.consume(1);
         }
     }
 
     /// Skips an object up to its next list of users. An object without such a list is itself a
     /// user, and is returned.
-    fn seek_users(&mut self, seek: Seek) -> Result<Option<Piece>, Error> {
-        let mut seek = seek.of(&self.parser.origin);
-        let line = self.lines.next();
-        let is_inside = matches!(self.open.last(), Some(Open::Object(_)));
-        let piece = piece(&mut self.text, &mut self.lines, &mut seek)?;
+    fn seek_users(&mut self, seek: UserListScanner) -> Result<Option<RecordBytes>, Error> {
+        let mut seek = seek.for_origin(&self.parser.origin);
+        let line = self.lines.line_number();
+        let is_inside = matches!(self.open.last(), Some(OpenContainer::Object(_)));
+        let piece = read_record(&mut self.text, &mut self.lines, &mut seek)?;
         if seek.found && !is_inside {
             self.paging = Paging::default();
         }
@@ -74,9 +79,9 @@ impl Records {
         }
         if seek.found {
             if !is_inside {
-                self.open.push(Open::Object(line));
+                self.open.push(OpenContainer::Object(line));
             }
-            self.open.push(Open::Array(self.lines.next()));
+            self.open.push(OpenContainer::Array(self.lines.line_number()));
             return Ok(None);
         }
         if !is_inside {
@@ -91,7 +96,7 @@ impl Records {
 
     /// An error as the last record, if the text ends inside an array or an object, or with a page
     /// of users that is not the last one.
-    fn truncated(&mut self) -> Option<Record> {
+    fn truncation_error(&mut self) -> Option<Record> {
         let endless = |what: &str, line: u64| {
             format!(
                 "the {what} that begins in line {line} has no end: the file seems to be truncated, and \
@@ -100,23 +105,23 @@ impl Records {
         };
         let paging = std::mem::take(&mut self.paging);
         let why = match self.open.pop() {
-            Some(Open::Array(line)) => endless("array", line),
-            Some(Open::Object(line)) => endless("object", line),
+            Some(OpenContainer::Array(line)) => endless("array", line),
+            Some(OpenContainer::Object(line)) => endless("object", line),
             None => format!(
                 "`{}` says that more users follow, so this is only a part of them; append the other pages \
                  to the file, or import them, too",
-                paging.more(self.items)?
+                paging.more_pages_field(self.items)?
             ),
         };
         self.open.clear();
         self.items += 1;
         Some(Record {
             index: self.items,
-            line: self.lines.next(),
+            line: self.lines.line_number(),
             end: self.text.bytes_read(),
             text: Vec::new(),
             account: Err(why),
-            rest: Rest::default(),
+            rest: ExtraData::default(),
         })
     }
 }

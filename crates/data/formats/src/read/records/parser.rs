@@ -1,20 +1,19 @@
-//! Parses the text of a record. That needs nothing of the records before it, so any thread can do
-//! it.
+//! Parses the text of a record. Records are independent, so any thread can do it.
 
 use super::Record;
 use crate::json::{self, AccountJson};
-use crate::providers::{Origin, Rest};
-use crate::read::form::{Form, Table};
+use crate::providers::{ExtraData, Origin};
+use crate::read::form::{Table, TextFormat};
 use crate::text::RECORD_BYTES_MAX;
-use crate::text::split::Piece;
+use crate::text::split::RecordBytes;
 
 /// A record that is not parsed yet.
-pub struct Found(pub(super) Content);
+pub struct UnparsedRecord(pub(super) RecordContent);
 
-pub(super) enum Content {
-    /// The numbers are those of [`Record`].
+pub(super) enum RecordContent {
+    /// A record's text. `index`, `line` and `end` are as in [`Record`].
     Text {
-        piece: Piece,
+        piece: RecordBytes,
         index: u64,
         line: u64,
         end: u64,
@@ -23,39 +22,39 @@ pub(super) enum Content {
     Parsed(Box<Record>),
 }
 
-impl Found {
-    /// The size of its text, bytes.
+impl UnparsedRecord {
+    /// The size of the record's text, in bytes.
     pub fn bytes(&self) -> usize {
         match &self.0 {
-            Content::Text { piece, .. } => piece.text.as_ref().map_or(0, Vec::len),
-            Content::Parsed(record) => record.text.len(),
+            RecordContent::Text { piece, .. } => piece.text.as_ref().map_or(0, Vec::len),
+            RecordContent::Parsed(record) => record.text.len(),
         }
     }
 }
 
-impl From<Record> for Found {
+impl From<Record> for UnparsedRecord {
     fn from(record: Record) -> Self {
-        Found(Content::Parsed(Box::new(record)))
+        UnparsedRecord(RecordContent::Parsed(Box::new(record)))
     }
 }
 
 /// Parses the records of one text.
 pub struct Parser {
-    pub(super) form: Form,
+    pub(super) form: TextFormat,
     pub(super) origin: Origin,
 }
 
 impl Parser {
-    /// Parses what was found. Returns `None` if it is blank.
-    pub fn parse(&self, found: Found) -> Option<Record> {
+    /// Parses a record. Returns `None` if it is blank.
+    pub fn parse(&self, found: UnparsedRecord) -> Option<Record> {
         match found.0 {
-            Content::Parsed(record) => Some(*record),
-            Content::Text {
+            RecordContent::Parsed(record) => Some(*record),
+            RecordContent::Text {
                 piece,
                 index,
                 line,
                 end,
-            } => self.record(piece, line, index, end),
+            } => self.parse_record(piece, line, index, end),
         }
     }
 
@@ -64,8 +63,8 @@ impl Parser {
         let text = String::from_utf8_lossy(text);
         let object = || json::object(&text).ok();
         let id = match (&self.form, &self.origin) {
-            (Form::Table(_, Table::Users(rows)), _) => rows.id(&text)?,
-            (Form::Table(_, Table::Accounts(header)), _) => header.id(&text)?,
+            (TextFormat::Table(_, Table::Users(rows)), _) => rows.id(&text)?,
+            (TextFormat::Table(_, Table::Accounts(header)), _) => header.id(&text)?,
             (_, Origin::Service(service, _)) => service.id(object()?),
             (_, Origin::Json(objects)) => objects.id(object()?)?,
             _ => {
@@ -82,11 +81,11 @@ impl Parser {
         holdfast_types::AccountId::new(id.as_str()).is_ok().then_some(id)
     }
 
-    fn record(&self, piece: Piece, line: u64, index: u64, end: u64) -> Option<Record> {
-        let record = |text: &[u8], account: Result<(AccountJson, Rest), String>| {
+    fn parse_record(&self, piece: RecordBytes, line: u64, index: u64, end: u64) -> Option<Record> {
+        let record = |text: &[u8], account: Result<(AccountJson, ExtraData), String>| {
             let (account, rest) = match account {
                 Ok((account, rest)) => (Ok(account), rest),
-                Err(why) => (Err(why), Rest::default()),
+                Err(why) => (Err(why), ExtraData::default()),
             };
             Record {
                 index,
@@ -98,7 +97,7 @@ impl Parser {
             }
         };
         let Some(bytes) = piece.text else {
-            let what = if self.form == Form::Lines {
+            let what = if self.form == TextFormat::Lines {
                 "the line"
             } else {
                 "the record that begins here"
@@ -114,7 +113,7 @@ impl Parser {
         let is_ended = piece.whole || bytes.ends_with(b"\r");
         // A tab at the start of a row may separate an empty cell from the next one.
         let separator = match &self.form {
-            Form::Table(_, table) => Some(table.separator()),
+            TextFormat::Table(_, table) => Some(table.separator()),
             _ => None,
         };
         let is_content = |byte: &u8| !byte.is_ascii_whitespace() || Some(*byte) == separator;
@@ -133,26 +132,31 @@ impl Parser {
             return None;
         }
         let account = match &self.form {
-            Form::Items if !piece.whole => Err(
+            TextFormat::Items if !piece.whole => Err(
                 "the record has no end: the file is truncated, or a quotation mark or a bracket is missing"
                     .to_owned(),
             ),
-            _ => self.account(text, line, is_ended)?,
+            _ => self.parse_account(text, line, is_ended)?,
         };
         Some(record(bytes, account))
     }
 
     /// Parses a record that begins in `line`: the account, and the data that is not part of it.
     /// `None` if the record is empty. `is_ended` says whether a line end follows the record.
-    fn account(&self, text: &str, line: u64, is_ended: bool) -> Option<Result<(AccountJson, Rest), String>> {
-        let alone = |account: AccountJson| (account, Rest::default());
+    fn parse_account(
+        &self,
+        text: &str,
+        line: u64,
+        is_ended: bool,
+    ) -> Option<Result<(AccountJson, ExtraData), String>> {
+        let alone = |account: AccountJson| (account, ExtraData::default());
         match (&self.form, &self.origin) {
-            (Form::Table(_, Table::Users(rows)), _) => rows.record(text, line, is_ended),
-            (Form::Table(_, Table::Accounts(header)), _) => {
-                Some(header.record(text, line, is_ended)?.map(alone))
+            (TextFormat::Table(_, Table::Users(rows)), _) => rows.parse_row(text, line, is_ended),
+            (TextFormat::Table(_, Table::Accounts(header)), _) => {
+                Some(header.parse_row(text, line, is_ended)?.map(alone))
             }
             (_, Origin::Service(service, mapping)) => {
-                Some(json::object(text).and_then(|fields| service.user(fields, mapping)))
+                Some(json::object(text).and_then(|fields| service.convert_user(fields, mapping)))
             }
             (_, Origin::Json(objects)) => Some(json::object(text).and_then(|object| objects.account(object))),
             _ => Some(json::read(text).map(alone)),

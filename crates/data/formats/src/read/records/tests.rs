@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::*;
 use crate::providers::Mapping;
 
-fn of(service: Service) -> Origin {
+fn service_origin(service: Service) -> Origin {
     Origin::Service(service, Arc::default())
 }
 
@@ -13,13 +13,13 @@ fn records(content: &[u8]) -> Vec<Record> {
     records_from(content, Origin::Holdfast)
 }
 
-fn opened(content: &[u8], origin: Origin) -> Result<Records, Error> {
+fn open_records(content: &[u8], origin: Origin) -> Result<Records, Error> {
     let content = std::io::Cursor::new(content.to_vec());
     Records::of("f".to_owned(), Box::new(content), None, origin)
 }
 
 fn records_from(content: &[u8], origin: Origin) -> Vec<Record> {
-    let mut records = opened(content, origin).unwrap();
+    let mut records = open_records(content, origin).unwrap();
     let mut all = Vec::new();
     while let Some(record) = records.next_record().unwrap() {
         all.push(record);
@@ -42,7 +42,7 @@ fn a_value_stays_in_its_column_if_the_first_cell_is_empty() {
 }
 
 /// Index, line and account id. The id is `?` for invalid records.
-fn shape(content: &str) -> Vec<(u64, u64, String)> {
+fn positions_and_ids(content: &str) -> Vec<(u64, u64, String)> {
     let id = |record: &Record| {
         record
             .account
@@ -55,7 +55,7 @@ fn shape(content: &str) -> Vec<(u64, u64, String)> {
         .collect()
 }
 
-fn expected(records: &[(u64, u64, &str)]) -> Vec<(u64, u64, String)> {
+fn owned_positions(records: &[(u64, u64, &str)]) -> Vec<(u64, u64, String)> {
     records
         .iter()
         .map(|(index, line, id)| (*index, *line, (*id).to_owned()))
@@ -66,7 +66,10 @@ fn expected(records: &[(u64, u64, &str)]) -> Vec<(u64, u64, String)> {
 fn lines_keep_their_numbers_and_an_invalid_one_affects_no_other() {
     let content =
         "\u{feff}{\"account_id\":\"a\"}\n\n  \r\n{\"nonsense\":1}\n\u{feff}{\"account_id\":\"b\"}\r\n\u{1a}";
-    assert_eq!(shape(content), expected(&[(1, 1, "a"), (4, 4, "?"), (5, 5, "b")]));
+    assert_eq!(
+        positions_and_ids(content),
+        owned_positions(&[(1, 1, "a"), (4, 4, "?"), (5, 5, "b")])
+    );
     let found = records(content.as_bytes());
     assert_eq!(found[0].text, b"{\"account_id\":\"a\"}");
     assert_eq!(found[2].end, content.len() as u64);
@@ -74,20 +77,20 @@ fn lines_keep_their_numbers_and_an_invalid_one_affects_no_other() {
 
 #[test]
 fn objects_are_found_regardless_of_line_ends() {
-    let two = expected(&[(1, 2, "a"), (2, 3, "b")]);
-    assert_eq!(shape("[\n{\"id\":\"a\"},\n{\"id\":\"b\"}\n]\n"), two);
+    let two = owned_positions(&[(1, 2, "a"), (2, 3, "b")]);
+    assert_eq!(positions_and_ids("[\n{\"id\":\"a\"},\n{\"id\":\"b\"}\n]\n"), two);
     assert_eq!(
-        shape("[{\"id\":\"a\"},{\"id\":\"b\"}]"),
-        expected(&[(1, 1, "a"), (2, 1, "b")])
+        positions_and_ids("[{\"id\":\"a\"},{\"id\":\"b\"}]"),
+        owned_positions(&[(1, 1, "a"), (2, 1, "b")])
     );
     assert_eq!(
-        shape("{\n\"id\": \"a\"\n}\n{\n\"id\":\n\"b\"}"),
-        expected(&[(1, 1, "a"), (2, 4, "b")])
+        positions_and_ids("{\n\"id\": \"a\"\n}\n{\n\"id\":\n\"b\"}"),
+        owned_positions(&[(1, 1, "a"), (2, 4, "b")])
     );
     // Concatenated pages of an API.
     assert_eq!(
-        shape("[{\"id\":\"a\"}]\n[]\n[5,{\"id\":\"b\"}]"),
-        expected(&[(1, 1, "a"), (2, 3, "?"), (3, 3, "b")])
+        positions_and_ids("[{\"id\":\"a\"}]\n[]\n[5,{\"id\":\"b\"}]"),
+        owned_positions(&[(1, 1, "a"), (2, 3, "?"), (3, 3, "b")])
     );
 }
 
@@ -96,7 +99,7 @@ fn a_truncated_file_is_reported() {
     let why = |content: &str| records(content.as_bytes()).pop().unwrap().account.unwrap_err();
     assert!(why("[{\"id\":\"a\"},\n").contains("has no end"));
     assert!(why("[{\"id\":\"a\"},{\"id").contains("has no end"));
-    assert_eq!(shape("[{\"id\":\"a\"},{\"id").len(), 3);
+    assert_eq!(positions_and_ids("[{\"id\":\"a\"},{\"id").len(), 3);
     assert!(why("id,display_name\na,\"Ann").contains("not closed"));
     assert!(why("id,display_name,email\na,Ann,\nb,Ben").contains("no line end"));
     for complete in [
@@ -104,7 +107,11 @@ fn a_truncated_file_is_reported() {
         "id,display_name\na\n",
         "id,display_name\ra\r",
     ] {
-        assert_eq!(shape(complete), expected(&[(2, 2, "a")]), "{complete:?}");
+        assert_eq!(
+            positions_and_ids(complete),
+            owned_positions(&[(2, 2, "a")]),
+            "{complete:?}"
+        );
     }
 }
 
@@ -112,8 +119,8 @@ fn a_truncated_file_is_reported() {
 fn a_missing_quotation_mark_loses_no_account_silently() {
     let content = "id,display_name,email\nz0,Zoe,\nz1,\"He said,a@b.example\nz2,hi,c@d.example\nz3,\"x\",e@f.example\nz4,\"Al\",\n";
     assert_eq!(
-        shape(content),
-        expected(&[(2, 2, "z0"), (3, 3, "?"), (6, 6, "z4")])
+        positions_and_ids(content),
+        owned_positions(&[(2, 2, "z0"), (3, 3, "?"), (6, 6, "z4")])
     );
     let found = records(content.as_bytes()).remove(1);
     let why = found.account.unwrap_err();
@@ -121,15 +128,21 @@ fn a_missing_quotation_mark_loses_no_account_silently() {
     assert_eq!(found.text.iter().filter(|byte| **byte == b'\n').count(), 2);
 
     let header = &b"id,\"email\nz1,a@b.example\nz2,\"c@d.example\"\nz3,\n"[..];
-    let refused = opened(header, Origin::Holdfast).err().unwrap();
+    let refused = open_records(header, Origin::Holdfast).err().unwrap();
     assert!(refused.message.contains("line 1"), "{}", refused.message);
 }
 
 #[test]
 fn tables_are_read_below_their_titles() {
     let content = "sep=;\r\nOur customers\r\n\r\nID;Display name;E-Mail\r\n1;\"Ann\r\nSmith\";a@b.example\r\n;;\r\n2;Ben;\r\n";
-    assert_eq!(shape(content), expected(&[(5, 5, "1"), (8, 8, "2")]));
-    assert_eq!(shape("id\ra\rb\r"), expected(&[(2, 2, "a"), (3, 3, "b")]));
+    assert_eq!(
+        positions_and_ids(content),
+        owned_positions(&[(5, 5, "1"), (8, 8, "2")])
+    );
+    assert_eq!(
+        positions_and_ids("id\ra\rb\r"),
+        owned_positions(&[(2, 2, "a"), (3, 3, "b")])
+    );
 }
 
 #[test]
@@ -156,14 +169,14 @@ fn invalid_utf8_leads_to_a_hint_about_the_encoding() {
 
 #[test]
 fn a_text_in_no_known_format_is_refused_with_one_error() {
-    let refused = opened(b"ann\nben\n", Origin::Holdfast).err().unwrap();
+    let refused = open_records(b"ann\nben\n", Origin::Holdfast).err().unwrap();
     assert!(
         refused.message.contains("neither JSON nor a table"),
         "{}",
         refused.message
     );
     let list = &b"// exported today\n[\n  {\n    \"id\": \"ann\"\n  }\n]\n"[..];
-    let refused = opened(list, Origin::Holdfast).err().unwrap();
+    let refused = open_records(list, Origin::Holdfast).err().unwrap();
     assert!(
         refused.message.contains("line 2: JSON begins here"),
         "{}",
@@ -174,7 +187,7 @@ fn a_text_in_no_known_format_is_refused_with_one_error() {
 /// The tables of other programs are checked like those of Holdfast.
 #[test]
 fn no_user_in_a_table_is_lost_silently() {
-    let service = of(Service::Cognito);
+    let service = service_origin(Service::Cognito);
     let any = Origin::Table(Arc::default());
     for (origin, text) in [
         (
@@ -198,14 +211,14 @@ fn no_user_in_a_table_is_lost_silently() {
     }
     for (origin, first) in [(service, "email"), (any, "E-Mail")] {
         let header = format!("{first}{}\n", ",name".repeat(20_000));
-        let refused = opened(header.as_bytes(), origin).err().unwrap();
+        let refused = open_records(header.as_bytes(), origin).err().unwrap();
         assert!(refused.message.contains("20001 columns"), "{}", refused.message);
     }
 }
 
 /// Index, line and account id of the users of a service.
-fn users(content: &str, service: Service) -> Vec<(u64, u64, String)> {
-    let records = records_from(content.as_bytes(), of(service));
+fn user_positions(content: &str, service: Service) -> Vec<(u64, u64, String)> {
+    let records = records_from(content.as_bytes(), service_origin(service));
     let id = |record: &Record| match &record.account {
         Ok(account) => account.account_id.clone(),
         Err(_) => "?".to_owned(),
@@ -227,31 +240,31 @@ fn users_are_found_in_a_larger_object() {
   "enabled": true
 }
 "#;
-    let two = expected(&[(1, 5, "a"), (2, 6, "b"), (3, 8, "?")]);
-    assert_eq!(users(realm, Service::Keycloak), two);
+    let two = owned_positions(&[(1, 5, "a"), (2, 6, "b"), (3, 8, "?")]);
+    assert_eq!(user_positions(realm, Service::Keycloak), two);
     // Everything on one line, in an array of realms, and pages one after the other.
     let line = r#"[{"realm":"a","users":[{"id":"a"}]},{"users":[]},{"id":"b"}]"#;
     assert_eq!(
-        users(line, Service::Keycloak),
-        expected(&[(1, 1, "a"), (2, 1, "b")])
+        user_positions(line, Service::Keycloak),
+        owned_positions(&[(1, 1, "a"), (2, 1, "b")])
     );
     let pages = "{\"Users\":[{\"Username\":\"a\",\"sub\":\"a\"}]}\n{\"Users\":[{\"sub\":\"b\"}]}\n";
     assert_eq!(
-        users(pages, Service::Cognito),
-        expected(&[(1, 1, "a"), (2, 2, "b")])
+        user_positions(pages, Service::Cognito),
+        owned_positions(&[(1, 1, "a"), (2, 2, "b")])
     );
     // One user per line keeps its line number.
     let lines = "{\"user_id\":\"a\"}\n\nnonsense\n{\"user_id\":\"b\"}\n";
     assert_eq!(
-        users(lines, Service::Auth0),
-        expected(&[(1, 1, "a"), (3, 3, "?"), (4, 4, "b")])
+        user_positions(lines, Service::Auth0),
+        owned_positions(&[(1, 1, "a"), (3, 3, "?"), (4, 4, "b")])
     );
 }
 
 #[test]
 fn an_empty_file_has_no_accounts_whatever_its_format() {
     let any = Origin::Table(Arc::default());
-    for origin in [Origin::Holdfast, of(Service::Auth0), any] {
+    for origin in [Origin::Holdfast, service_origin(Service::Auth0), any] {
         for text in ["", "\r\n \n"] {
             assert!(
                 records_from(text.as_bytes(), origin.clone()).is_empty(),
@@ -264,9 +277,15 @@ fn an_empty_file_has_no_accounts_whatever_its_format() {
 #[test]
 fn the_second_header_of_joined_tables_is_skipped() {
     let joined = "account_id,email\na,a@b.example\naccount_id,email\nb,b@b.example\n";
-    assert_eq!(shape(joined), expected(&[(2, 2, "a"), (4, 4, "b")]));
+    assert_eq!(
+        positions_and_ids(joined),
+        owned_positions(&[(2, 2, "a"), (4, 4, "b")])
+    );
     let joined = "email,cognito:username\na@b.example,a\nemail,cognito:username\nb@b.example,b\n";
-    assert_eq!(records_from(joined.as_bytes(), of(Service::Cognito)).len(), 2);
+    assert_eq!(
+        records_from(joined.as_bytes(), service_origin(Service::Cognito)).len(),
+        2
+    );
 }
 
 #[test]
@@ -276,7 +295,7 @@ fn an_object_without_a_user_is_rejected() {
         r#"{"error":"invalid_grant"}"#,
         "username,firstName\n,Ann\n",
     ] {
-        let records = records_from(text.as_bytes(), of(Service::Keycloak));
+        let records = records_from(text.as_bytes(), service_origin(Service::Keycloak));
         assert_eq!(records.len(), 1, "{text}");
         let why = records[0].account.as_ref().unwrap_err();
         assert!(why.contains("not a user"), "{text}: {why}");
@@ -290,7 +309,7 @@ fn a_truncated_export_is_reported() {
         r#"{"users":[{"id":"a"}]"#,
         r#"{"users":[{"id":"a"}],"cli"#,
     ] {
-        let records = records_from(text.as_bytes(), of(Service::Keycloak));
+        let records = records_from(text.as_bytes(), service_origin(Service::Keycloak));
         assert_eq!(records.len(), 2, "{text}");
         let why = records[1].account.as_ref().unwrap_err();
         assert!(why.contains("has no end"), "{text}: {why}");
@@ -300,13 +319,13 @@ fn a_truncated_export_is_reported() {
 #[test]
 fn tables_of_services_and_other_programs_are_read() {
     let table = "\u{feff}Our users\r\n\r\nemail;cognito:username\r\n;\r\nann@example.org;ann\r\n";
-    let records = records_from(table.as_bytes(), of(Service::Cognito));
+    let records = records_from(table.as_bytes(), service_origin(Service::Cognito));
     assert_eq!((records.len(), records[0].line), (1, 5));
     assert_eq!(records[0].account.as_ref().unwrap().identifiers.len(), 2);
 
     let table = "Kunden 2026\nKundennummer;E-Mail;Plan;Passwort\n7;ann@example.org;gold;$1$c2FsdA$Tc.kgUy2eUQ/y30Ufbspw.\n";
     let mapped = Origin::Table(Arc::default());
-    let shown = opened(table.as_bytes(), mapped.clone())
+    let shown = open_records(table.as_bytes(), mapped.clone())
         .unwrap()
         .meanings()
         .unwrap();
@@ -330,8 +349,12 @@ fn a_file_that_another_program_wrote_is_refused() {
     let mapping = |pairs: &[(String, String)]| Origin::Table(Arc::new(Mapping::new(pairs).unwrap()));
     let cognito = "email,cognito:username\na@b.example,a\n";
     for (text, origin, words) in [
-        ("{\"localId\":\"a\"}", of(Service::Auth0), "--from firebase"),
-        (cognito, of(Service::Keycloak), "--from cognito"),
+        (
+            "{\"localId\":\"a\"}",
+            service_origin(Service::Auth0),
+            "--from firebase",
+        ),
+        (cognito, service_origin(Service::Keycloak), "--from cognito"),
         (cognito, mapping(&[]), "--from cognito"),
         ("{\"email\":\"a\"}", mapping(&[]), "leave out --from"),
         (
@@ -340,11 +363,11 @@ fn a_file_that_another_program_wrote_is_refused() {
             "its columns are email",
         ),
     ] {
-        let refused = opened(text.as_bytes(), origin).err().unwrap();
+        let refused = open_records(text.as_bytes(), origin).err().unwrap();
         let hint = refused.hint.unwrap();
         assert!(hint.contains(words), "{}: {hint}", refused.message);
     }
-    assert!(opened(cognito.as_bytes(), mapping(&[pair("email", "email")])).is_ok());
+    assert!(open_records(cognito.as_bytes(), mapping(&[pair("email", "email")])).is_ok());
 }
 
 #[test]
@@ -360,7 +383,7 @@ fn a_file_that_ends_before_the_last_page_is_reported() {
         (r#"{"total":2,"users":[{"sub":"a"}]}"#, "a?"),
         (r#"{"users":[{"sub":"a","total":7}],"total":1}"#, "a"),
     ] {
-        let found: String = users(text, Service::Cognito)
+        let found: String = user_positions(text, Service::Cognito)
             .into_iter()
             .map(|(.., id)| id)
             .collect();
@@ -385,7 +408,7 @@ fn a_row_of_firebase_whose_cells_have_moved_is_rejected() {
             ("A,B,C,D,E", "?b"),
         ] {
             let text = row("a", name, end) + &row("b", "Ben", end);
-            let found: String = users(&text, Service::Firebase)
+            let found: String = user_positions(&text, Service::Firebase)
                 .into_iter()
                 .map(|(.., id)| id)
                 .collect();
@@ -448,7 +471,7 @@ fn a_dump_in_json_leads_to_the_table_of_its_program() {
     mapping.program = crate::providers::PROGRAMS
         .iter()
         .find(|program| program.name == "django");
-    let refused = opened(br#"[{"model":"auth.user"}]"#, Origin::Table(Arc::new(mapping)));
+    let refused = open_records(br#"[{"model":"auth.user"}]"#, Origin::Table(Arc::new(mapping)));
     let hint = refused.err().unwrap().hint.unwrap();
     assert!(hint.contains("as CSV") && hint.contains("auth_user"), "{hint}");
 }

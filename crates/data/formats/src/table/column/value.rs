@@ -15,9 +15,11 @@ impl Column {
             Column::DisplayName => account.display_name = text,
             Column::Locale => account.locale = text,
             Column::TimeZone => account.time_zone = text,
-            Column::Identifier(kind, issuer) => account.identifiers.push(identifier(kind, issuer, text)),
+            Column::Identifier(kind, issuer) => account.identifiers.push(new_identifier(kind, issuer, text)),
             Column::Attribute(name, of_type) => {
-                account.attributes.insert(name.clone(), typed(&text, of_type)?);
+                account
+                    .attributes
+                    .insert(name.clone(), parse_attribute(&text, of_type)?);
             }
             Column::Label(label) => {
                 account.labels.insert(label.clone(), text);
@@ -29,10 +31,10 @@ impl Column {
             Column::Time("create_time") => account.create_time = Some(text),
             Column::Time("delete_time") => account.delete_time = Some(text),
             Column::Time("purge_time") => account.purge_time = Some(text),
-            // It only tells whether the row is stale. 0 means that this is not known.
+            // The revision is used only to detect a stale row. 0 means unknown.
             Column::Revision => account.revision = text.parse().unwrap_or(0),
-            // The times of the last change begin anew with every import. The caller handles the
-            // other columns.
+            // `update_time` is ignored, because every import sets it. The caller handles the other
+            // columns.
             Column::Time(_)
             | Column::Verified(_)
             | Column::Identifiers(_)
@@ -43,7 +45,7 @@ impl Column {
     }
 }
 
-fn identifier(kind: &str, issuer: &str, value: String) -> IdentifierJson {
+fn new_identifier(kind: &str, issuer: &str, value: String) -> IdentifierJson {
     IdentifierJson {
         kind: kind.to_owned(),
         issuer: issuer.to_owned(),
@@ -53,7 +55,7 @@ fn identifier(kind: &str, issuer: &str, value: String) -> IdentifierJson {
 }
 
 /// Converts the value of an attribute to the type of its column.
-fn typed(text: &str, of_type: &str) -> Result<AttributeForm, String> {
+fn parse_attribute(text: &str, of_type: &str) -> Result<AttributeForm, String> {
     let value = match of_type {
         "int64" | "double" => {
             // Only JSON's notation is accepted, because `1,5` and `1.234` mean different numbers in
@@ -61,15 +63,15 @@ fn typed(text: &str, of_type: &str) -> Result<AttributeForm, String> {
             let number = serde_json::from_str::<serde_json::Number>(text);
             number.map_err(|_| format!("`{text}` is not a number such as 12 or 1.5"))?;
             let number = if of_type == "int64" {
-                whole(text)?
+                parse_integer(text)?
             } else {
                 text.to_owned()
             };
             return AttributeForm::from_argument(&format!("{{\"{of_type}\":{number}}}"));
         }
         "bytes" | "timestamp" => json!({ of_type: text }),
-        "string_list" => json!(cell::list(text)?),
-        "bool" => json!(cell::truth(text)?),
+        "string_list" => json!(cell::parse_list(text)?),
+        "bool" => json!(cell::parse_bool(text)?),
         _ => json!(text),
     };
     serde_json::from_value(value).map_err(|error| error.to_string())
@@ -77,7 +79,7 @@ fn typed(text: &str, of_type: &str) -> Result<AttributeForm, String> {
 
 /// Converts a whole number that a spreadsheet saved as `12.0` or `1.2E+01`, if it has all its
 /// digits.
-fn whole(text: &str) -> Result<String, String> {
+fn parse_integer(text: &str) -> Result<String, String> {
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (before, after) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let exponent: i64 = exponent.parse().unwrap_or(i64::MAX);
@@ -109,10 +111,10 @@ mod tests {
             ("-7E+00", "-7"),
             ("120e-1", "12"),
         ] {
-            assert_eq!(whole(text).as_deref(), Ok(number), "{text}");
+            assert_eq!(parse_integer(text).as_deref(), Ok(number), "{text}");
         }
         for text in ["1.5", "1E+03", "4.9E+11", "1e-400", "1e-9223372036854775808"] {
-            assert!(whole(text).is_err(), "{text}");
+            assert!(parse_integer(text).is_err(), "{text}");
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Checks the certificate of a PostgreSQL server.
 //!
-//! rustls follows the rules of the web. The commands in PostgreSQL's manual make certificates that
-//! break them: of X.509 version 1, self-signed as an authority, or with the host only in the common
-//! name. `psql` accepts these, and so does this verifier if the user has named whom to trust.
+//! rustls follows the rules of the web PKI. The commands in PostgreSQL's manual make certificates
+//! that break them: X.509 version 1, self-signed as a CA, or with the host only in the common name.
+//! `psql` accepts these, and so does this verifier if the user has named a CA file.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -24,23 +24,23 @@ pub(super) struct Verifier {
 #[derive(Debug)]
 pub(super) struct Trust {
     authorities: RootCertStore,
-    /// The certificates in the user's file. Empty if the authorities are those of this machine.
+    /// The certificates in the user's CA file. Empty if the system's CAs are used.
     named: Vec<CertificateDer<'static>>,
     checks_name: bool,
 }
 
 impl Trust {
     /// Trusts the certificates in the user's file.
-    pub(super) fn of_file(certificates: Vec<CertificateDer<'static>>, checks_name: bool) -> Self {
+    pub(super) fn from_ca_file(certificates: Vec<CertificateDer<'static>>, checks_name: bool) -> Self {
         Trust {
             named: certificates.clone(),
             checks_name,
-            ..Self::of_machine(certificates)
+            ..Self::from_system_cas(certificates)
         }
     }
 
-    /// Trusts the authorities of this machine, by the rules of the web.
-    pub(super) fn of_machine(certificates: Vec<CertificateDer<'static>>) -> Self {
+    /// Trusts the system's CAs, by the rules of the web PKI.
+    pub(super) fn from_system_cas(certificates: Vec<CertificateDer<'static>>) -> Self {
         let mut authorities = RootCertStore::empty();
         authorities.add_parsable_certificates(certificates);
         Trust {
@@ -50,9 +50,9 @@ impl Trust {
         }
     }
 
-    /// Whether a named authority has signed a certificate of version 1.
+    /// Whether a CA in the user's file has signed an X.509 version 1 certificate.
     fn has_signed(&self, certificate: &X509Certificate<'_>, algorithms: &WebPkiSupportedAlgorithms) -> bool {
-        let mut named = self.named.iter().filter_map(|der| parse(der).ok());
+        let mut named = self.named.iter().filter_map(|der| parse_certificate(der).ok());
         named.any(|issuer| {
             let is_self_signed = issuer.subject() == issuer.issuer();
             let may_sign = issuer.is_ca() || issuer.version() == X509Version::V1 && is_self_signed;
@@ -61,25 +61,26 @@ impl Trust {
                 &certificate.signature_value.data,
             );
             may_sign
-                && !limits_names(&issuer)
+                && !has_name_constraints(&issuer)
                 && issuer.subject() == certificate.issuer()
                 && is_signed(issuer.public_key(), algorithms.all, signed, signature)
         })
     }
 
-    /// Whether the certificate has no other names than its common name, and that is the host.
+    /// Whether the certificate has no subject alternative names, and its common name is the host.
     fn has_common_name(
         &self,
         certificate: &X509Certificate<'_>,
         intermediates: &[CertificateDer<'_>],
         host: &str,
     ) -> bool {
-        // rustls applies the limits of an authority only to the other names.
+        // rustls applies a CA's name constraints only to alternative names, so refuse such CAs
+        // here.
         let mut issuers = self.named.iter().chain(intermediates);
         let first = certificate.subject().iter_common_name().next();
         let name = first.and_then(|name| name.as_str().ok());
         !self.named.is_empty()
-            && !issuers.any(|der| parse(der).is_ok_and(|issuer| limits_names(&issuer)))
+            && !issuers.any(|der| parse_certificate(der).is_ok_and(|issuer| has_name_constraints(&issuer)))
             && matches!(certificate.subject_alternative_name(), Ok(None))
             && name.is_some_and(|name| match name.strip_prefix("*.").zip(host.split_once('.')) {
                 Some((domain, (_, rest))) => domain.eq_ignore_ascii_case(rest),
@@ -100,14 +101,14 @@ impl ServerCertVerifier for Verifier {
         let Some(trust) = &self.trust else {
             return Ok(ServerCertVerified::assertion());
         };
-        let certificate = parse(der)?;
+        let certificate = parse_certificate(der)?;
         if trust.named.contains(der) {
-            check_time(&certificate, now)?;
+            check_validity_period(&certificate, now)?;
         } else if certificate.version() == X509Version::V1 {
             if !trust.has_signed(&certificate, &self.algorithms) {
                 return Err(CertificateError::UnknownIssuer.into());
             }
-            check_time(&certificate, now)?;
+            check_validity_period(&certificate, now)?;
         } else {
             let (parsed, algorithms) = (ParsedCertificate::try_from(der)?, self.algorithms.all);
             verify_server_cert_signed_by_trust_anchor(
@@ -131,7 +132,7 @@ impl ServerCertVerifier for Verifier {
         der: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let certificate = parse(der)?;
+        let certificate = parse_certificate(der)?;
         let mut schemes = self.algorithms.mapping.iter();
         match schemes.find(|(scheme, _)| *scheme == signed.scheme) {
             Some((_, algorithms))
@@ -149,7 +150,7 @@ impl ServerCertVerifier for Verifier {
         der: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let certificate = parse(der)?;
+        let certificate = parse_certificate(der)?;
         let key = certificate.public_key().raw.into();
         verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)
     }
@@ -159,18 +160,18 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-fn parse<'d>(der: &'d CertificateDer<'_>) -> Result<X509Certificate<'d>, Error> {
+fn parse_certificate<'d>(der: &'d CertificateDer<'_>) -> Result<X509Certificate<'d>, Error> {
     match X509Certificate::from_der(der) {
         Ok(([], certificate)) => Ok(certificate),
         _ => Err(CertificateError::BadEncoding.into()),
     }
 }
 
-fn limits_names(issuer: &X509Certificate<'_>) -> bool {
+fn has_name_constraints(issuer: &X509Certificate<'_>) -> bool {
     !matches!(issuer.name_constraints(), Ok(None))
 }
 
-fn check_time(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), CertificateError> {
+fn check_validity_period(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), CertificateError> {
     let (validity, now) = (certificate.validity(), now.as_secs().cast_signed());
     if now < validity.not_before.timestamp() {
         return Err(CertificateError::NotValidYet);
@@ -181,7 +182,7 @@ fn check_time(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), Ce
     Ok(())
 }
 
-/// Whether a key has signed a message, with one of those algorithms that are for such keys.
+/// Whether `signature` is valid for `key`, under one of the algorithms for that type of key.
 fn is_signed(
     key: &SubjectPublicKeyInfo<'_>,
     algorithms: &[&dyn SignatureVerificationAlgorithm],
@@ -189,7 +190,7 @@ fn is_signed(
     signature: &[u8],
 ) -> bool {
     let bits = &key.subject_public_key.data;
-    // The kind of the key comes before its bits.
+    // The key's algorithm identifier precedes its bits.
     let kind = &key.raw[..key.raw.len() - bits.len()];
     algorithms.iter().any(|algorithm| {
         let id = algorithm.public_key_alg_id();

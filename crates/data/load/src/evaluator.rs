@@ -42,25 +42,25 @@ pub(crate) struct Verdict {
     pub(crate) growth: Usage,
 }
 
-pub(crate) struct Judge {
+pub(crate) struct Evaluator {
     pub(crate) options: ImportOptions,
     pub(crate) state: State,
     pub(crate) ring: Arc<Keyring>,
     pub(crate) key_id: Option<u8>,
 }
 
-impl Judge {
-    /// The stamp of the rows of this line.
+impl Evaluator {
+    /// The stamp (row version) of the rows that the line at `index` writes.
     pub(crate) fn stamp(&self, index: u64) -> Stamp {
         Stamp(self.state.stamp.0 + index)
     }
 
-    /// The line whose rows have this stamp.
-    pub(crate) fn index(&self, stamp: Stamp) -> u64 {
+    /// The index of the line whose rows have this stamp.
+    pub(crate) fn line_index(&self, stamp: Stamp) -> u64 {
         stamp.0 - self.state.stamp.0
     }
 
-    pub(crate) fn decide(
+    pub(crate) fn evaluate_item(
         &self,
         view: Arc<dyn View>,
         realm: &Arc<Versioned<Realm>>,
@@ -105,14 +105,14 @@ impl Judge {
         mutation.extend(ledger::append(rows.stored(), erasures)?);
         keys::seal(&mut mutation.writes, self.key_id, &self.ring)?;
         Ok(Verdict {
-            result: result_of(index, &plan, &request),
+            result: item_result(index, &plan, &request),
             writes: mutation.writes,
             growth: plan.growth.remove(&Payer::Realm).unwrap_or_default(),
         })
     }
 }
 
-fn result_of(index: u64, plan: &Plan, request: &Request) -> v1::ImportItemResult {
+fn item_result(index: u64, plan: &Plan, request: &Request) -> v1::ImportItemResult {
     let (revision, action) = match (&plan.outcome, &request.operation) {
         (
             Outcome::Refused {

@@ -12,50 +12,51 @@ use holdfast_types::{Family, ItemPlace, RowKind, Stamp, TAKEN_ITEMS};
 
 use crate::Error;
 use crate::archive::Archive;
-use crate::survey::{Survey, Wanted, new_event};
+use crate::survey::{Survey, WantedRows, new_event};
 
 /// The memory overhead of one row version.
-const OVERHEAD_BYTES: usize = 256;
+const VERSION_OVERHEAD_BYTES: usize = 256;
 /// The length of an account key's prefix, before the account ID.
-const HEAD_BYTES: usize = 8;
+const KEY_PREFIX_BYTES: usize = 8;
 /// The rows of a group are keyed by this prefix, the group's number and the account's key. No
 /// account has this placement, so groups sort last.
-const GROUP: [u8; 4] = [u8::MAX; 4];
-const GROUP_BYTES: usize = GROUP.len() + size_of::<u64>();
-/// Stands for all log indexes before the job.
-pub(crate) const BEFORE: u64 = 0;
+const GROUP_PREFIX: [u8; 4] = [u8::MAX; 4];
+const GROUP_KEY_BYTES: usize = GROUP_PREFIX.len() + size_of::<u64>();
+/// The pseudo log index of the row versions from before the job.
+pub(crate) const BEFORE_JOB: u64 = 0;
 
 /// The kinds of an account's rows, in the order in which the rows of one entry are read.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Part {
+pub(crate) enum RowPart {
     /// An event, with its position in the entry.
     Event(usize),
     Account,
     Credentials,
     Inventory,
     Item(Box<ItemPlace>),
-    /// The request with this stamp took an item. `None`: the stamp cannot be read.
+    /// The request with this stamp took (read and deleted) an item. `None`: the stamp cannot be
+    /// read.
     Take(Option<Stamp>),
     /// A login, or an item outside the wanted collections. Either shows that the account is in use.
     Use,
 }
 
 /// The versions of one account's rows: log index, row, and stored value.
-pub(crate) type Trail = Vec<(u64, Part, Option<Bytes>)>;
+pub(crate) type RowHistory = Vec<(u64, RowPart, Option<Bytes>)>;
 
 #[derive(Default)]
-pub(crate) struct Trails {
-    versions: BTreeMap<(Vec<u8>, u64, Part), Option<Bytes>>,
+pub(crate) struct RowHistories {
+    versions: BTreeMap<(Vec<u8>, u64, RowPart), Option<Bytes>>,
     bytes: usize,
     bytes_max: usize,
     from: Vec<u8>,
-    /// The first [`unit`] that was dropped.
+    /// The first [`eviction_key`] that exceeded the memory limit, where the next scan begins.
     pub(crate) rest: Option<Vec<u8>>,
 }
 
-impl Trails {
-    /// Reads units, starting at `from`, until `bytes_max` is reached. The first unit is kept
-    /// whatever its size.
+impl RowHistories {
+    /// Reads the row versions of accounts, starting at the key `from`, until `bytes_max` is
+    /// reached. The first account, or group of tied accounts, is kept whatever its size.
     pub(crate) async fn read(
         archive: &mut Archive,
         survey: &Survey,
@@ -63,34 +64,35 @@ impl Trails {
         bytes_max: usize,
     ) -> Result<Self, Error> {
         let (realm, wanted) = (&survey.realm.value, &survey.wanted);
-        let mut trails = Trails {
+        let mut histories = RowHistories {
             from,
             bytes_max,
-            ..Trails::default()
+            ..RowHistories::default()
         };
         let replay = archive.replay(|index, rows, _| {
             let at = if wanted.first.is_some_and(|first| first <= index) {
                 index
             } else {
-                BEFORE
+                BEFORE_JOB
             };
             for (position, row) in rows.iter().enumerate() {
-                if let Some((owner, part)) = trails.part(wanted, row.0, &row.1) {
-                    trails.put((owner, at, part), row.2.as_deref());
-                } else if at != BEFORE
+                if let Some((owner, part)) = histories.classify_row(wanted, row.0, &row.1) {
+                    histories.add_version((owner, at, part), row.2.as_deref());
+                } else if at != BEFORE_JOB
                     && let Some(event) = new_event(realm.number, index, row)?
-                    && let Some(owner) = trails.name(wanted, &account::key(realm, &event.value.account))
+                    && let Some(owner) =
+                        histories.history_key(wanted, &account::key(realm, &event.value.account))
                 {
-                    trails.put((owner, at, Part::Event(position)), row.2.as_deref());
+                    histories.add_version((owner, at, RowPart::Event(position)), row.2.as_deref());
                 }
             }
             Ok(())
         });
         replay.await?;
         let slot = |key: &Vec<u8>| head(Family::Account, key).1;
-        let last = trails.rest.as_ref().map_or(GROUP, slot);
-        let mut slots: BTreeSet<_> = wanted.slots.range(slot(&trails.from)..=last).collect();
-        slots.extend(wanted.grouped_slots.iter().filter(|_| last == GROUP));
+        let last = histories.rest.as_ref().map_or(GROUP_PREFIX, slot);
+        let mut slots: BTreeSet<_> = wanted.slots.range(slot(&histories.from)..=last).collect();
+        slots.extend(wanted.grouped_slots.iter().filter(|_| last == GROUP_PREFIX));
         let families = [
             Some(Family::Account),
             wanted.credentials.then_some(Family::Credential),
@@ -101,32 +103,36 @@ impl Trails {
             .flatten()
             .flat_map(|family| slots.iter().map(move |slot| (family, **slot)));
         let heads: Vec<_> = heads.collect();
-        let search = archive.search(&heads, |family, (key, value)| {
-            let name = trails
-                .part(wanted, family, key)
-                .map(|(owner, part)| (owner, BEFORE, part));
-            if let Some(name) = name.filter(|name| !trails.versions.contains_key(name)) {
-                trails.put(name, Some(value));
+        let search = archive.scan_backup(&heads, |family, (key, value)| {
+            let name = histories
+                .classify_row(wanted, family, key)
+                .map(|(owner, part)| (owner, BEFORE_JOB, part));
+            if let Some(name) = name.filter(|name| !histories.versions.contains_key(name)) {
+                histories.add_version(name, Some(value));
             }
         });
         search.await?;
-        Ok(trails)
+        Ok(histories)
     }
 
-    /// Takes the next account's key and trail.
-    pub(crate) fn pop(&mut self) -> Option<(Vec<u8>, Trail)> {
-        let (owner, mut trail) = (self.versions.first_key_value()?.0.0.clone(), Vec::new());
+    /// Removes the next account's key and row history.
+    pub(crate) fn pop(&mut self) -> Option<(Vec<u8>, RowHistory)> {
+        let (owner, mut history) = (self.versions.first_key_value()?.0.0.clone(), Vec::new());
         while let Some(entry) = self.versions.first_entry().filter(|entry| entry.key().0 == owner) {
             let ((_, index, part), value) = entry.remove_entry();
-            trail.push((index, part, value));
+            history.push((index, part, value));
         }
-        let start = if owner.starts_with(&GROUP) { GROUP_BYTES } else { 0 };
-        Some((owner[start..].to_vec(), trail))
+        let start = if owner.starts_with(&GROUP_PREFIX) {
+            GROUP_KEY_BYTES
+        } else {
+            0
+        };
+        Some((owner[start..].to_vec(), history))
     }
 
-    /// Takes the next account and all accounts tied to it. Empty if none is left.
-    pub(crate) fn pop_unit(&mut self) -> Vec<(Vec<u8>, Trail)> {
-        let next = |trails: &Self| Some(unit(&trails.versions.first_key_value()?.0.0).to_vec());
+    /// Removes the next account and all accounts that are reverted with it. Empty if none is left.
+    pub(crate) fn pop_tied_accounts(&mut self) -> Vec<(Vec<u8>, RowHistory)> {
+        let next = |histories: &Self| Some(eviction_key(&histories.versions.first_key_value()?.0.0).to_vec());
         let (first, mut all) = (next(self), Vec::new());
         while first.is_some() && next(self) == first {
             all.extend(self.pop());
@@ -136,33 +142,33 @@ impl Trails {
 
     /// The key under which an account's rows are kept. `None`: this scan does not cover the
     /// account.
-    fn name(&self, wanted: &Wanted, owner: &[u8]) -> Option<Vec<u8>> {
+    fn history_key(&self, wanted: &WantedRows, owner: &[u8]) -> Option<Vec<u8>> {
         if !wanted.has(owner) {
             return None;
         }
         let name = match wanted.group(owner) {
-            Some(group) => [&GROUP[..], &group.to_be_bytes(), owner].concat(),
+            Some(group) => [&GROUP_PREFIX[..], &group.to_be_bytes(), owner].concat(),
             None => owner.to_vec(),
         };
-        let is_covered =
-            *unit(&name) >= *self.from && self.rest.as_deref().is_none_or(|rest| unit(&name) < rest);
+        let is_covered = *eviction_key(&name) >= *self.from
+            && self.rest.as_deref().is_none_or(|rest| eviction_key(&name) < rest);
         is_covered.then_some(name)
     }
 
     /// The key under which a row is kept, and the kind of the row. `None`: the row is not needed.
-    fn part(&self, wanted: &Wanted, family: Family, key: &[u8]) -> Option<(Vec<u8>, Part)> {
+    fn classify_row(&self, wanted: &WantedRows, family: Family, key: &[u8]) -> Option<(Vec<u8>, RowPart)> {
         if !matches!(family, Family::Account | Family::Credential | Family::Activity) {
             return None;
         }
         let (owner, suffix) = split_key(key)?;
-        let name = self.name(wanted, owner)?;
-        let is_realm = owner[HEAD_BYTES..] == *b"-";
-        let part = match (family, item_in(suffix)) {
-            (Family::Account, _) => Part::Account,
+        let name = self.history_key(wanted, owner)?;
+        let is_realm = owner[KEY_PREFIX_BYTES..] == *b"-";
+        let part = match (family, parse_item_suffix(suffix)) {
+            (Family::Account, _) => RowPart::Account,
             (Family::Credential, _) => {
-                (wanted.credentials && suffix.is_empty()).then_some(Part::Credentials)?
+                (wanted.credentials && suffix.is_empty()).then_some(RowPart::Credentials)?
             }
-            (_, Some(place)) if place.collection == TAKEN_ITEMS => Part::Take(None),
+            (_, Some(place)) if place.collection == TAKEN_ITEMS => RowPart::Take(None),
             (_, Some(place))
                 if is_realm
                     && !wanted.of_realm.contains(&place)
@@ -170,33 +176,33 @@ impl Trails {
             {
                 return None;
             }
-            (_, Some(place)) if wanted.collections.contains(&place.collection) => Part::Item(place.into()),
+            (_, Some(place)) if wanted.collections.contains(&place.collection) => RowPart::Item(place.into()),
             _ if RowKind::Inventory.has_key(key) => {
-                (!wanted.collections.is_empty()).then_some(Part::Inventory)?
+                (!wanted.collections.is_empty()).then_some(RowPart::Inventory)?
             }
-            _ => (wanted.uses && !is_realm).then_some(Part::Use)?,
+            _ => (wanted.uses && !is_realm).then_some(RowPart::Use)?,
         };
         Some((name, part))
     }
 
-    fn put(&mut self, mut name: (Vec<u8>, u64, Part), value: Option<&[u8]>) {
-        let size = |value: &Option<Bytes>| OVERHEAD_BYTES + value.as_ref().map_or(0, Bytes::len);
+    fn add_version(&mut self, mut name: (Vec<u8>, u64, RowPart), value: Option<&[u8]>) {
+        let size = |value: &Option<Bytes>| VERSION_OVERHEAD_BYTES + value.as_ref().map_or(0, Bytes::len);
         let value = match (&mut name.2, value) {
-            (Part::Take(_) | Part::Use, None) => return,
-            (Part::Take(_), _) if name.1 == BEFORE => return,
-            (Part::Take(stamp), Some(value)) => {
+            (RowPart::Take(_) | RowPart::Use, None) => return,
+            (RowPart::Take(_), _) if name.1 == BEFORE_JOB => return,
+            (RowPart::Take(stamp), Some(value)) => {
                 *stamp = envelope::decode(&Bytes::copy_from_slice(value))
                     .ok()
                     .map(|row| row.stamp);
                 None
             }
-            (Part::Use, _) => None,
+            (RowPart::Use, _) => None,
             _ => value.map(Bytes::copy_from_slice),
         };
         self.bytes += size(&value);
         self.bytes -= self.versions.insert(name, value).as_ref().map_or(0, size);
         while self.bytes > self.bytes_max {
-            let mut owners = self.versions.keys().map(|name| unit(&name.0));
+            let mut owners = self.versions.keys().map(|name| eviction_key(&name.0));
             let first = owners.next();
             let Some(last) = owners
                 .next_back()
@@ -208,7 +214,7 @@ impl Trails {
             while let Some(entry) = self
                 .versions
                 .last_entry()
-                .filter(|entry| unit(&entry.key().0) == last)
+                .filter(|entry| eviction_key(&entry.key().0) == last)
             {
                 self.bytes -= size(&entry.remove());
             }
@@ -218,9 +224,9 @@ impl Trails {
 }
 
 /// The prefix of `name` that is kept or dropped as a whole: a group, or an account without a group.
-fn unit(name: &[u8]) -> &[u8] {
-    if name.starts_with(&GROUP) {
-        &name[..GROUP_BYTES]
+fn eviction_key(name: &[u8]) -> &[u8] {
+    if name.starts_with(&GROUP_PREFIX) {
+        &name[..GROUP_KEY_BYTES]
     } else {
         name
     }
@@ -228,12 +234,12 @@ fn unit(name: &[u8]) -> &[u8] {
 
 /// The key of a row's account, and the rest of the row's key.
 pub(crate) fn split_key(key: &[u8]) -> Option<(&[u8], &[u8])> {
-    let id = key.get(HEAD_BYTES..)?.split(|byte| *byte == b'/').next()?;
-    Some(key.split_at(HEAD_BYTES + id.len()))
+    let id = key.get(KEY_PREFIX_BYTES..)?.split(|byte| *byte == b'/').next()?;
+    Some(key.split_at(KEY_PREFIX_BYTES + id.len()))
 }
 
 /// Parses an item's collection and key from the suffix that [`split_key`] returns.
-pub(crate) fn item_in(suffix: &[u8]) -> Option<ItemPlace> {
+pub(crate) fn parse_item_suffix(suffix: &[u8]) -> Option<ItemPlace> {
     let name = suffix.strip_prefix(&RowKind::Item.suffix())?;
     let (collection, key) = str::from_utf8(name).ok()?.split_once('/')?;
     Some(ItemPlace::new(collection, key))

@@ -5,7 +5,7 @@ use holdfast_accounts::hash::{self, Reading};
 
 /// Rejects the row that begins in `line`, if one of its later lines looks like a row itself.
 /// `columns` is the width of the table.
-pub(super) fn check_swallowed(
+pub(super) fn check_embedded_rows(
     row: &str,
     line: u64,
     cells: &[String],
@@ -18,7 +18,7 @@ pub(super) fn check_swallowed(
             .next()
             .is_some_and(|id| id.parse::<u64>().is_ok())
     };
-    // What follows the closing quotation mark belongs to this row, and shows nothing.
+    // Check only the multi-line values. The text after a closing quotation mark is this row's own.
     let inside = || {
         let values = cells
             .iter()

@@ -8,7 +8,7 @@ use holdfast_accounts::normalize::NORMALIZER_VERSION;
 use holdfast_keys::{DataKey, Keyring, ReceiptKey};
 use holdfast_machine::{Expect, FEATURE_LEVEL, Mutation};
 use holdfast_storage::engine::{Batch, Direction, EngineError, Row, View};
-use holdfast_storage::schema::{founding, keys, passkey_sweep, realm, visit};
+use holdfast_storage::schema::{bootstrap, keys, passkey_sweep, realm, visit};
 use holdfast_types::{Family, RealmId, RealmNumber, Stamp};
 use serde::{Deserialize, Serialize};
 
@@ -16,21 +16,21 @@ use crate::{Error, Order, Result};
 
 /// The state before the first line. All its rows are in the family `Meta`.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Founding {
+pub(crate) struct InitialState {
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
     pub(crate) realm: RealmNumber,
     /// The base stamp. The rows of a line get this stamp plus the line's index.
     pub(crate) stamp: Stamp,
 }
 
-impl Founding {
+impl InitialState {
     pub(crate) fn new(order: &Order, stamp: Stamp) -> Result<Self> {
-        let mut new = Founding {
+        let mut new = InitialState {
             rows: BTreeMap::new(),
-            realm: founding::DEFAULT,
+            realm: bootstrap::DEFAULT,
             stamp,
         };
-        let default = founding::default_realm(NORMALIZER_VERSION, FEATURE_LEVEL);
+        let default = bootstrap::default_realm(NORMALIZER_VERSION, FEATURE_LEVEL);
         new.add(default.map_err(holdfast_formats::Error::internal)?);
         let mut loaded = order.realm.clone();
         loaded.config.search.complete();
@@ -50,7 +50,7 @@ impl Founding {
         }
         // Mark both background sweeps as done. Otherwise the first leader would scan all rows for
         // older formats.
-        visit.value = visit::Visit::of_nothing(stored.value.current());
+        visit.value = visit::Visit::without_accounts(stored.value.current());
         new.add(visit.mutation());
         new.add(passkey_sweep::step(&new, &Keyring::default())?.unwrap_or_default());
         Ok(new)
@@ -90,7 +90,7 @@ impl Founding {
     }
 }
 
-impl View for Founding {
+impl View for InitialState {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let value = (family == Family::Meta).then(|| self.rows.get(key)).flatten();
         Ok(value.cloned().map(Bytes::from))

@@ -1,0 +1,161 @@
+//! Groups tied changes into *atomic groups*. An atomic group is reverted atomically by one request,
+//! or not at all.
+//!
+//! A tied field has one change for each step of the job, newest first. So a long chain of transfers
+//! is reverted one transfer at a time, and the balances add up in every intermediate state.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+
+use holdfast_client::v1;
+
+use crate::blame::Plan;
+use crate::field::is_same_value;
+use crate::sets::DisjointSets;
+use crate::write::{find_identifier, identifiers, identifiers_only_in, is_plain_update};
+use crate::{Change, Conflict, Edit, Field, Outcome};
+
+/// A set of changes that must be reverted atomically.
+#[derive(Default)]
+pub(crate) struct AtomicGroup {
+    /// The log index of the atomic group's last change.
+    pub(crate) index: u64,
+    /// The indexes of the plans that have a change in this atomic group.
+    pub(crate) plans: BTreeSet<usize>,
+    /// Why the atomic group cannot be reverted, regardless of the current values of its fields.
+    pub(crate) conflict: Option<Conflict>,
+    /// The identifiers that reverting the atomic group removes from accounts.
+    pub(crate) freed: Vec<v1::Identifier>,
+}
+
+/// The atomic groups, keyed by [`Change::atomic_group`].
+pub(crate) type AtomicGroups = BTreeMap<u64, AtomicGroup>;
+
+/// Builds the atomic groups. `plans` must include every account that is tied to one of its
+/// accounts.
+pub(crate) fn build(plans: &mut [Plan]) -> AtomicGroups {
+    let (mut sets, mut first, mut count) = (DisjointSets::default(), HashMap::new(), 0);
+    for plan in plans.iter_mut() {
+        for change in &mut plan.edit.changes {
+            change.atomic_group = change.atomic_group.map(|tied_set| count + tied_set);
+        }
+        for tied_set in &plan.tied_sets {
+            for tie in &tied_set.ties {
+                sets.join(*first.entry(*tie).or_insert(count), count);
+            }
+            count += 1;
+        }
+    }
+    drop_cancelled(plans, sets.clone());
+    let mut atomic_groups = AtomicGroups::new();
+    for (at, plan) in plans.iter_mut().enumerate() {
+        skip_unsafe_changes(&mut plan.edit);
+        for change in &mut plan.edit.changes {
+            let Some(number) = &mut change.atomic_group else {
+                continue;
+            };
+            *number = sets.root(*number);
+            let atomic_group = atomic_groups.entry(*number).or_default();
+            atomic_group.plans.insert(at);
+            atomic_group
+                .freed
+                .extend(identifiers_only_in(&change.from, &change.to).cloned());
+        }
+    }
+    let mut numbers = (0..).map(|tied_set| sets.root(tied_set));
+    for (at, plan) in plans.iter_mut().enumerate() {
+        for (tied_set, number) in std::mem::take(&mut plan.tied_sets).into_iter().zip(&mut numbers) {
+            // An atomic group without changes has been reverted completely already.
+            let Some(atomic_group) = atomic_groups.get_mut(&number) else {
+                continue;
+            };
+            atomic_group.index = atomic_group.index.max(tied_set.index);
+            atomic_group.conflict = atomic_group.conflict.take().or(tied_set.conflict);
+            // These fields have their previous value again, but not because this atomic group was
+            // reverted. That is a conflict.
+            for field in tied_set.fields {
+                atomic_group.plans.insert(at);
+                plan.edit.changes.push(Change {
+                    atomic_group: Some(number),
+                    ..Change::skipped(field.group(), Conflict::Changed)
+                });
+            }
+        }
+    }
+    atomic_groups
+}
+
+/// Whether two tied changes are consecutive changes of the same field.
+fn is_next_step(one: &Change, next: &Change) -> bool {
+    one.atomic_group.is_some() && next.atomic_group.is_some() && one.field == next.field
+}
+
+/// Drops chains of atomic groups that leave every field with its original value. Such chains occur
+/// if the selected job includes an earlier undo.
+fn drop_cancelled(plans: &mut [Plan], mut chains: DisjointSets) {
+    let mut needed = Vec::new();
+    for steps in plans
+        .iter()
+        .flat_map(|plan| plan.edit.changes.chunk_by(is_next_step))
+    {
+        let (newest, oldest) = (&steps[0], &steps[steps.len() - 1]);
+        let Some(number) = newest.atomic_group else {
+            continue;
+        };
+        for other in steps.iter().filter_map(|step| step.atomic_group) {
+            chains.join(number, other);
+        }
+        if newest.outcome != Outcome::Planned || !is_same_value(newest.from.as_ref(), oldest.to.as_ref()) {
+            needed.push(number);
+        }
+    }
+    let needed: HashSet<_> = needed.into_iter().map(|number| chains.root(number)).collect();
+    let is_needed = |change: &Change| {
+        change
+            .atomic_group
+            .is_none_or(|number| needed.contains(&chains.root(number)))
+    };
+    plans
+        .iter_mut()
+        .for_each(|plan| plan.edit.changes.retain(is_needed));
+}
+
+/// Skips tied changes that could give someone unauthorized access. Restrictions and credentials
+/// must be written in their own order. And a run may stop after any step, so no step may restore an
+/// identifier or a secret that only the job had added.
+fn skip_unsafe_changes(edit: &mut Edit) {
+    for steps in edit.changes.chunk_by_mut(is_next_step) {
+        let (newest, oldest) = (&steps[0], &steps[steps.len() - 1]);
+        if newest.atomic_group.is_none() {
+            continue;
+        }
+        let revives = |step: &Change| {
+            let is_secret = step.field.is_secret() && step.to.is_some();
+            let before = identifiers(oldest.to.as_ref());
+            (is_secret && !is_same_value(step.to.as_ref(), oldest.to.as_ref()))
+                || identifiers_only_in(&step.to, &step.from).any(|one| find_identifier(before, one).is_none())
+        };
+        let why =
+            if !is_plain_update(newest) && !matches!(newest.field, Field::Item(..) | Field::Identifiers(_)) {
+                "restrictions, credentials and deletions need requests of their own"
+            } else if steps.iter().any(revives) {
+                "the account would for a while get an identifier or a secret that only the job gave it"
+            } else {
+                continue;
+            };
+        for step in steps.iter_mut().filter(|step| step.outcome == Outcome::Planned) {
+            step.outcome = Outcome::Left(Conflict::NotAtomic(why));
+        }
+    }
+}
+
+/// Collapses the tied changes of a field into one for the reverted part and one for the skipped.
+pub(crate) fn collapse_steps(edit: &mut Edit) {
+    let stays = |change: &Change| matches!(change.outcome, Outcome::Left(_));
+    edit.changes.dedup_by(|older, newer| {
+        let is_one = is_next_step(newer, older) && stays(older) == stays(newer);
+        if is_one {
+            newer.to = older.to.take();
+        }
+        is_one
+    });
+}
