@@ -4,8 +4,8 @@
 //! written, and the log clock has not reached its expiry. So a purge, the deletion of a collection
 //! and an expiry take effect at once, whatever the number of items. The rows are removed later, by
 //! a *cleanup* (`Operation::Tidy`) that scans the account's items in small steps
-//! (`operation::cleanup`). An account has one deadline, for its next cleanup. Sessions expire far more
-//! often, so each has its own (`deadlines`).
+//! (`operation::cleanup`). An account has one deadline, for its next cleanup. Sessions expire far
+//! more often, so each has its own (`deadlines`).
 //!
 //! The same cleanup moves items after a merge, and moves them back if the merge is undone. Requests
 //! for the items of either account wait until it has finished, so no reader sees a partial move.

@@ -3,8 +3,8 @@
 //! A condition that fails is a refusal, and so is recorded. Unlike the etag of an account, it could
 //! hold later: an absent item can be created, and an existing one can expire.
 //!
-//! Each account in the transaction is a [`Participant`]. All parties complete a stage before any starts
-//! the next, and their rows are written in one plan.
+//! Each account in the transaction is a [`Participant`]. All participants complete a stage before
+//! any starts the next, and their rows are written in one plan.
 
 mod sessions;
 mod steps;

@@ -30,8 +30,8 @@ const UPDATE_PATHS: &str = "config.quarantine, config.deletion_grace, config.req
 const COLLECTIONS_PATH: &str = "config.collections";
 /// A predicate for whether a collection sets a rule.
 type SetsRule = fn(&v1::Collection) -> bool;
-/// Mask paths that are redundant with [`COLLECTIONS_PATH`]. They exist so that releases without these
-/// rules reject the request.
+/// Mask paths that are redundant with [`COLLECTIONS_PATH`]. They exist so that releases without
+/// these rules reject the request.
 const NEWER_RULE_PATHS: [(&str, SetsRule); 4] = [
     ("config.collections.evict_oldest", v1::Collection::evict_oldest),
     ("config.collections.sessions", v1::Collection::sessions),

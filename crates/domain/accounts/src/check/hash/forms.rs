@@ -16,8 +16,8 @@ pub(super) enum SuffixRule {
 pub(super) const LABELS: &str =
     r"(?i:\{(?:bcrypt|argon2(?:id?)?|ldap|(?:blf-|md5-|sha256-|sha512-)?crypt)(?:@SpringSecurity_v5_8)?\})";
 
-/// Each format has a name for reports, a prefix, and a pattern for the rest. See [`expand_pattern`] for
-/// the abbreviations.
+/// Each format has a name for reports, a prefix, and a pattern for the rest. See [`expand_pattern`]
+/// for the abbreviations.
 #[rustfmt::skip]
 pub(super) const HASH_FORMATS: &[(&str, &str, SuffixRule)] = &[
     // PHC strings and the schemes of crypt(3).

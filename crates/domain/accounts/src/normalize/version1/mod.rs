@@ -4,8 +4,8 @@
 //! spelling that people type today, and other accounts must not take them. So lookups and new
 //! claims also check the forms that the old rules gave to the same identifier ([`form_as_typed`],
 //! [`other_forms`]). The old rules misread some phone numbers as numbers of other people, so an old
-//! canonical value counts only if [`current_form`] confirms it. In a realm that never had such identifiers
-//! ([`Realm::oldest_normalizer`]), only today's forms are checked.
+//! canonical value counts only if [`current_form`] confirms it. In a realm that never had such
+//! identifiers ([`Realm::oldest_normalizer`]), only today's forms are checked.
 //!
 //! This module and its two libraries can be removed once no account has an identifier with
 //! `normalizer_version` 1. An export shows that field for each identifier.
