@@ -443,7 +443,7 @@ async fn slips_are_refused_before_anything_is_written() {
     site.ok(&a, "account create --id cy").await;
     let second = site.lay_out("place");
     let said = [
-        "another restore is making",
+        "another restore is replacing",
         &b.cluster_id.to_string(),
         "lift-fence",
     ];
@@ -571,7 +571,7 @@ async fn a_place_that_is_lost_or_forged_is_not_believed() {
         &c,
         &restore,
         4,
-        &["its place cannot be read", "--ledger", "--no-fence"],
+        &["its backup location cannot be read", "--ledger", "--no-fence"],
     )
     .await;
     let report = site

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use holdfast_backup::{Clock, Keys, Manifest, Patience, Place, Reader, Source, Writer};
+use holdfast_backup::{Clock, Keys, Manifest, RetryPolicy, Place, Reader, Source, Writer};
 use holdfast_tests::cli::{self, CommandOutput};
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::servers::Server;
@@ -149,7 +149,7 @@ async fn every_request_of_a_backup_survives_ten_minutes_of_a_bad_bucket() {
             variables.insert("AWS_TIMEOUT".into(), "1s".into());
         }
         let bucket = Place::open_with("s3://backups/holdfast", &variables).unwrap();
-        let bucket = bucket.with_patience(Patience::default().with_clock(clock.clone()));
+        let bucket = bucket.with_retries(RetryPolicy::default().with_clock(clock.clone()));
         let name = format!("copy-{number}");
         copy(&folder, &bucket, "original", &name).await;
         let returned = copy(&bucket, &folder, &name, &name).await;

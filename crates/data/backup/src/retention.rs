@@ -167,7 +167,7 @@ mod tests {
             ("2027-01-01T00:00:00Z", vec!["1", "2", "3"]),
         ] {
             let from = crate::time::parse_time(keep_from).unwrap();
-            let found = &backups[..expired(&backups, from)];
+            let found = &backups[..count_expired(&backups, from)];
             let found: Vec<&str> = found.iter().map(|backup| backup.name.as_str()).collect();
             assert_eq!(found, gone, "{keep_from}");
         }

@@ -30,8 +30,8 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::ledger::{self, Stages};
 use holdfast_storage::schema::{self, RowView, audit, due};
 use holdfast_types::{
-    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPosition, AuditedCall, Bucket, Deletion, Erasure,
-    Feature, Millis, Realm, RealmNumber,
+    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPosition, AuditedCall, Bucket, Deletion,
+    Erasure, Feature, Millis, Realm, RealmNumber,
 };
 
 pub(crate) use self::exemptions::{Exemption, StatesBeforeSparing};

@@ -140,7 +140,7 @@ impl Sparing {
             let time = parse_time(time).ok_or_else(|| wrong(format!("`{time}` is not a time")))?;
             match (verb.as_str(), topic(what)) {
                 (VERB_SPARE, Some(topic)) => {
-                    drop(sparing.lines.insert((name.to_owned(), topic, time), number))
+                    sparing.lines.insert((name.to_owned(), topic, time), number);
                 }
                 (VERB_SPARE, None) => return Err(wrong(format!("the change `{what}` cannot be spared"))),
                 (VERB_REPEAT | VERB_ALWAYS | VERB_NAME, _) => {}

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use holdfast_node_base::budget::{self, Conditions, Lane, Controller};
+use holdfast_node_base::budget::{self, Conditions, Controller, Lane};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_base::metric_definitions::BULK_WIDTH;
@@ -21,7 +21,7 @@ use holdfast_node_duties::{
     retention, scrubbing, stopping, upgrades,
 };
 use holdfast_node_members::{
-    auto_join, polling, reachability, node_id, rebuilding, removal, roster, standbys, zones,
+    auto_join, node_id, polling, reachability, rebuilding, removal, roster, standbys, zones,
 };
 use holdfast_node_observe::{Observer, health, logs, measuring};
 use holdfast_node_shard::{Shard, lookup_cache};
@@ -116,17 +116,26 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
             async move { task.repeat(pause, || round(&parts, &task)).await }.boxed(),
         );
     }
-    spawn("the number of voters", standbys::maintain_voters(calls.clone()).boxed());
+    spawn(
+        "the number of voters",
+        standbys::maintain_voters(calls.clone()).boxed(),
+    );
     spawn("the sequencer", sequencer::run(writer.clone()).boxed());
     spawn("the budget", steer_budget(shard.clone()).boxed());
-    spawn("the cache of lookups", lookup_cache::clear_periodically(shard.clone()).boxed());
+    spawn(
+        "the cache of lookups",
+        lookup_cache::clear_periodically(shard.clone()).boxed(),
+    );
     spawn("recovering", await_recovery(shard.clone()).boxed());
     spawn("measuring", measuring::measure(parts.clone()).boxed());
     spawn(
         "telling its health",
         health::keep_up_to_date(parts.clone(), health.clone()).boxed(),
     );
-    spawn("comparing members", polling::poll_members(members.clone()).boxed());
+    spawn(
+        "comparing members",
+        polling::poll_members(members.clone()).boxed(),
+    );
     spawn(
         "checking its id",
         node_id::recheck_until_added(shard.clone()).boxed(),

@@ -281,7 +281,10 @@ impl ArchiveStatus {
 
 /// Remembers the digest of the present state, and keeps the gauges up to date. Called every second.
 pub fn record(backups: &Backups) {
-    let running = backups.streams.running_backups.oldest_age(backups.node.clock.now());
+    let running = backups
+        .streams
+        .running_backups
+        .oldest_age(backups.node.clock.now());
     metrics::gauge!(BACKUP_RUNNING_SECONDS).set(running.as_secs_f64());
     let Some(section) = &backups.node.config.backup else {
         return;

@@ -61,5 +61,7 @@ pub async fn count_accounts(task: &Task) -> Result<(), Failure> {
     };
     reached!("realms.older-accounts-counted");
     let end = ScanStep::write(usage::set_base(DEFAULT, base));
-    task.execute(end, proposal::leader_term(&task.shard)?).await.map(drop)
+    task.execute(end, proposal::leader_term(&task.shard)?)
+        .await
+        .map(drop)
 }

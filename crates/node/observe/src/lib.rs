@@ -25,7 +25,7 @@ use holdfast_node_base::alarms::Alarms;
 use holdfast_node_calls::Calls;
 use holdfast_node_duties::backups::Backups;
 use holdfast_node_duties::privacy::Privacy;
-use holdfast_node_duties::runner::Duties;
+use holdfast_node_duties::runner::Tasks;
 use holdfast_node_members::Members;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::node::Node;
@@ -55,13 +55,13 @@ pub struct Observer {
     /// The progress of erasures and key rotations.
     pub privacy: Arc<Privacy>,
     /// The background tasks.
-    pub duties: Duties,
+    pub duties: Tasks,
     /// How far back the change log and the audit log reach, as [`logs`] last measured it.
     pub logs: Mutex<Vec<v1::LogReach>>,
     /// The active alarms.
     pub alarms: Alarms,
     /// The latest measurements for the overview.
-    pub measured: Mutex<measuring::Measured>,
+    pub measured: Mutex<measuring::OverviewData>,
     /// The current log level, and the means to change it.
     pub log_level: LogLevel,
     /// Whether this replica has been up to date at some time since the start.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::metric_definitions::{AUDIT_OLDEST_RECORD_AGE_SECONDS, CHANGE_LOG_REACH_SECONDS};
-use holdfast_node_duties::runner::{Duty, Input};
+use holdfast_node_duties::runner::{StepInput, Task};
 use holdfast_node_shard::SHARD;
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::change::ChangeLog;
@@ -17,7 +17,7 @@ use holdfast_wire::v1;
 use super::Observer;
 
 /// Sets the gauges, and keeps the result for the status, which must not wait for the disk.
-pub async fn measure(observer: &Observer, duty: &Duty) -> Result<(), Failure> {
+pub async fn measure(observer: &Observer, duty: &Task) -> Result<(), Failure> {
     let logs = duty.read(|input| {
         let mut logs = Vec::from_iter(change_log_reach(input)?);
         for kind in AuditKind::ALL {
@@ -29,7 +29,7 @@ pub async fn measure(observer: &Observer, duty: &Duty) -> Result<(), Failure> {
     Ok(())
 }
 
-fn change_log_reach(input: &Input) -> Result<Option<v1::LogReach>, EngineError> {
+fn change_log_reach(input: &StepInput) -> Result<Option<v1::LogReach>, EngineError> {
     let log = ChangeLog::open(&*input.view, SHARD, input.shard.group.applied_index())?;
     let floor = log.state.change_floor;
     let oldest = log
@@ -44,30 +44,30 @@ fn change_log_reach(input: &Input) -> Result<Option<v1::LogReach>, EngineError> 
     }
     let entries_max = input.shard.node.config.history.change_entries;
     let has_all_entries =
-        entries_max > 0 && input.shard.group.changes_after(floor) >= nearly_full(entries_max);
-    let is_full = floor > 0 && (has_all_entries || log.newest_within(nearly_full(bytes_max))? > floor);
-    Ok(oldest.map(|oldest| message("changes".to_owned(), oldest, retention_ms, is_full)))
+        entries_max > 0 && input.shard.group.changes_after(floor) >= full_threshold(entries_max);
+    let is_full = floor > 0 && (has_all_entries || log.newest_within(full_threshold(bytes_max))? > floor);
+    Ok(oldest.map(|oldest| reach_message("changes".to_owned(), oldest, retention_ms, is_full)))
 }
 
-fn audit_log_reach(input: &Input, kind: AuditKind) -> Result<Option<v1::LogReach>, EngineError> {
+fn audit_log_reach(input: &StepInput, kind: AuditKind) -> Result<Option<v1::LogReach>, EngineError> {
     let name = kind.name().to_ascii_lowercase();
     let oldest = audit::oldest(&*input.view, kind)?.map(|oldest| age(input, oldest));
     metrics::gauge!(AUDIT_OLDEST_RECORD_AGE_SECONDS, "kind" => name.clone()).set(oldest.unwrap_or_default());
     let (days, mib) = input.shard.node.config.audit.limits(kind);
-    let is_full = !audit::expired(&*input.view, kind, Millis(0), nearly_full(mib << 20), 1)?.is_empty();
-    Ok(oldest.map(|oldest| message(format!("audit.{name}"), oldest, days * 86_400_000, is_full)))
+    let is_full = !audit::expired(&*input.view, kind, Millis(0), full_threshold(mib << 20), 1)?.is_empty();
+    Ok(oldest.map(|oldest| reach_message(format!("audit.{name}"), oldest, days * 86_400_000, is_full)))
 }
 
 /// The size from which a log counts as full. Trimming leaves it a little below its limit.
-fn nearly_full(limit: u64) -> u64 {
+fn full_threshold(limit: u64) -> u64 {
     limit / 10 * 9
 }
 
-fn age(input: &Input, time: Millis) -> Duration {
+fn age(input: &StepInput, time: Millis) -> Duration {
     Duration::from_millis(input.shard.steady_now().0.saturating_sub(time.0))
 }
 
-fn message(log: String, reach: Duration, retention_ms: u64, is_full: bool) -> v1::LogReach {
+fn reach_message(log: String, reach: Duration, retention_ms: u64, is_full: bool) -> v1::LogReach {
     let retention = Duration::from_millis(retention_ms);
     v1::LogReach {
         log,

@@ -9,7 +9,7 @@ use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::execute;
 use holdfast_node_calls::router::OnLeader;
-use holdfast_node_duties::tidying;
+use holdfast_node_duties::item_cleanup;
 use holdfast_node_write::Done;
 use holdfast_types::{AccountId, Feature, Secret};
 use holdfast_wire::convert::{accounts, lifecycle, mutations};
@@ -34,7 +34,7 @@ impl Merge {
     async fn move_items(self, calls: &Calls, done: &mut Done, call: &Call) {
         let merged = self.0.unwrap_or_else(|| done.account.id.clone());
         let deadline = call.deadline.at_most(call.deadline.left() / 2);
-        if let Some(index) = tidying::finish_move(&calls.writer, done.realm, &merged, deadline).await {
+        if let Some(index) = item_cleanup::finish_move(&calls.writer, done.realm, &merged, deadline).await {
             done.index = done.index.max(index);
         }
     }

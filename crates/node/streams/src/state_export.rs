@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures::Stream;
 use holdfast_api::methods;
-use holdfast_backup::Patience;
+use holdfast_backup::RetryPolicy;
 use holdfast_consensus::StateExport;
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::budget::{Priority, yield_cpu};
@@ -38,16 +38,16 @@ use uuid::Uuid;
 use super::outbox::Outbox;
 use crate::Streams;
 
-/// The stream of answers.
-pub type Answers = Pin<Box<dyn Stream<Item = Result<v1::ExportStateResponse, Status>> + Send>>;
+/// The response stream of a state export.
+pub type StateStream = Pin<Box<dyn Stream<Item = Result<v1::ExportStateResponse, Status>> + Send>>;
 
 /// Maximum number of unread chunks.
-const UNREAD_MAX: usize = 2;
+const UNREAD_CHUNKS_MAX: usize = 2;
 /// How long a caller may take to read one chunk. This is long, because a caller that stores chunks
 /// in a bucket may have to wait out an outage of that bucket.
-const READ_TIMEOUT: Duration = Patience::LONGEST.saturating_add(Duration::from_secs(60));
-/// How long the view may take to become fresh.
-const BEGIN_TIMEOUT: Duration = Duration::from_secs(15);
+const READ_TIMEOUT: Duration = RetryPolicy::DURATION_MAX.saturating_add(Duration::from_secs(60));
+/// How long an export waits for a view that is fresh enough.
+const VIEW_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Begins an export.
 pub async fn start(
@@ -55,14 +55,14 @@ pub async fn start(
     request: ExportState,
     call: &Call,
     permit: Option<Permit>,
-) -> Result<Answers, Failure> {
+) -> Result<StateStream, Failure> {
     let fresh = fresh_view(
         &streams.shard,
         &request.freshness,
-        call.deadline.at_most(BEGIN_TIMEOUT),
+        call.deadline.at_most(VIEW_TIMEOUT),
     )
     .await?;
-    let (export, kept) = match open_kept(&streams.shard, &request).await? {
+    let (export, kept) = match kept_export(&streams.shard, &request).await? {
         Some((export, name)) => (export, Some(name)),
         None => (export_of(&streams.shard, fresh.view)?, None),
     };
@@ -75,7 +75,7 @@ pub async fn start(
         kept_state = header.kept_state,
         "the whole state is being exported"
     );
-    let outbox = Outbox::new(UNREAD_MAX, READ_TIMEOUT);
+    let outbox = Outbox::new(UNREAD_CHUNKS_MAX, READ_TIMEOUT);
     let answers = outbox.answers(streams.shard.clone());
     let work = {
         let (streams, call) = (streams.clone(), call.clone());
@@ -85,7 +85,7 @@ pub async fn start(
             // read.
             let export = send_all(&streams, header, Box::new(export), &outbox);
             let export = access::while_allowed(&streams.shard, methods::EXPORT_STATE.callers, &call, export);
-            let ended = Box::pin(outbox.filled(&streams.shard, export)).await;
+            let ended = Box::pin(outbox.fill_and_drain(&streams.shard, export)).await;
             outbox.end(ended);
             drop(permit);
         }
@@ -94,14 +94,14 @@ pub async fn start(
     Ok(Box::pin(answers))
 }
 
-/// The name of the view with a state that is kept for a caller.
+/// The name under which the engine keeps a view for a resumable export.
 fn view_name(name: Uuid) -> String {
     format!("export-{name}")
 }
 
 /// The export of a kept view and the view's name: either the rest of an earlier export, or a new
 /// one. `None`: the caller does not want a kept view, or the engine cannot keep one.
-async fn open_kept(shard: &Shard, request: &ExportState) -> Result<Option<(StateExport, Uuid)>, Failure> {
+async fn kept_export(shard: &Shard, request: &ExportState) -> Result<Option<(StateExport, Uuid)>, Failure> {
     let views = shard.engine.kept_views();
     if let Some((name, last_row)) = &request.continued
         && let Ok(Some(view)) = views.open(&view_name(*name)).await
@@ -131,14 +131,15 @@ fn export_of(shard: &Shard, view: Arc<dyn View>) -> Result<StateExport, Failure>
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
         cause.map_or_else(
             || shard.stop_on_unreadable_row(&error),
-            |cause| unreadable(shard, cause),
+            |cause| read_error(shard, cause),
         )
     })?;
     export.ok_or_else(|| Failure::new(Reason::NodeNotServing, "this node has no state yet"))
 }
 
-/// A view that was released ends only its export. Other errors stop the node.
-fn unreadable(shard: &Shard, error: &EngineError) -> Failure {
+/// The failure for a read error. A view that was released ends only its export. Other errors stop
+/// the node.
+fn read_error(shard: &Shard, error: &EngineError) -> Failure {
     match error {
         EngineError::NotKept { .. } => Failure::new(Reason::NodeNotServing, error.to_string()),
         _ => shard.stop_on_unreadable_row(error),
@@ -148,7 +149,7 @@ fn unreadable(shard: &Shard, error: &EngineError) -> Failure {
 /// Releases a state that was kept for a caller.
 pub async fn release(shard: &Shard, name: Uuid) -> Result<(), Failure> {
     let released = shard.engine.kept_views().release(&view_name(name)).await;
-    released.map_err(|error| unreadable(shard, &error))
+    released.map_err(|error| read_error(shard, &error))
 }
 
 async fn send_all(
@@ -157,16 +158,16 @@ async fn send_all(
     mut export: Box<StateExport>,
     outbox: &Outbox<v1::ExportStateResponse>,
 ) -> Result<(), Failure> {
-    outbox.send(answer(Payload::Header(header))).await?;
+    outbox.send(response(Payload::Header(header))).await?;
     loop {
         let reading = streams.node.budget.run(Priority::Lowest, export, |export| {
             export.next_chunk_with(&yield_cpu)
         });
         let (returned, chunk) = reading.await;
         export = returned;
-        let chunk = chunk.map_err(|error| unreadable(&streams.shard, &error))?;
+        let chunk = chunk.map_err(|error| read_error(&streams.shard, &error))?;
         let Some(chunk) = chunk else { return Ok(()) };
-        outbox.send(answer(Payload::Chunk(chunk))).await?;
+        outbox.send(response(Payload::Chunk(chunk))).await?;
         tokio::task::yield_now().await;
     }
 }
@@ -190,7 +191,7 @@ fn header(shard: &Shard, export: &StateExport, kept: Option<Uuid>) -> v1::StateH
     }
 }
 
-fn answer(payload: Payload) -> v1::ExportStateResponse {
+fn response(payload: Payload) -> v1::ExportStateResponse {
     v1::ExportStateResponse {
         payload: Some(payload),
     }
@@ -210,7 +211,7 @@ impl RunningBackups {
     }
 
     /// How long the oldest running backup has run.
-    pub fn longest(&self, now: Millis) -> Duration {
+    pub fn oldest_age(&self, now: Millis) -> Duration {
         let mut running = self.0.lock();
         running.retain(|begun| begun.strong_count() > 0);
         let oldest = running.iter().filter_map(Weak::upgrade).min();

@@ -334,10 +334,8 @@ async fn the_log_after_a_backup_leads_to_later_moments() {
         // The first file overlaps with the backup.
         let first = if n == 20 { base } else { index };
         let file = archive_log(&group, &archive, first, Some(&key)).await;
-        assert_eq!(
-            archive.newest(ends.last(), index).await.unwrap(),
-            Some(file.clone())
-        );
+        let newest = archive.newest(ends.last(), index).await.unwrap();
+        assert_eq!(newest, Some(file.clone()));
         ends.push(file);
     }
     assert_eq!(place.list().await.unwrap().len(), 1, "the log is no backup");
@@ -391,11 +389,8 @@ async fn the_log_after_a_backup_leads_to_later_moments() {
     assert!(deleted.deleted.is_empty() && deleted.problems.is_empty());
     let deleted = delete_expired(&place, ("1", false), now, now).await.unwrap();
     assert_eq!(deleted.deleted, ["scheduled-1"]);
-    assert_eq!(
-        archive.files().await.unwrap(),
-        [ends[2].clone()],
-        "the archive keeps its end"
-    );
+    let files = archive.files().await.unwrap();
+    assert_eq!(files, [ends[2].clone()], "the archive keeps its end");
     assert_eq!(place.list().await.unwrap().len(), 1);
     group.shutdown().await;
 }

@@ -152,7 +152,9 @@ impl Sparing {
             // This purge has no author, so the operator means the deletion that led to it.
             (None, [(only, _)]) if only.what == PURGED && only.authors.is_empty() => false,
             (None, _) => match id {
-                Some(id) => rows.account_header(id)?.is_some_and(|row| row.value.deletion.is_some()),
+                Some(id) => rows
+                    .account_header(id)?
+                    .is_some_and(|row| row.value.deletion.is_some()),
                 None => rows.realm().deletion.is_some(),
             },
         };

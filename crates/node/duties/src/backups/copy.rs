@@ -122,7 +122,7 @@ impl<'c> Copier<'c> {
         let shard = &self.backups.shard;
         // A row that cannot be read has stopped the node.
         let recorded_ms = shard.unconfirmed_ms(&*shard.group.view()).unwrap_or_default();
-        let (now, doubt) = shard.time_and_doubt(shard.group.state().stamp, recorded_ms);
+        let (now, doubt) = shard.time_estimate(shard.group.state().stamp, recorded_ms);
         Millis(now.minus(doubt.unconfirmed_ms).0 / 1_000 * 1_000)
     }
 

@@ -155,8 +155,10 @@ impl Maker<'_> {
     /// Deletes what has expired. Returns why some of it is still there.
     async fn delete_old(&self) -> Option<String> {
         let (shard, cluster) = (&self.backups.shard, self.backups.node.cluster_id().to_string());
-        let (Ok(now), Ok(stages)) = (shard.sure_time(&*shard.group.view()), shard.read_applied(ledger::stages))
-        else {
+        let (Ok(now), Ok(stages)) = (
+            shard.sure_time(&*shard.group.view()),
+            shard.read_applied(ledger::stages),
+        ) else {
             return Some("this node cannot read its state".to_owned());
         };
         let keep_from = now.minus(self.section.keep_days * 86_400_000);

@@ -149,7 +149,9 @@ pub async fn advance_rotation(privacy: &Privacy, task: &Task) -> Result<(), Fail
     if stored.value.giving_up {
         return super::giving_up::delete_secrets(task).await;
     }
-    let has_realm = shard.read_applied(|view| realm::read(view, realms::DEFAULT))?.is_some();
+    let has_realm = shard
+        .read_applied(|view| realm::read(view, realms::DEFAULT))?
+        .is_some();
     if stored.stamp.is_none() && has_realm && privacy.has_level() && shard.keys.root().is_ok() {
         propose_first(shard, &mut stored.value).await?;
         return privacy.writer.mutate(stored.mutation(), term).await.map(drop);

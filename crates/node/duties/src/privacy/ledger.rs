@@ -43,7 +43,9 @@ pub async fn run(privacy: Arc<Privacy>) {
         tokio::time::sleep(TICK).await;
         let Ok(stages) = privacy.stages() else { return };
         let has_realm = matches!(
-            privacy.shard.read_applied(|view| realm::read(view, realms::DEFAULT)),
+            privacy
+                .shard
+                .read_applied(|view| realm::read(view, realms::DEFAULT)),
             Ok(Some(_))
         );
         if proposal::leader_term(&privacy.shard).is_err() || !privacy.has_level() || !has_realm {

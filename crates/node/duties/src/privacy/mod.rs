@@ -197,7 +197,12 @@ impl Privacy {
         if let Some(why) = self.shard.keys.progress().concern() {
             raise(v1::AlarmKind::RootKeyUnavailable, why);
         }
-        if stored.keys.is_empty() && self.shard.read_applied(schema::keys::has_secrets).unwrap_or_default() {
+        if stored.keys.is_empty()
+            && self
+                .shard
+                .read_applied(schema::keys::has_secrets)
+                .unwrap_or_default()
+        {
             let advice = match (self.has_level(), self.shard.keys.root().is_ok()) {
                 (_, false) => "make one with `holdfast key create`, and name it in [root_key] on every node",
                 (false, true) => "they are sealed once the upgrade is final",

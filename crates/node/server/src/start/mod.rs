@@ -1,15 +1,15 @@
-//! Starts a node, and stops it without errors for its clients.
+//! Starts a node, and shuts it down without errors for its clients.
 //!
 //! Start:
-//! 1. Find out the node's id, and bind the ports, so that a port in use is reported early.
+//! 1. Find out the node's ID, and bind the ports, so that a port in use is reported early.
 //! 2. Start consensus on the engine. It checks which node the data directory belongs to, and
 //!    completes what a crash interrupted.
 //! 3. Serve requests.
-//! 4. Start the background duties.
-//! 5. Create the cluster, if it does not exist yet.
+//! 4. Start the background tasks.
+//! 5. Bootstrap the cluster, if it does not exist yet.
 //!
-//! Stop:
-//! 1. Hand over leadership.
+//! Shutdown:
+//! 1. Transfer leadership.
 //! 2. Tell load balancers that this node is leaving, and tell clients to connect to another node
 //!    (HTTP/2's GOAWAY). Answer requests that still arrive, for a limited time.
 //! 3. Finish the work in progress.
@@ -35,11 +35,11 @@ use holdfast_node_calls::{Calls, audit};
 use holdfast_node_config::Config;
 use holdfast_node_duties::backups::Backups;
 use holdfast_node_duties::privacy::Privacy;
-use holdfast_node_duties::runner::Duties;
+use holdfast_node_duties::runner::Tasks;
 use holdfast_node_duties::{certificates, stopping};
-use holdfast_node_members::leadership::hand_over;
+use holdfast_node_members::leadership::try_step_down;
 use holdfast_node_members::rebuilding::DamagedData;
-use holdfast_node_members::{Members, founding, joining, numbering};
+use holdfast_node_members::{Members, bootstrap, joining, node_id};
 use holdfast_node_observe::Observer;
 use holdfast_node_observe::health::NodeProbe;
 use holdfast_node_observe::log_level::LogLevel;
@@ -57,24 +57,24 @@ use tokio::time::Instant;
 
 use self::ports::{Listeners, Servers, serve};
 
-/// How long a stop waits for another node to take over leadership.
-const HAND_OVER: Duration = Duration::from_secs(5);
-/// How long a stop waits for clients to leave. A client that watches this node's health, or has not
-/// sent anything yet, uses all of this time.
-const LEAVE: Duration = Duration::from_secs(2);
-/// How long a stop waits for work in progress.
-const DRAIN: Duration = Duration::from_secs(10);
-/// How long a stop waits until the last records of the audit log are stored.
-const LAST_RECORDS: Duration = Duration::from_secs(2);
-/// How long a stop waits for the other nodes' connections to close.
-const CLOSE: Duration = Duration::from_secs(2);
-/// The last archive ends at the latest this long after the stop began. The steps before it take at
-/// most 21 s, and those after it 4 s. The systemd unit and the chart allow 60 s in all.
+/// How long a shutdown waits for another node to take over leadership.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a shutdown waits for clients to disconnect. A client that watches this node's health,
+/// or has not sent anything yet, uses all of this time.
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a shutdown waits for work in progress.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a shutdown waits until the last records of the audit log are stored.
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a shutdown waits for the other nodes' connections to close.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The final log archiving ends at the latest this long after the shutdown began. The steps before
+/// it take at most 21 s, and those after it 4 s. The systemd unit and the chart allow 60 s in all.
 const ARCHIVE_DEADLINE: Duration = Duration::from_secs(50);
-/// How long a stop waits until the collector has the last traces.
-const LAST_TRACES: Duration = Duration::from_secs(2);
+/// How long a shutdown waits until the collector has the last traces.
+const TRACES_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often a read replica finds out how old its state is, milliseconds. A read with a bound of a
+/// How often a read replica measures its staleness, in milliseconds. A read with a bound of a
 /// second then needs no round trip, anywhere on Earth.
 const REPLICA_PROBE_MS: u64 = 250;
 
@@ -105,7 +105,7 @@ pub async fn start(
     transport::install_recorder();
     let tls = certificates::load(&config)?;
     let configured_id = config.node.id;
-    Box::pin(numbering::choose(&mut config, &*engine, tls.as_ref())).await?;
+    Box::pin(node_id::choose(&mut config, &*engine, tls.as_ref())).await?;
     let exporter = SpanExporter::start(&config)?;
     let listeners = Listeners::bind(&config, tls.as_ref()).await?;
     let addresses = listeners.addresses();
@@ -114,23 +114,24 @@ pub async fn start(
     let engine: Arc<dyn Engine> = Arc::new(FailStop::new(engine, fatal.clone()));
     let group = start_consensus(&config, tls.as_ref(), &engine, &fatal).await?;
     let node = Arc::new(Node::new(config, clock, tls, fatal));
-    let observer = assemble(Shard::new(node, group, engine), exporter);
+    let observer = build_layers(Shard::new(node, group, engine), exporter);
     if observer.node.id() != configured_id {
-        observer.members.rebuilding.was(former_ids(observer.node.id()));
+        let former = former_ids(observer.node.id());
+        observer.members.rebuilding.set_former_ids(former);
     }
 
     let health = Health::default();
     let Servers { public, mut internal } = serve(&observer, listeners, &health);
     internal.push(tokio::spawn(stop_when_fatal(observer.node.clone())));
     Box::pin(stopping::withdraw_first(&observer.shard)).await;
-    Box::pin(holdfast_node_duties::fence::look_first(&observer.shard)).await;
+    Box::pin(holdfast_node_duties::fence::check_at_start(&observer.shard)).await;
     let mut background = holdfast_node_background::start(&observer, &health);
-    if let Err(error) = Box::pin(founding::at_start(&observer.shard)).await {
+    if let Err(error) = Box::pin(bootstrap::try_at_start(&observer.shard)).await {
         observer.node.lifecycle.advance(Phase::Stopped);
         observer.shard.group.shutdown().await;
         return Err(error);
     }
-    let joined = Box::pin(founding::until_joined(observer.members.clone()));
+    let joined = Box::pin(bootstrap::wait_until_joined(observer.members.clone()));
     background.push(tokio::spawn(observer.node.fatal.clone().guard("joining", joined)));
     background.push(tokio::spawn(log_leaders(observer.shard.clone())));
     let node = observer.node.id();
@@ -163,8 +164,8 @@ async fn start_consensus(
     Ok(Group::start(config, engine.clone(), writer, fatal.clone()).await?)
 }
 
-/// Builds the parts of a node, each on those below it.
-fn assemble(shard: Shard, exporter: Option<SpanExporter>) -> Arc<Observer> {
+/// Builds the layers of a node, each on those below it.
+fn build_layers(shard: Shard, exporter: Option<SpanExporter>) -> Arc<Observer> {
     let shard = Arc::new(shard);
     let writer = Arc::new(Writer::new(&shard));
     let calls = Arc::new(Calls::new(&writer, exporter));
@@ -174,7 +175,7 @@ fn assemble(shard: Shard, exporter: Option<SpanExporter>) -> Arc<Observer> {
         members: Arc::new(Members::new(&calls)),
         backups: Arc::new(Backups::new(&streams)),
         privacy: Arc::new(Privacy::new(&writer)),
-        duties: Duties::default(),
+        duties: Tasks::default(),
         logs: Default::default(),
         alarms: Alarms::default(),
         measured: Default::default(),
@@ -193,7 +194,7 @@ impl NodeHandle {
         &self.observer.shard.group
     }
 
-    /// For tests: makes the next rounds of all duties fail, or ends that.
+    /// For tests: makes the next rounds of all background tasks fail, or lets them succeed again.
     #[doc(hidden)]
     pub fn plant_failure_of_duties(&self, is_planted: bool) {
         self.observer.duties.plant_failure(is_planted);
@@ -220,40 +221,39 @@ impl NodeHandle {
         self.observer.node.read_certificates.notify_one();
     }
 
-    /// Gives the node a function that changes which lines the process logs, so that operators can
-    /// do it. The function gets a level as in the setting `log.level`, and returns why it cannot
-    /// use one.
+    /// Installs the function with which operators change the log level of the process. The function
+    /// gets a level as in the setting `log.level`, and returns an error if it cannot use it.
     pub fn change_log_level_with(&self, change: impl Fn(&str) -> Result<(), String> + Send + Sync + 'static) {
-        self.observer.log_level.changes_with(Box::new(change));
+        self.observer.log_level.install_setter(Box::new(change));
     }
 
-    /// Tells the node that it was rebuilt because its data was damaged, and which ids it had
-    /// before, the last one at the end. The leader then gives it the vote of the node that it was.
-    /// Only the first call has an effect.
+    /// Tells the node that it was rebuilt because its data was damaged, and which IDs it had
+    /// before, oldest first. The leader then gives it the vote of its former ID. Only the first
+    /// call has an effect.
     pub fn was_rebuilt(&self, former_ids: Vec<NodeId>) {
-        self.observer.members.rebuilding.was(former_ids);
+        self.observer.members.rebuilding.set_former_ids(former_ids);
     }
 
     /// Tells a node that was rebuilt how much damaged data it still keeps. `None`: none.
     pub fn keeps_damaged_data(&self, damaged: Option<DamagedData>) {
-        self.observer.members.rebuilding.keeps(damaged);
+        self.observer.members.rebuilding.set_damaged_data(damaged);
     }
 
-    /// Stops the node gracefully. It is safe to call this more than once: a later call does what is
-    /// left to do.
+    /// Shuts the node down cleanly. It is safe to call this more than once: a later call does what
+    /// is left to do.
     pub async fn shutdown(&self) {
         let (observer, began) = (&self.observer, Instant::now());
         if observer.node.fatal.reason().is_none() {
-            hand_over(&observer.shard, began + HAND_OVER).await;
+            try_step_down(&observer.shard, began + TRANSFER_TIMEOUT).await;
             crash_point!("stop.handed-over").await;
         }
         observer.node.lifecycle.advance(Phase::Stopping);
         if observer.node.fatal.reason().is_none() {
-            // Clients that do not leave (a stream that watches, a client that is gone) keep their
-            // connections until the end.
-            let staying = ended(take(&self.public), LEAVE).await;
-            put(&self.public, staying);
-            let left = observer.node.tasks.idle(Deadline::after(DRAIN)).await;
+            // Clients that do not disconnect (a watch stream, a dead client) keep their connections
+            // until the end.
+            let staying = wait_for_servers(take_tasks(&self.public), DISCONNECT_TIMEOUT).await;
+            add_tasks(&self.public, staying);
+            let left = observer.node.tasks.idle(Deadline::after(DRAIN_TIMEOUT)).await;
             crash_point!("stop.drained").await;
             if left > 0 {
                 reached!("stop.work-left");
@@ -262,17 +262,17 @@ impl NodeHandle {
                     "some requests did not finish in time; their callers see an unknown outcome"
                 );
             }
-            drop(tokio::time::timeout(LAST_RECORDS, audit::flush(&observer.calls)).await);
+            drop(tokio::time::timeout(AUDIT_TIMEOUT, audit::flush(&observer.calls)).await);
         }
         observer.node.lifecycle.advance(Phase::Stopped);
-        for task in take(&self.background) {
+        for task in take_tasks(&self.background) {
             task.abort();
         }
         observer.shard.group.shutdown().await;
         crash_point!("stop.left-the-group").await;
-        let mut servers = take(&self.public);
-        servers.extend(take(&self.internal));
-        for server in ended(servers, CLOSE).await {
+        let mut servers = take_tasks(&self.public);
+        servers.extend(take_tasks(&self.internal));
+        for server in wait_for_servers(servers, CLOSE_TIMEOUT).await {
             server.abort();
         }
         if observer.node.fatal.reason().is_none() {
@@ -285,22 +285,22 @@ impl NodeHandle {
             .await;
         }
         if let Some(exporter) = &observer.calls.exporter {
-            exporter.finish(LAST_TRACES).await;
+            exporter.finish(TRACES_TIMEOUT).await;
         }
         tracing::info!(node = observer.node.id(), "the node has stopped");
     }
 }
 
-fn take(tasks: &Mutex<Vec<JoinHandle<()>>>) -> Vec<JoinHandle<()>> {
+fn take_tasks(tasks: &Mutex<Vec<JoinHandle<()>>>) -> Vec<JoinHandle<()>> {
     std::mem::take(&mut *tasks.lock())
 }
 
-fn put(tasks: &Mutex<Vec<JoinHandle<()>>>, more: Vec<JoinHandle<()>>) {
+fn add_tasks(tasks: &Mutex<Vec<JoinHandle<()>>>, more: Vec<JoinHandle<()>>) {
     tasks.lock().extend(more);
 }
 
 /// Waits at most `within` for the servers to end. Returns those that have not.
-async fn ended(servers: Vec<JoinHandle<()>>, within: Duration) -> Vec<JoinHandle<()>> {
+async fn wait_for_servers(servers: Vec<JoinHandle<()>>, within: Duration) -> Vec<JoinHandle<()>> {
     let deadline = Deadline::after(within);
     let mut left = Vec::new();
     for mut server in servers {
@@ -326,8 +326,8 @@ fn consensus_config(config: &Config, tls: Option<&Tls>) -> ConsensusConfig {
         election_timeout_ms_max: config.raft.election_timeout_ms_max,
         log_entries_kept: config.history.log_entries / 20,
         log_entries_kept_max: config.history.log_entries,
-        // The engine has half of the budget, and a quarter of that for memory tables. It flushes by
-        // itself when seven eighths of them are full.
+        // The engine has half of the memory budget, and a quarter of that for memtables. It flushes
+        // by itself when seven eighths of them are full.
         flush_bytes: (config.limits.memory_budget_mib << 20) / 8 * 3 / 4,
         log_disk_free_bytes_min: config.disk.reserve_mib * 1024 * 1024 * 2,
         is_log_archived: config.backup.is_some(),

@@ -5,7 +5,7 @@ use holdfast_node::config::BackupSection;
 use holdfast_wire::v1;
 use serde_json::{Value, json};
 
-use super::{ANN, BOB, REALM, World, number};
+use super::{ANN, BOB, PrivacyCluster, REALM, parse_u64};
 use crate::common::eventually;
 use crate::common::json::Api;
 
@@ -24,12 +24,12 @@ impl Api {
 
 #[tokio::test]
 async fn a_member_that_is_down_keeps_an_erasure_from_being_clean() {
-    let mut world = World::new(3, true).await;
+    let mut world = PrivacyCluster::new(3, true).await;
     let (leader, absent) = (world.cluster.leader().unwrap(), world.cluster.follower());
     let api = Api::of(&world.cluster, leader);
     api.rename(ANN, "zq9-name", "zq9-reason").await;
     api.rename(BOB, "zq9-stays", "zq9-why").await;
-    eventually("all have it", async || world.having("zq9-why").len() == 3).await;
+    eventually("all have it", async || world.disks_with("zq9-why").len() == 3).await;
     world.cluster.stop(absent).await;
     assert_eq!(
         api.fails("GetErasureReceipt", json!({ "name": ANN })).await,
@@ -38,7 +38,7 @@ async fn a_member_that_is_down_keeps_an_erasure_from_being_clean() {
     api.erase(ANN).await;
     api.ok("Forget", json!({})).await;
     eventually("the leader names the member", async || {
-        let why = format!("node {absent} has not finished its pass");
+        let why = format!("node {absent} has not finished its erasure compaction");
         api.privacy().await.to_string().contains(&why)
     })
     .await;
@@ -46,7 +46,7 @@ async fn a_member_that_is_down_keeps_an_erasure_from_being_clean() {
     assert!(api.privacy().await["erasures"]["oldestUncleanTime"].is_string());
 
     world.cluster.start(absent).await;
-    api.forget().await;
+    api.compact_erasures().await;
     assert_eq!(api.receipt(ANN).await["clean"], true);
     for (text, nodes) in [
         ("zq9-name", 0),
@@ -54,13 +54,13 @@ async fn a_member_that_is_down_keeps_an_erasure_from_being_clean() {
         ("zq9-stays", 3),
         ("zq9-why", 3),
     ] {
-        assert_eq!(world.having(text).len(), nodes, "{text}");
+        assert_eq!(world.disks_with(text).len(), nodes, "{text}");
     }
 }
 
 #[tokio::test]
 async fn one_pass_comes_by_itself_for_all_erasures_so_far() {
-    let mut world = World::new(1, false).await;
+    let mut world = PrivacyCluster::new(1, false).await;
     world.api.rename(ANN, "zq9-ann", "").await;
     world.api.rename(BOB, "zq9-bob", "").await;
     world.api.erase(ANN).await;
@@ -69,22 +69,22 @@ async fn one_pass_comes_by_itself_for_all_erasures_so_far() {
         world.api.fails("GetErasureReceipt", json!({ "name": ANN })).await,
         "ROOT_KEY_MISSING"
     );
-    assert_eq!(world.having("zq9-ann"), [1]);
+    assert_eq!(world.disks_with("zq9-ann"), [1]);
     world.cluster.stop(1).await;
     world.cluster.configs.get_mut(&1).unwrap().erasure.pass_after_s = 1;
     world.cluster.start(1).await;
     let api = Api::of(&world.cluster, 1);
     eventually("a pass has ended", async || {
-        number(&api.privacy().await["erasures"]["cleanNumber"]) > 0
+        parse_u64(&api.privacy().await["erasures"]["cleanNumber"]) > 0
     })
     .await;
-    assert_eq!(number(&api.privacy().await["erasures"]["cleanNumber"]), 2);
-    assert!(world.having("zq9-").is_empty());
+    assert_eq!(parse_u64(&api.privacy().await["erasures"]["cleanNumber"]), 2);
+    assert!(world.disks_with("zq9-").is_empty());
 }
 
 #[tokio::test]
 async fn a_receipt_is_signed_and_names_the_consumers_that_lack_the_purge() {
-    let World { api, cluster, .. } = &World::new(1, true).await;
+    let PrivacyCluster { api, cluster, .. } = &PrivacyCluster::new(1, true).await;
     let watch = v1::WatchAccountsRequest {
         parent: REALM.into(),
         ..Default::default()
@@ -146,7 +146,7 @@ async fn a_receipt_is_signed_and_names_the_consumers_that_lack_the_purge() {
 
 #[tokio::test]
 async fn an_alarm_says_what_keeps_an_erasure_in_the_files_for_three_days() {
-    let mut world = World::new(1, false).await;
+    let mut world = PrivacyCluster::new(1, false).await;
     world.api.rename(ANN, "zq9-ann", "").await;
     world.api.erase(ANN).await;
     let (api, view) = world.restart_after(73).await;
@@ -155,15 +155,15 @@ async fn an_alarm_says_what_keeps_an_erasure_in_the_files_for_three_days() {
         api.privacy().await["members"][0]["privacy"]["passObstacle"].is_string()
     })
     .await;
-    assert_eq!(world.having("zq9-ann"), [1]);
+    assert_eq!(world.disks_with("zq9-ann"), [1]);
     drop(view);
     eventually("the warning ends", async || !api.has_alarm("ERASURE_LATE").await).await;
-    assert!(world.having("zq9-ann").is_empty());
+    assert!(world.disks_with("zq9-ann").is_empty());
 }
 
 #[tokio::test]
 async fn an_erasure_is_final_once_the_place_has_nothing_from_before_it() {
-    let mut world = World::new(1, true).await;
+    let mut world = PrivacyCluster::new(1, true).await;
     let cluster = &mut world.cluster;
     cluster.stop(1).await;
     cluster.configs.get_mut(&1).unwrap().backup = Some(BackupSection {
@@ -177,7 +177,7 @@ async fn an_erasure_is_final_once_the_place_has_nothing_from_before_it() {
     cluster.wait_ready().await;
     let api = Api::of(cluster, 1);
     api.erase(ANN).await;
-    api.forget().await;
+    api.compact_erasures().await;
     let clean_at = cluster.nodes[&1].group().applied_index();
     let log = world
         .folder
@@ -207,16 +207,16 @@ async fn an_erasure_is_final_once_the_place_has_nothing_from_before_it() {
         std::fs::remove_file(expired).unwrap();
     }
     api.erase(BOB).await;
-    api.forget().await;
+    api.compact_erasures().await;
     eventually("it is final", async || api.receipt(ANN).await["isFinal"] == true).await;
     assert!(api.receipt(BOB).await["isFinal"].is_null());
 
-    // The old files return, as with a folder that is mounted late.
+    // The old files reappear, as with a directory that is mounted late.
     for (content, file) in removed {
         std::fs::write(file, content).unwrap();
     }
     api.erase(&api.account(REALM, "cem").await).await;
-    api.forget().await;
+    api.compact_erasures().await;
     eventually("it is no longer final", async || {
         api.receipt(ANN).await["isFinal"].is_null()
     })

@@ -9,38 +9,38 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use holdfast_accounts::{Context, Evaluation, Lifecycle, Operation, Outcome, Request, evaluate, find_person};
-use holdfast_backup::{BackupError, Generations, Keeper, Keys, Ledger, Place};
+use holdfast_backup::{BackupError, Generations, Keys, Ledger, LedgerCopier, Place};
 use holdfast_consensus::{Amending, NewCluster, PeerAddresses, Survivor};
 use holdfast_machine::Body;
-use holdfast_restore::{Asked, Order, Origin, Purpose};
+use holdfast_restore::{Origin, Preflight, Purpose, RestoreOptions};
 use holdfast_storage::engine::Engine;
-use holdfast_storage::faulty::FaultyDisk;
 use holdfast_storage::schema::{self, RowView, ledger};
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::{AccountId, AccountState, Actor, Caller, Clock, ClusterId, Millis, ShardId, SplitMix64};
 use uuid::Uuid;
 
-use super::Ahead;
-use super::site::{Site, name};
+use super::HoursAhead;
+use super::site::{LedgerCluster, account_name};
 
 const PEOPLE: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
-/// What has become of an account, or of its survivor.
+/// How far the erasure of an account, or of its survivor, has progressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
+enum ErasureStage {
     Active,
     Pending,
     Gone,
 }
 
-/// A cluster, or its state at an earlier moment.
+/// A cluster, or its state at an earlier point in time.
 #[derive(Clone)]
-struct State {
+struct ClusterState {
     id: Uuid,
     disk: FaultyDisk,
     place: PathBuf,
 }
 
-impl State {
+impl ClusterState {
     fn engine(&self) -> Arc<dyn Engine> {
         Arc::new(self.disk.open().unwrap())
     }
@@ -49,22 +49,22 @@ impl State {
         Amending::of_survivor(self.engine(), ShardId(0)).await.unwrap()
     }
 
-    async fn saved(&self) -> State {
+    async fn checkpoint_copy(&self) -> ClusterState {
         let path = crate::common::new_uuid().to_string();
         self.engine().checkpoint(Path::new(&path)).await.unwrap();
         let disk = self.disk.restore_checkpoint(Path::new(&path), 1).unwrap();
-        State { disk, ..self.clone() }
+        ClusterState { disk, ..self.clone() }
     }
 
-    /// For each person: the stage, and whether there is a hold.
-    async fn fates(&self) -> Vec<(Stage, bool)> {
-        let rows = rows(&self.open().await);
+    /// For each person: the erasure stage, and whether there is a legal hold.
+    async fn erasure_stages(&self) -> Vec<(ErasureStage, bool)> {
+        let rows = realm_rows(&self.open().await);
         let fate = |id: &str| {
             let holder = find_person(&rows, &AccountId::new(id).unwrap()).unwrap().unwrap();
             let stage = match holder.state() {
-                AccountState::Deleted => Stage::Gone,
-                AccountState::PendingDeletion => Stage::Pending,
-                _ => Stage::Active,
+                AccountState::Deleted => ErasureStage::Gone,
+                AccountState::PendingDeletion => ErasureStage::Pending,
+                _ => ErasureStage::Active,
             };
             (stage, !holder.legal_holds.is_empty())
         };
@@ -72,18 +72,19 @@ impl State {
     }
 }
 
-fn rows(state: &Amending) -> RowView {
+fn realm_rows(state: &Amending) -> RowView {
     let realm = schema::realm::all(&*state.view()).next().unwrap().unwrap();
     RowView::new(state.view(), Arc::new(realm)).for_a_plan(state.state(), 0)
 }
 
-fn open(place: &Path) -> Place {
+fn open_location(place: &Path) -> Place {
     Place::create(place.to_str().unwrap()).unwrap()
 }
 
-/// Does what the sequencer does. Returns whether the rules have allowed it.
-async fn change(state: &mut Amending, account: &str, operation: Operation, now: Millis) -> bool {
-    let rows = rows(state);
+/// Evaluates and applies an operation as the sequencer does. Returns whether the account rules
+/// allowed it.
+async fn apply_operation(state: &mut Amending, account: &str, operation: Operation, now: Millis) -> bool {
+    let rows = realm_rows(state);
     let request = Request {
         realm: rows.realm().number,
         caller: Caller::new("test"),
@@ -119,15 +120,15 @@ async fn change(state: &mut Amending, account: &str, operation: Operation, now: 
     true
 }
 
-/// The clock of a history.
-struct At(Millis);
+/// A clock that stands still at this time.
+struct FixedClock(Millis);
 
-impl holdfast_restore::Surroundings for At {
+impl holdfast_restore::RestoreHost for FixedClock {
     fn now(&self) -> Millis {
         self.0
     }
 
-    /// A replacement works out there what it begins with.
+    /// The restore computes the initial state of the new cluster in this engine.
     fn scratch(&mut self) -> Result<holdfast_restore::Scratch, BackupError> {
         Ok(holdfast_restore::Scratch {
             engine: Arc::new(FaultyDisk::new(0).open()?),
@@ -142,18 +143,19 @@ struct History {
     now: Millis,
     /// Whether a replaced cluster goes on serving for a while, as one of an earlier release would.
     is_side_by_side: bool,
-    /// What has happened, for the message of a failure.
+    /// A log of the history, for the message of a failure.
     told: Vec<String>,
     /// The states of the clusters that have served.
-    moments: Vec<State>,
+    moments: Vec<ClusterState>,
     /// For each cluster: whether it has served.
     has_served: BTreeMap<String, bool>,
-    /// The clusters about which no restore with a purpose may ask.
+    /// The clusters that were restored with a purpose, so that no later restore may ask about them.
     answered: BTreeSet<String>,
     places: BTreeSet<PathBuf>,
-    /// For each person, the first of all with whom a serving cluster has ever merged them.
+    /// For each person, the representative of all people with whom a serving cluster has ever
+    /// merged them.
     groups: Vec<usize>,
-    /// Those whose deletion or purge a serving cluster was asked for.
+    /// The people whose deletion or purge a serving cluster was asked for.
     erased: BTreeSet<usize>,
     purged: BTreeSet<usize>,
 }
@@ -164,7 +166,7 @@ impl History {
     }
 
     /// Makes some changes, and records them as the leader would.
-    async fn serve(&mut self, cluster: &State, counts: bool) {
+    async fn make_changes(&mut self, cluster: &ClusterState, counts: bool) {
         let mut state = cluster.open().await;
         for _ in 0..self.below(5) {
             let (who, other, kind) = (self.below(PEOPLE.len()), self.below(4), self.below(10));
@@ -175,7 +177,7 @@ impl History {
                 4 => Operation::Lifecycle(Lifecycle::PurgeNow { etag: None }),
                 5 => Operation::Lifecycle(Lifecycle::PlaceLegalHold { case_reference }),
                 6 => Operation::Lifecycle(Lifecycle::LiftLegalHold { case_reference }),
-                // Half of the people are never merged, so their fates are known exactly.
+                // Half of the people are never merged, so their expected state is known exactly.
                 7 | 8 if who < 4 => Operation::Lifecycle(Lifecycle::MergeAccount {
                     merged: AccountId::new(PEOPLE[other]).unwrap(),
                     key_seed: None,
@@ -184,7 +186,7 @@ impl History {
             };
             let (text, is_merge) = (format!("{operation:?}"), matches!(kind, 7 | 8) && who < 4);
             self.now = self.now.plus(1_000);
-            if !change(&mut state, PEOPLE[who], operation, self.now).await {
+            if !apply_operation(&mut state, PEOPLE[who], operation, self.now).await {
                 continue;
             }
             self.told.push(format!(
@@ -202,17 +204,17 @@ impl History {
                     .for_each(|one| *one = to);
             }
         }
-        self.record(cluster, &mut state).await;
+        self.record_ledger(cluster, &mut state).await;
         drop(state);
         if counts {
-            self.moments.push(cluster.saved().await);
+            self.moments.push(cluster.checkpoint_copy().await);
             self.told.push(format!("moment {}", self.moments.len() - 1));
         }
     }
 
-    async fn record(&self, cluster: &State, state: &mut Amending) {
-        let ledger = Ledger::new(&open(&cluster.place), &cluster.id.to_string());
-        let last = Keeper::default()
+    async fn record_ledger(&self, cluster: &ClusterState, state: &mut Amending) {
+        let ledger = Ledger::new(&open_location(&cluster.place), &cluster.id.to_string());
+        let last = LedgerCopier::default()
             .copy(&ledger, &*state.view(), self.now, None)
             .await
             .unwrap();
@@ -230,9 +232,14 @@ impl History {
         }
     }
 
-    /// Restores a moment, and answers each question truly. `None`: the operator would have to
-    /// choose another moment.
-    async fn restore(&mut self, live: &State, purpose: Option<Purpose>, counts: bool) -> Option<State> {
+    /// Restores a random earlier state, and answers each question truthfully. `None`: the operator
+    /// would have to choose another point in time.
+    async fn restore(
+        &mut self,
+        live: &ClusterState,
+        purpose: Option<Purpose>,
+        counts: bool,
+    ) -> Option<ClusterState> {
         let (at, number) = (self.below(self.moments.len()), self.has_served.len() as u128);
         let from = self.moments[at].clone();
         let is_new_place = purpose == Some(Purpose::Copy)
@@ -247,48 +254,53 @@ impl History {
             node_id: 1,
             addresses: PeerAddresses::default(),
         };
-        let mut order = Order {
+        let mut order = RestoreOptions {
             purpose,
-            new_place: Some(open(&place).shown().to_owned()),
+            new_place: Some(open_location(&place).shown().to_owned()),
             archives_with: Some(None),
-            ..Order::new(new)
+            ..RestoreOptions::new(new)
         };
         self.told.push(format!(
             "{number} from moment {at}: {purpose:?}, serves: {counts}, new place: {is_new_place}"
         ));
         loop {
             self.now = self.now.plus(1_000);
-            let made = State {
+            let made = ClusterState {
                 id: order.new.cluster_id.0,
                 place: place.clone(),
-                ..from.saved().await
+                ..from.checkpoint_copy().await
             };
-            match Box::pin(self.attempt(&order, &from, &made)).await {
+            match Box::pin(self.try_restore(&order, &from, &made)).await {
                 Ok(()) => {
-                    self.note_made(&order, &made, counts);
+                    self.record_restored(&order, &made, counts);
                     return Some(made);
                 }
-                Err(error) if self.answer(&mut order, &error) => {}
+                Err(error) if self.resolve_refusal(&mut order, &error) => {}
                 Err(_) => return None,
             }
         }
     }
 
-    async fn attempt(&mut self, order: &Order, from: &State, made: &State) -> Result<(), BackupError> {
-        // The places of copies and earlier generations do no harm, but are not needed.
+    async fn try_restore(
+        &mut self,
+        order: &RestoreOptions,
+        from: &ClusterState,
+        made: &ClusterState,
+    ) -> Result<(), BackupError> {
+        // The backup locations of copies and earlier generations do no harm, but are not needed.
         let others = self.places.clone().into_iter().filter(|_| self.below(4) == 0);
         let places = [from.place.clone()]
             .into_iter()
             .chain(others)
-            .map(|one| open(&one))
+            .map(|one| open_location(&one))
             .collect();
         let generations = Generations::read(places, Keys::default(), Some(made.id.to_string())).await?;
-        let (engine, around) = (made.engine(), &mut At(self.now));
+        let (engine, around) = (made.engine(), &mut FixedClock(self.now));
         let survivor = Survivor {
             cluster_id: ClusterId(from.id),
             ..Survivor::read(&engine, ShardId(0)).await.unwrap()
         };
-        let asked = Box::pin(Asked::ask(
+        let asked = Box::pin(Preflight::check(
             order,
             Origin::of_survivor(survivor, &*engine),
             generations,
@@ -299,7 +311,7 @@ impl History {
         Box::pin(prepared.carry_out(engine, around)).await.map(drop)
     }
 
-    fn note_made(&mut self, order: &Order, made: &State, counts: bool) {
+    fn record_restored(&mut self, order: &RestoreOptions, made: &ClusterState, counts: bool) {
         self.has_served.insert(made.id.to_string(), counts);
         self.places.insert(made.place.clone());
         if order.purpose.is_some() {
@@ -307,12 +319,13 @@ impl History {
         }
         if counts {
             self.purged
-                .retain(|who| !order.spared.contains(&name(PEOPLE[*who])));
+                .retain(|who| !order.spared.contains(&account_name(PEOPLE[*who])));
         }
     }
 
-    /// Changes the order as the refusal asks. Fails the test if it is one that must not come.
-    fn answer(&mut self, order: &mut Order, error: &BackupError) -> bool {
+    /// Changes the restore's options as its refusal asks. Fails the test if the refusal is
+    /// unexpected.
+    fn resolve_refusal(&mut self, order: &mut RestoreOptions, error: &BackupError) -> bool {
         let why = error.to_string();
         self.told.push(format!("refused: {why}"));
         let asked = self
@@ -328,11 +341,12 @@ impl History {
             );
             return true;
         }
-        // An earlier moment comes from a node's directory here, which needs this word.
+        // An earlier state comes from a node's directory here, so the restore needs to be told that
+        // the replaced cluster still runs.
         if let Some((_, rest)) = why.split_once("was replaced, and ") {
             return order.running.insert(rest.split(' ').next().unwrap().to_owned());
         }
-        // One line of clusters cannot disagree with itself.
+        // Clusters that never ran at the same time cannot disagree.
         assert!(
             self.is_side_by_side && why.contains("spare"),
             "{}",
@@ -346,21 +360,21 @@ impl History {
         order.spared.len() > before
     }
 
-    /// Compares a new cluster with the last one that has served.
-    fn judge(&self, before: &[(Stage, bool)], after: &[(Stage, bool)]) {
+    /// Asserts that a restored cluster agrees with the last one that has served.
+    fn check_restore(&self, before: &[(ErasureStage, bool)], after: &[(ErasureStage, bool)]) {
         for (who, (before, after)) in before.iter().zip(after).enumerate() {
             let group = || (0..PEOPLE.len()).filter(|other| self.groups[*other] == self.groups[who]);
-            let wrong = if after.0 != Stage::Active && !group().any(|one| self.erased.contains(&one)) {
+            let wrong = if after.0 != ErasureStage::Active && !group().any(|one| self.erased.contains(&one)) {
                 "is erased, although no one has asked for that"
             } else if self.is_side_by_side {
-                if self.purged.contains(&who) && group().count() == 1 && after.0 != Stage::Gone {
+                if self.purged.contains(&who) && group().count() == 1 && after.0 != ErasureStage::Gone {
                     "is back"
                 } else {
                     continue;
                 }
             } else if after.0 < before.0 {
                 "is back"
-            } else if before.1 && !after.1 && after.0 != Stage::Gone {
+            } else if before.1 && !after.1 && after.0 != ErasureStage::Gone {
                 "has lost a hold"
             } else if group().count() == 1 && before != after {
                 "has another fate"
@@ -375,11 +389,11 @@ impl History {
         }
     }
 
-    /// Returns the number of restores that were judged.
-    async fn live(&mut self, mut live: State) -> usize {
+    /// Runs a random history. Returns the number of restores that were checked.
+    async fn run_history(&mut self, mut live: ClusterState) -> usize {
         let mut judged = 0;
         for _ in 0..6 {
-            self.serve(&live, true).await;
+            self.make_changes(&live, true).await;
             let (purpose, counts) = match self.below(8) {
                 0 => (Some(Purpose::Copy), false),
                 1 => (None, false),
@@ -390,14 +404,14 @@ impl History {
                 break;
             };
             if counts || !self.is_side_by_side {
-                self.judge(&live.fates().await, &made.fates().await);
+                self.check_restore(&live.erasure_stages().await, &made.erasure_stages().await);
                 judged += 1;
             }
-            self.serve(&made, counts).await;
+            self.make_changes(&made, counts).await;
             if counts {
                 let old = std::mem::replace(&mut live, made);
                 if self.is_side_by_side {
-                    self.serve(&old, true).await;
+                    self.make_changes(&old, true).await;
                 }
             }
         }
@@ -407,8 +421,8 @@ impl History {
 
 #[tokio::test]
 async fn no_history_of_restores_brings_anyone_back_or_erases_anyone_else() {
-    let mut site = Site::with(&PEOPLE).await;
-    let first = site.copy().await;
+    let mut site = LedgerCluster::with(&PEOPLE).await;
+    let first = site.save_state().await;
     site.cluster.stop(1).await;
     let count = std::env::var("HOLDFAST_HISTORIES").map_or(120, |count| count.parse().unwrap());
     let mut judged = 0;
@@ -418,7 +432,7 @@ async fn no_history_of_restores_brings_anyone_back_or_erases_anyone_else() {
         let mut history = History {
             random: SplitMix64::new(seed),
             folder,
-            now: Ahead(0).now(),
+            now: HoursAhead(0).now(),
             is_side_by_side: seed % 3 == 0,
             told: vec![format!("seed {seed}")],
             moments: Vec::new(),
@@ -429,7 +443,7 @@ async fn no_history_of_restores_brings_anyone_back_or_erases_anyone_else() {
             erased: BTreeSet::new(),
             purged: BTreeSet::new(),
         };
-        judged += Box::pin(history.live(State {
+        judged += Box::pin(history.run_history(ClusterState {
             id: site.id,
             disk: first.disk(),
             place,

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use holdfast_backup::{Doubt, Key, Keys};
+use holdfast_backup::{Key, Keys, LedgerProblem};
 use serde_json::json;
 
-use super::site::{Choices, Site};
-use super::{ANN, BOB, REALM, number};
+use super::site::{LedgerCluster, RestoreChoices};
+use super::{ANN, BOB, REALM, parse_u64};
 use crate::common::eventually;
 
-fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+fn read_files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path());
@@ -20,20 +20,20 @@ fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
         .collect()
 }
 
-impl Site {
-    pub(super) async fn warns(&self, text: &str) {
+impl LedgerCluster {
+    pub(super) async fn wait_for_alarm(&self, text: &str) {
         eventually(text, async || self.api().has_alarm(text).await).await;
     }
 
-    async fn recorded(&self) -> u64 {
-        number(&self.api().privacy().await["erasures"]["recordedNumber"])
+    async fn recorded_number(&self) -> u64 {
+        parse_u64(&self.api().privacy().await["erasures"]["recordedNumber"])
     }
 }
 
 #[tokio::test]
 async fn lost_and_damaged_files_are_written_again() {
-    let mut site = Site::with(&["ann", "bob"]).await;
-    let before = site.copy().await;
+    let mut site = LedgerCluster::with(&["ann", "bob"]).await;
+    let before = site.save_state().await;
     for name in [ANN, BOB] {
         site.api().erase(name).await;
         site.record().await;
@@ -44,8 +44,11 @@ async fn lost_and_damaged_files_are_written_again() {
         |file| fs::remove_dir_all(file.parent().unwrap()).unwrap(),
     ];
     for (round, harm) in harms.iter().enumerate() {
-        harm(contents(&site.ledger()).keys().next().unwrap());
-        assert!(matches!(before.doubt(&[]).await, Some(Doubt::Gaps(_))), "{round}");
+        harm(read_files(&site.ledger()).keys().next().unwrap());
+        assert!(
+            matches!(before.doubt(&[]).await, Some(LedgerProblem::Gaps(_))),
+            "{round}"
+        );
         // A new entry saves waiting for the next interval.
         let api = site.api();
         api.erase(&api.account(REALM, &format!("other-{round}")).await)
@@ -53,34 +56,37 @@ async fn lost_and_damaged_files_are_written_again() {
         site.record().await;
         assert_eq!(before.doubt(&[]).await, None, "{round}");
     }
-    let (_, repeated) = before.restore(Choices::default()).await;
+    let (_, repeated) = before.restore(RestoreChoices::default()).await;
     assert_eq!(repeated.accounts, 2);
 }
 
 #[tokio::test]
 async fn a_cluster_that_was_put_back_warns_and_can_be_recovered() {
-    let mut site = Site::with(&["ann", "bob"]).await;
-    let before = site.copy().await;
+    let mut site = LedgerCluster::with(&["ann", "bob"]).await;
+    let before = site.save_state().await;
     site.api().erase(ANN).await;
     site.record().await;
     site.cluster.stop(1).await;
-    let ledger = contents(&site.ledger());
+    let ledger = read_files(&site.ledger());
 
     let mut back = site;
     back.cluster.disks.insert(1, before.disk());
     back.run().await;
-    back.warns("erased people are back").await;
-    // This purge gets the number that the other one has in the ledger.
+    back.wait_for_alarm("erased people are back").await;
+    // This purge gets the same number as the other purge in the ledger.
     back.api().erase(BOB).await;
-    let forked = back.copy().await;
-    back.warns("erased people are back").await;
-    assert_eq!((back.recorded().await, contents(&back.ledger())), (0, ledger));
-    let (recovered, _) = forked.restore(Choices::default()).await;
+    let forked = back.save_state().await;
+    back.wait_for_alarm("erased people are back").await;
+    assert_eq!(
+        (back.recorded_number().await, read_files(&back.ledger())),
+        (0, ledger)
+    );
+    let (recovered, _) = forked.restore(RestoreChoices::default()).await;
     assert_eq!(recovered.states(&["ann", "bob"]).await, ["gone", "gone"]);
 
     // No ledger has the second purge, so an older backup would bring Bob back.
     recovered.record().await;
-    assert!(matches!(before.doubt(&[]).await, Some(Doubt::Gaps(_))));
+    assert!(matches!(before.doubt(&[]).await, Some(LedgerProblem::Gaps(_))));
     assert_eq!(before.doubt(&[(recovered.id, false)]).await, None);
     assert_eq!(forked.doubt(&[]).await, None);
 }
@@ -88,65 +94,71 @@ async fn a_cluster_that_was_put_back_warns_and_can_be_recovered() {
 #[tokio::test]
 async fn a_second_founding_leaves_the_ledger_of_the_first_alone() {
     for has_entries in [false, true] {
-        let mut first = Site::with(&["ann"]).await;
+        let mut first = LedgerCluster::with(&["ann"]).await;
         if has_entries {
             first.api().erase(ANN).await;
         }
         first.record().await;
         first.cluster.stop(1).await;
 
-        let mut second = Site::with(&[]).await;
-        // The ledger gets there after the founding, as when a mount comes back.
+        let mut second = LedgerCluster::with(&[]).await;
+        // The ledger appears in the backup location after the bootstrap, as when a mount comes
+        // back.
         second.cluster.stop(1).await;
         fs::remove_dir_all(second.ledger()).unwrap();
         fs::rename(first.ledger(), second.ledger()).unwrap();
-        let mut ledger = contents(&second.ledger());
+        let mut ledger = read_files(&second.ledger());
         second.run().await;
         for id in ["cem", "dan"] {
             second.api().erase(&second.api().account(REALM, id).await).await;
         }
-        second.warns("another cluster with the same id").await;
+        second.wait_for_alarm("another cluster with the same id").await;
         if has_entries {
             let end = second.ledger().join("end.json");
             fs::remove_file(&end).unwrap();
             ledger.remove(&end);
-            second.copy().await;
-            second.warns("that this cluster lacks").await;
+            second.save_state().await;
+            second.wait_for_alarm("that this cluster lacks").await;
         }
-        assert_eq!((second.recorded().await, contents(&second.ledger())), (0, ledger));
+        assert_eq!(
+            (second.recorded_number().await, read_files(&second.ledger())),
+            (0, ledger)
+        );
     }
 }
 
 #[tokio::test]
 async fn a_key_also_encrypts_the_files_from_before() {
-    let mut site = Site::with(&["ann"]).await;
-    let before = site.copy().await;
+    let mut site = LedgerCluster::with(&["ann"]).await;
+    let before = site.save_state().await;
     site.api().erase(ANN).await;
     site.record().await;
     let (file, text) = (site.place.path().join("ledger.key"), "ab".repeat(32));
     let keys = Keys::from(Key::parse(&text).unwrap());
     assert_eq!(
         before.later(&[], &keys).await.doubt(true),
-        Some(Doubt::Unencrypted)
+        Some(LedgerProblem::Unencrypted)
     );
 
     fs::write(&file, text).unwrap();
     site.cluster.configs.get_mut(&1).unwrap().erasure.ledger_key_file = Some(file.clone());
-    site.copy().await;
+    site.save_state().await;
     eventually("it is encrypted", async || {
         before.later(&[], &keys).await.entries.len() == 1
     })
     .await;
-    assert!(matches!(before.doubt(&[]).await, Some(Doubt::Gaps(why)) if why.contains("name its key file")));
+    assert!(
+        matches!(before.doubt(&[]).await, Some(LedgerProblem::Gaps(why)) if why.contains("name its key file"))
+    );
 
     fs::remove_file(file).unwrap();
-    site.copy().await;
-    site.warns("cannot be checked").await;
+    site.save_state().await;
+    site.wait_for_alarm("cannot be checked").await;
 }
 
 #[tokio::test]
 async fn entries_that_the_place_has_lost_do_not_count_as_recorded() {
-    let site = Site::with(&["ann", "bob"]).await;
+    let site = LedgerCluster::with(&["ann", "bob"]).await;
     site.api().erase(ANN).await;
     site.record().await;
     let other =
@@ -156,27 +168,27 @@ async fn entries_that_the_place_has_lost_do_not_count_as_recorded() {
     fs::write(site.ledger().join("end.json"), other.to_string()).unwrap();
     site.api().erase(BOB).await;
     site.api().ok("Forget", json!({})).await;
-    site.warns("another cluster with the same id").await;
-    assert_eq!(site.recorded().await, 0);
+    site.wait_for_alarm("another cluster with the same id").await;
+    assert_eq!(site.recorded_number().await, 0);
 }
 
 #[tokio::test]
 async fn erasures_of_the_old_cluster_after_a_restore_raise_an_alarm() {
-    let mut old = Site::with(&["ann", "bob", "cem"]).await;
-    let before = old.copy().await;
-    old.act("purge bob").await;
+    let mut old = LedgerCluster::with(&["ann", "bob", "cem"]).await;
+    let before = old.save_state().await;
+    old.run_script("purge bob").await;
     old.record().await;
-    let (mut new, _) = before.restore(Choices::default()).await;
+    let (mut new, _) = before.restore(RestoreChoices::default()).await;
     new.record().await;
     assert!(!new.api().has_alarm("ERASURE_LATE").await);
 
-    old.act("purge ann").await;
+    old.run_script("purge ann").await;
     old.record().await;
-    let saved = new.copy().await;
-    new.warns(&format!("--erasures-of {}", old.id)).await;
-    let choices = Choices {
+    let saved = new.save_state().await;
+    new.wait_for_alarm(&format!("--erasures-of {}", old.id)).await;
+    let choices = RestoreChoices {
         relatives: &[(old.id, true)],
-        ..Choices::default()
+        ..RestoreChoices::default()
     };
     let (mut mended, _) = saved.restore(choices).await;
     mended.record().await;
@@ -184,24 +196,24 @@ async fn erasures_of_the_old_cluster_after_a_restore_raise_an_alarm() {
     assert!(!mended.api().has_alarm("ERASURE_LATE").await);
 
     // Every earlier cluster counts, not only the last.
-    old.act("purge cem").await;
+    old.run_script("purge cem").await;
     old.record().await;
     mended.restart_after(0).await;
-    mended.warns(&format!("--erasures-of {}", old.id)).await;
+    mended.wait_for_alarm(&format!("--erasures-of {}", old.id)).await;
 }
 
 #[tokio::test]
 async fn the_lost_ledger_of_a_successor_is_a_gap() {
-    let before = Site::with(&["ann"]).await.copy().await;
-    let (mut new, _) = before.restore(Choices::default()).await;
-    new.act("purge ann").await;
+    let before = LedgerCluster::with(&["ann"]).await.save_state().await;
+    let (mut new, _) = before.restore(RestoreChoices::default()).await;
+    new.run_script("purge ann").await;
     new.record().await;
     let reserved = new.place.path().join(format!("founding-{}", new.id));
     eventually("the place is reserved", async || reserved.exists()).await;
     new.cluster.stop(1).await;
     let harms: [fn(&Path); 2] = [
         |ledger| {
-            contents(ledger)
+            read_files(ledger)
                 .keys()
                 .for_each(|file| fs::remove_file(file).unwrap())
         },
@@ -210,7 +222,10 @@ async fn the_lost_ledger_of_a_successor_is_a_gap() {
     for harm in harms {
         harm(&new.ledger());
         for relatives in [&[][..], &[(new.id, true)]] {
-            assert!(matches!(before.doubt(relatives).await, Some(Doubt::Gaps(_))));
+            assert!(matches!(
+                before.doubt(relatives).await,
+                Some(LedgerProblem::Gaps(_))
+            ));
         }
         assert_eq!(before.doubt(&[(new.id, false)]).await, None);
     }
@@ -218,13 +233,13 @@ async fn the_lost_ledger_of_a_successor_is_a_gap() {
 
 #[tokio::test]
 async fn backups_of_each_generation_miss_the_erasures_of_a_cluster_that_was_put_back() {
-    // Its history becomes as long as the ledger, or longer.
+    // The cluster's own history becomes as long as the ledger, or longer.
     for purged in [&["bob"][..], &["bob", "cem"]] {
-        let mut first = Site::with(&["ann", "bob", "cem"]).await;
-        let oldest = first.copy().await;
-        let (mut site, _) = oldest.restore(Choices::default()).await;
+        let mut first = LedgerCluster::with(&["ann", "bob", "cem"]).await;
+        let oldest = first.save_state().await;
+        let (mut site, _) = oldest.restore(RestoreChoices::default()).await;
         site.record().await;
-        let before = site.copy().await;
+        let before = site.save_state().await;
         site.api().erase(ANN).await;
         site.record().await;
         site.cluster.stop(1).await;
@@ -233,12 +248,15 @@ async fn backups_of_each_generation_miss_the_erasures_of_a_cluster_that_was_put_
         for id in purged {
             site.api().erase(&format!("{REALM}/accounts/{id}")).await;
         }
-        let forked = site.copy().await;
-        let (mut recovered, _) = forked.restore(Choices::default()).await;
+        let forked = site.save_state().await;
+        let (mut recovered, _) = forked.restore(RestoreChoices::default()).await;
         recovered.record().await;
         for doubt in [before.doubt(&[]).await, oldest.doubt(&[(site.id, true)]).await] {
-            assert!(matches!(doubt, Some(Doubt::Gaps(_))), "{purged:?}: {doubt:?}");
+            assert!(
+                matches!(doubt, Some(LedgerProblem::Gaps(_))),
+                "{purged:?}: {doubt:?}"
+            );
         }
-        assert_eq!(recovered.copy().await.doubt(&[]).await, None);
+        assert_eq!(recovered.save_state().await.doubt(&[]).await, None);
     }
 }

@@ -1,6 +1,6 @@
-//! What a restore repeats from the ledgers, and what an operator can keep it from.
+//! What a restore re-applies from the erasure ledgers, and what an operator can exclude.
 
-use holdfast_backup::{Doubt, Keys};
+use holdfast_backup::{Keys, LedgerProblem};
 use holdfast_keys::Keyring;
 use holdfast_machine::Body;
 use holdfast_restore::losses;
@@ -8,14 +8,14 @@ use holdfast_storage::schema::{ledger, visit};
 use holdfast_types::{Feature, Millis};
 use serde_json::json;
 
-use super::site::{Choices, Site};
+use super::site::{LedgerCluster, RestoreChoices};
 use super::{ANN, BOB, REALM};
 use crate::common::new_uuid;
 
-/// Hours after which a grace period is over.
-pub(super) const MONTH: u64 = 31 * 24;
+/// The number of hours after which a grace period is over.
+pub(super) const MONTH_HOURS: u64 = 31 * 24;
 
-impl Site {
+impl LedgerCluster {
     /// Creates a realm, and returns the name of its only account.
     pub(super) async fn realm(&self, id: &str) -> String {
         let name = format!("realms/{id}");
@@ -34,12 +34,13 @@ impl Site {
 #[tokio::test]
 async fn deletions_their_undoing_and_holds_are_repeated() {
     let all = ["ann", "bob", "cem", "dan", "eve"];
-    let mut old = Site::with(&all).await;
+    let mut old = LedgerCluster::with(&all).await;
     let (closed, reopened) = (old.realm("closed").await, old.realm("reopened").await);
     old.delete_realm("reopened").await;
-    old.act("delete bob, delete cem, hold dan, delete dan").await;
-    let before = old.copy().await;
-    old.act("delete ann, undelete bob, hold cem, lift dan, delete eve, undelete eve")
+    old.run_script("delete bob, delete cem, hold dan, delete dan")
+        .await;
+    let before = old.save_state().await;
+    old.run_script("delete ann, undelete bob, hold cem, lift dan, delete eve, undelete eve")
         .await;
     old.delete_realm("closed").await;
     old.api()
@@ -47,7 +48,7 @@ async fn deletions_their_undoing_and_holds_are_repeated() {
         .await;
     old.record().await;
 
-    let (mut new, repeated) = before.restore(Choices::default()).await;
+    let (mut new, repeated) = before.restore(RestoreChoices::default()).await;
     assert_eq!(
         (repeated.deletions, repeated.undeletions, repeated.holds),
         (2, 2, 2)
@@ -63,10 +64,10 @@ async fn deletions_their_undoing_and_holds_are_repeated() {
     let deadline = old.get("ann").await["purgeTime"].take();
     assert!(deadline.is_string() && new.get("ann").await["purgeTime"] == deadline);
 
-    new.restart_after(MONTH).await;
-    new.becomes("ann", "gone").await;
-    new.becomes("dan", "gone").await;
-    new.becomes(&closed, "REALM_NOT_FOUND").await;
+    new.restart_after(MONTH_HOURS).await;
+    new.wait_for_state("ann", "gone").await;
+    new.wait_for_state("dan", "gone").await;
+    new.wait_for_state(&closed, "REALM_NOT_FOUND").await;
     assert_eq!(
         new.states(&["bob", "cem", &reopened]).await,
         ["active", "held", "active"]
@@ -76,22 +77,22 @@ async fn deletions_their_undoing_and_holds_are_repeated() {
         case.as_str().unwrap().starts_with("restored-"),
         "the ledger has no text"
     );
-    new.act("lift cem").await;
-    new.becomes("cem", "gone").await;
+    new.run_script("lift cem").await;
+    new.wait_for_state("cem", "gone").await;
 }
 
 #[tokio::test]
 async fn deletions_and_holds_follow_the_person_through_merges() {
     let all = ["a1", "a2", "b1", "b2", "c1", "c2", "d1", "d2", "e1", "e2"];
-    let mut old = Site::with(&all).await;
-    old.act("merge b1 b2, merge c1 c2, hold c1, merge d1 d2, delete d1")
+    let mut old = LedgerCluster::with(&all).await;
+    old.run_script("merge b1 b2, merge c1 c2, hold c1, merge d1 d2, delete d1")
         .await;
-    let before = old.copy().await;
-    old.act("merge a1 a2, delete a1, unmerge b2, delete b1, lift c1, unmerge c2, delete c2")
+    let before = old.save_state().await;
+    old.run_script("merge a1 a2, delete a1, unmerge b2, delete b1, lift c1, unmerge c2, delete c2")
         .await;
-    old.act("unmerge d2, merge e1 e2, hold e1").await;
+    old.run_script("unmerge d2, merge e1 e2, hold e1").await;
     old.record().await;
-    let (new, _) = before.restore(Choices::default()).await;
+    let (new, _) = before.restore(RestoreChoices::default()).await;
     let expected = "pending pending pending active active pending pending active held held";
     assert_eq!(new.states(&all).await.join(" "), expected);
 }
@@ -99,34 +100,34 @@ async fn deletions_and_holds_follow_the_person_through_merges() {
 #[tokio::test]
 async fn a_merge_that_was_undone_does_not_come_back() {
     let all = ["ann", "eve", "bob", "rob"];
-    let mut old = Site::with(&all).await;
-    old.act("merge ann eve, merge bob rob").await;
-    let before = old.copy().await;
-    old.act("unmerge eve, unmerge rob, merge bob rob").await;
+    let mut old = LedgerCluster::with(&all).await;
+    old.run_script("merge ann eve, merge bob rob").await;
+    let before = old.save_state().await;
+    old.run_script("unmerge eve, unmerge rob, merge bob rob").await;
     old.record().await;
-    let (new, repeated) = before.restore(Choices::default()).await;
+    let (new, repeated) = before.restore(RestoreChoices::default()).await;
     assert_eq!(new.states(&all).await, ["active"; 4]);
     assert_eq!(repeated.separated, 2);
 }
 
 #[tokio::test]
 async fn what_is_spared_stays() {
-    let mut old = Site::with(&["ann", "bob", "cem", "dan"]).await;
+    let mut old = LedgerCluster::with(&["ann", "bob", "cem", "dan"]).await;
     let in_shop = old.realm("shop").await;
     old.delete_realm("shop").await;
-    old.act("delete ann, delete bob").await;
-    let before = old.copy().await;
-    old.restart_after(MONTH).await;
+    old.run_script("delete ann, delete bob").await;
+    let before = old.save_state().await;
+    old.restart_after(MONTH_HOURS).await;
     for (id, state) in [("ann", "gone"), ("bob", "gone"), (&in_shop, "REALM_NOT_FOUND")] {
-        old.becomes(id, state).await;
+        old.wait_for_state(id, state).await;
     }
-    old.act("delete cem").await;
+    old.run_script("delete cem").await;
     old.record().await;
     old.cluster.stop(1).await;
-    let sparing = |spared| Choices {
+    let sparing = |spared| RestoreChoices {
         spared,
-        hours: MONTH,
-        ..Choices::default()
+        hours: MONTH_HOURS,
+        ..RestoreChoices::default()
     };
     for (name, why) in [
         (&["dan"], "is not deleted"),
@@ -145,14 +146,14 @@ async fn what_is_spared_stays() {
     assert_eq!(new.states(&all).await, expected);
     assert_eq!(repeated.due, 0);
     new.record().await;
-    // The decision outlasts the next restore, whichever cluster's state that begins with.
+    // The exclusion outlasts the next restore, whichever cluster's state that restore begins with.
     let relatives = &[(old.id, true), (new.id, true)];
-    for state in [new.copy().await, before] {
+    for state in [new.save_state().await, before] {
         let (mut next, _) = state
-            .restore(Choices {
+            .restore(RestoreChoices {
                 relatives,
-                hours: MONTH,
-                ..Choices::default()
+                hours: MONTH_HOURS,
+                ..RestoreChoices::default()
             })
             .await;
         assert_eq!(next.states(&all).await, expected);
@@ -162,13 +163,13 @@ async fn what_is_spared_stays() {
 
 #[tokio::test]
 async fn a_wrong_rule_does_not_delete_a_spared_account_again() {
-    let mut old = Site::with(&["ann", "bob"]).await;
+    let mut old = LedgerCluster::with(&["ann", "bob"]).await;
     let rules = json!({ "inactiveAccounts": "172800s", "accountsPerDayMax": 10 });
     old.api().set_rule(REALM, "retention", rules).await;
-    let before = old.copy().await;
-    old.act("delete bob").await;
+    let before = old.save_state().await;
+    old.run_script("delete bob").await;
     old.restart_after(72).await;
-    old.becomes("ann", "pending").await;
+    old.wait_for_state("ann", "pending").await;
     old.record().await;
     let (state, later) = (before.state().await, before.later(&[], &Keys::default()).await);
     let listed = losses(&state.view(), &later).unwrap();
@@ -178,10 +179,10 @@ async fn a_wrong_rule_does_not_delete_a_spared_account_again() {
     );
 
     let (new, _) = before
-        .restore(Choices {
+        .restore(RestoreChoices {
             spared: &["ann"],
             hours: 72,
-            ..Choices::default()
+            ..RestoreChoices::default()
         })
         .await;
     let due = new
@@ -194,80 +195,80 @@ async fn a_wrong_rule_does_not_delete_a_spared_account_again() {
 
 #[tokio::test]
 async fn a_pause_leaves_time_to_undo_what_is_due() {
-    let mut old = Site::with(&["ann", "bob", "idle"]).await;
+    let mut old = LedgerCluster::with(&["ann", "bob", "idle"]).await;
     let in_shop = old.realm("shop").await;
     let rules = json!({ "inactiveAccounts": "864000s", "accountsPerDayMax": 10 });
     old.api().set_rule(REALM, "retention", rules).await;
     old.delete_realm("shop").await;
-    old.act("delete ann, delete bob").await;
-    let choices = Choices {
-        hours: MONTH,
+    old.run_script("delete ann, delete bob").await;
+    let choices = RestoreChoices {
+        hours: MONTH_HOURS,
         pause_hours: 24,
-        ..Choices::default()
+        ..RestoreChoices::default()
     };
-    let (mut new, repeated) = old.copy().await.restore(choices).await;
+    let (mut new, repeated) = old.save_state().await.restore(choices).await;
     assert_eq!((repeated.postponed, repeated.due), (3, 0));
-    new.act("undelete ann").await;
-    // A pass takes several rounds of the leader's duties.
-    new.api().forget().await;
+    new.run_script("undelete ann").await;
+    // An erasure compaction takes several rounds of the leader's background tasks.
+    new.api().compact_erasures().await;
     new.api()
         .ok("UndeleteRealm", json!({ "name": "realms/shop" }))
         .await;
     assert_eq!(new.states(&["bob", "idle"]).await, ["pending", "active"]);
 
     new.restart_after(25).await;
-    new.becomes("bob", "gone").await;
-    new.becomes("idle", "pending").await;
+    new.wait_for_state("bob", "gone").await;
+    new.wait_for_state("idle", "pending").await;
     assert_eq!(new.states(&["ann", &in_shop]).await, ["active", "active"]);
 }
 
 #[tokio::test]
 async fn the_ledgers_of_siblings_and_ancestors_need_a_decision() {
     let all = ["ann", "bob", "cem", "dan"];
-    let mut a = Site::with(&all).await;
-    let of_a = a.copy().await;
-    a.act("purge dan").await;
+    let mut a = LedgerCluster::with(&all).await;
+    let of_a = a.save_state().await;
+    a.run_script("purge dan").await;
     a.record().await;
-    let (mut b, _) = of_a.restore(Choices::default()).await;
-    let (c, _) = of_a.restore(Choices::default()).await;
+    let (mut b, _) = of_a.restore(RestoreChoices::default()).await;
+    let (c, _) = of_a.restore(RestoreChoices::default()).await;
     c.record().await;
-    assert_eq!(b.copy().await.doubt(&[]).await, None);
-    c.act("purge ann, delete cem, undelete cem").await;
+    assert_eq!(b.save_state().await.doubt(&[]).await, None);
+    c.run_script("purge ann, delete cem, undelete cem").await;
     c.record().await;
-    b.act("delete cem").await;
-    let of_b = b.copy().await;
-    let undecided = |site: &Site| Some(Doubt::Undecided(site.id.to_string()));
+    b.run_script("delete cem").await;
+    let of_b = b.save_state().await;
+    let undecided = |site: &LedgerCluster| Some(LedgerProblem::Undecided(site.id.to_string()));
     assert_eq!(of_b.doubt(&[]).await, undecided(&c));
     assert_eq!(of_b.doubt(&[(c.id, false)]).await, None);
     let stranger = new_uuid();
     assert_eq!(
         of_b.doubt(&[(stranger, true)]).await,
-        Some(Doubt::Unrelated(stranger.to_string()))
+        Some(LedgerProblem::Unrelated(stranger.to_string()))
     );
-    a.act("purge bob").await;
+    a.run_script("purge bob").await;
     a.record().await;
     assert_eq!(of_b.doubt(&[(c.id, true)]).await, undecided(&a));
 
     let relatives = &[(a.id, true), (c.id, true)];
     let (mut d, _) = of_b
-        .restore(Choices {
+        .restore(RestoreChoices {
             relatives,
-            ..Choices::default()
+            ..RestoreChoices::default()
         })
         .await;
     assert_eq!(d.states(&all).await, ["gone", "gone", "pending", "gone"]);
-    assert_eq!(d.copy().await.doubt(&[]).await, None);
+    assert_eq!(d.save_state().await.doubt(&[]).await, None);
     std::fs::remove_file(c.ledger().join("end.json")).unwrap();
     assert_eq!(of_b.doubt(&[(a.id, true)]).await, undecided(&c));
 }
 
 #[tokio::test]
 async fn requests_from_before_the_upgrade_enter_the_ledger_once() {
-    let mut site = Site::with(&["ann", "bob", "cem"]).await;
+    let mut site = LedgerCluster::with(&["ann", "bob", "cem"]).await;
     site.realm("shop").await;
     site.delete_realm("shop").await;
-    site.act("delete ann, hold bob").await;
-    let mut state = site.copy().await.state().await;
+    site.run_script("delete ann, hold bob").await;
+    let mut state = site.save_state().await.state().await;
     let mut progress = visit::read(&*state.view()).unwrap();
     progress.value.has_requests = false;
     state
@@ -289,15 +290,15 @@ async fn requests_from_before_the_upgrade_enter_the_ledger_once() {
 
 #[tokio::test]
 async fn an_earlier_hold_covers_an_account_that_was_merged_in_later() {
-    let mut old = Site::with(&["ann", "bob"]).await;
-    old.act("hold ann").await;
-    let before = old.copy().await;
-    old.act("merge ann bob, delete ann").await;
+    let mut old = LedgerCluster::with(&["ann", "bob"]).await;
+    old.run_script("hold ann").await;
+    let before = old.save_state().await;
+    old.run_script("merge ann bob, delete ann").await;
     old.record().await;
     let (new, repeated) = before
-        .restore(Choices {
-            hours: MONTH,
-            ..Choices::default()
+        .restore(RestoreChoices {
+            hours: MONTH_HOURS,
+            ..RestoreChoices::default()
         })
         .await;
     assert_eq!((repeated.due, repeated.unmerged[BOB].as_str()), (0, ANN));
@@ -306,27 +307,27 @@ async fn an_earlier_hold_covers_an_account_that_was_merged_in_later() {
 
 #[tokio::test]
 async fn the_old_clusters_purge_of_a_spared_account_needs_a_decision() {
-    let mut old = Site::with(&["ann", "bob"]).await;
-    old.act("delete ann, delete bob").await;
+    let mut old = LedgerCluster::with(&["ann", "bob"]).await;
+    old.run_script("delete ann, delete bob").await;
     let (mut new, _) = old
-        .copy()
+        .save_state()
         .await
-        .restore(Choices {
+        .restore(RestoreChoices {
             spared: &["ann", "bob"],
-            ..Choices::default()
+            ..RestoreChoices::default()
         })
         .await;
-    let state = new.copy().await;
-    new.act("purge bob").await;
+    let state = new.save_state().await;
+    new.run_script("purge bob").await;
     new.record().await;
-    old.restart_after(MONTH).await;
-    old.becomes("ann", "gone").await;
+    old.restart_after(MONTH_HOURS).await;
+    old.wait_for_state("ann", "gone").await;
     old.record().await;
     let relatives = &[(old.id, true)];
-    let sparing = |spared| Choices {
+    let sparing = |spared| RestoreChoices {
         relatives,
         spared,
-        hours: MONTH,
+        hours: MONTH_HOURS,
         pause_hours: 0,
     };
     let refusal = state.try_restore(sparing(&[])).await.err().unwrap();
@@ -337,30 +338,30 @@ async fn the_old_clusters_purge_of_a_spared_account_needs_a_decision() {
 
 #[tokio::test]
 async fn a_sparing_in_a_relative_outlasts_the_restore_that_has_read_it() {
-    let mut old = Site::with(&["ann"]).await;
-    old.act("delete ann").await;
-    let before = old.copy().await;
+    let mut old = LedgerCluster::with(&["ann"]).await;
+    old.run_script("delete ann").await;
+    let before = old.save_state().await;
     let (sparing, _) = before
-        .restore(Choices {
+        .restore(RestoreChoices {
             spared: &["ann"],
-            ..Choices::default()
+            ..RestoreChoices::default()
         })
         .await;
     sparing.record().await;
     let (mut next, _) = before
-        .restore(Choices {
+        .restore(RestoreChoices {
             relatives: &[(sparing.id, true)],
-            ..Choices::default()
+            ..RestoreChoices::default()
         })
         .await;
-    let state = next.copy().await;
-    old.restart_after(MONTH).await;
-    old.becomes("ann", "gone").await;
+    let state = next.save_state().await;
+    old.restart_after(MONTH_HOURS).await;
+    old.wait_for_state("ann", "gone").await;
     old.record().await;
-    let choices = Choices {
+    let choices = RestoreChoices {
         relatives: &[(old.id, true)],
-        hours: MONTH,
-        ..Choices::default()
+        hours: MONTH_HOURS,
+        ..RestoreChoices::default()
     };
     let refusal = state.try_restore(choices).await.err().unwrap();
     assert!(refusal.contains("purged by another"), "{refusal}");
@@ -368,18 +369,18 @@ async fn a_sparing_in_a_relative_outlasts_the_restore_that_has_read_it() {
 
 #[tokio::test]
 async fn nobody_is_purged_with_another_person_from_whom_they_cannot_be_separated() {
-    let mut old = Site::with(&["ann", "bob"]).await;
-    old.act("merge ann bob").await;
-    let (other, _) = old.copy().await.restore(Choices::default()).await;
-    other.act("unmerge bob, purge ann").await;
+    let mut old = LedgerCluster::with(&["ann", "bob"]).await;
+    old.run_script("merge ann bob").await;
+    let (other, _) = old.save_state().await.restore(RestoreChoices::default()).await;
+    other.run_script("unmerge bob, purge ann").await;
     other.record().await;
-    old.restart_after(MONTH).await;
-    old.act("hold ann, lift ann").await;
-    let (state, relatives) = (old.copy().await, &[(other.id, true)]);
-    let sparing = |spared| Choices {
+    old.restart_after(MONTH_HOURS).await;
+    old.run_script("hold ann, lift ann").await;
+    let (state, relatives) = (old.save_state().await, &[(other.id, true)]);
+    let sparing = |spared| RestoreChoices {
         relatives,
         spared,
-        hours: MONTH,
+        hours: MONTH_HOURS,
         pause_hours: 0,
     };
     let refusal = state.try_restore(sparing(&["bob"])).await.err().unwrap();
@@ -390,7 +391,7 @@ async fn nobody_is_purged_with_another_person_from_whom_they_cannot_be_separated
 
 #[tokio::test]
 async fn unique_keys_follow_the_purges_and_separations_that_a_restore_repeats() {
-    let mut old = Site::with(&["ann", "bob"]).await;
+    let mut old = LedgerCluster::with(&["ann", "bob"]).await;
     old.api()
         .set_rule(REALM, "collections", json!({ "keys": { "uniqueKeys": true } }))
         .await;
@@ -399,12 +400,12 @@ async fn unique_keys_follow_the_purges_and_separations_that_a_restore_repeats() 
     old.api()
         .ok("MergeAccounts", json!({ "name": ANN, "mergedAccount": BOB }))
         .await;
-    let before = old.copy().await;
+    let before = old.save_state().await;
     old.api().ok("UndoMerge", json!({ "name": BOB })).await;
-    old.act("purge ann").await;
+    old.run_script("purge ann").await;
     old.record().await;
 
-    let (new, _) = before.restore(Choices::default()).await;
+    let (new, _) = before.restore(RestoreChoices::default()).await;
     assert_eq!(new.api().look_up(REALM, "keys/b").await, "bob=2");
     assert_eq!(new.api().look_up(REALM, "keys/a").await, "ITEM_NOT_FOUND");
     new.api().put(BOB, "keys/a", 3).await;

@@ -1,34 +1,34 @@
-//! Clusters of one node that share a place for their ledgers, and are made from each other's
-//! states.
+//! Clusters of one node that share a backup location for their ledgers, and are restored from each
+//! other's states.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use holdfast_backup::{BackupError, Doubt, Generations, Keys, Later, Lineage, Place};
+use holdfast_backup::{BackupError, Generations, Keys, LaterErasures, LedgerProblem, Lineage, Place};
 use holdfast_consensus::{Amending, NewCluster, PeerAddresses, Survivor};
-use holdfast_restore::{Asked, Order, Origin, Repeated, Scratch, Surroundings};
+use holdfast_restore::{Origin, Preflight, Reapplied, RestoreHost, RestoreOptions, Scratch};
 use holdfast_storage::engine::Engine;
-use holdfast_storage::faulty::FaultyDisk;
 use holdfast_storage::schema::ledger;
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::{Clock, ClusterId, Millis, ShardId};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use uuid::{NoContext, Timestamp, Uuid};
 
-use super::{Ahead, REALM, number};
+use super::{HoursAhead, REALM, parse_u64};
 use crate::common::json::Api;
 use crate::common::{Cluster, eventually, new_uuid};
 
-pub(super) struct Site {
+pub(super) struct LedgerCluster {
     pub(super) cluster: Cluster,
     pub(super) place: Arc<TempDir>,
     pub(super) id: Uuid,
-    /// How far its clock is ahead.
+    /// How many hours the node's clock is ahead.
     hours: u64,
 }
 
-/// The full name, if this is only the id of an account.
-pub(super) fn name(id: &str) -> String {
+/// The full name of an account. `id` may already be a full name.
+pub(super) fn account_name(id: &str) -> String {
     if id.contains('/') {
         id.to_owned()
     } else {
@@ -36,10 +36,10 @@ pub(super) fn name(id: &str) -> String {
     }
 }
 
-impl Site {
-    /// A new cluster in a new place, with these accounts.
+impl LedgerCluster {
+    /// A new cluster with a new backup location, and with these accounts.
     pub(super) async fn with(accounts: &[&str]) -> Self {
-        let mut site = Self::lay_out(&Arc::new(tempfile::tempdir().unwrap()), FaultyDisk::new(1), 0);
+        let mut site = Self::configure(&Arc::new(tempfile::tempdir().unwrap()), FaultyDisk::new(1), 0);
         site.run().await;
         for id in accounts {
             site.api().account(REALM, id).await;
@@ -48,13 +48,13 @@ impl Site {
         site
     }
 
-    fn lay_out(place: &Arc<TempDir>, disk: FaultyDisk, hours: u64) -> Self {
+    fn configure(place: &Arc<TempDir>, disk: FaultyDisk, hours: u64) -> Self {
         let (mut cluster, id) = (Cluster::new(1), new_uuid());
         cluster.disks.insert(1, disk);
         let config = cluster.configs.get_mut(&1).unwrap();
         config.cluster.id = id;
         config.erasure.ledger_place = Some(place.path().display().to_string());
-        Site {
+        LedgerCluster {
             cluster,
             place: place.clone(),
             id,
@@ -67,12 +67,12 @@ impl Site {
         let node = holdfast_node::start(
             self.cluster.configs[&1].clone(),
             engine,
-            Arc::new(Ahead(self.hours)),
+            Arc::new(HoursAhead(self.hours)),
         );
         self.cluster.nodes.insert(1, node.await.unwrap());
         self.cluster.wait_ready().await;
         if self.hours > 0 {
-            self.api().confirm_time(&Ahead(self.hours)).await;
+            self.api().confirm_time(&HoursAhead(self.hours)).await;
         }
     }
 
@@ -91,7 +91,7 @@ impl Site {
     }
 
     /// Makes changes such as `delete ann, merge bob cem`.
-    pub(super) async fn act(&self, script: &str) {
+    pub(super) async fn run_script(&self, script: &str) {
         for line in script.split(", ") {
             let words: Vec<&str> = line.split(' ').collect();
             let (verb, mut request) = match words[0] {
@@ -100,19 +100,25 @@ impl Site {
                 "purge" => ("PurgeAccount", json!({ "context": { "reason": "asked" } })),
                 "hold" => ("PlaceLegalHold", json!({ "caseReference": "case 1" })),
                 "lift" => ("LiftLegalHold", json!({ "caseReference": "case 1" })),
-                "merge" => ("MergeAccounts", json!({ "mergedAccount": name(words[2]) })),
+                "merge" => (
+                    "MergeAccounts",
+                    json!({ "mergedAccount": account_name(words[2]) }),
+                ),
                 "unmerge" => ("UndoMerge", json!({})),
                 other => panic!("{other}"),
             };
-            let now = Timestamp::from_unix(NoContext, Clock::now(&Ahead(self.hours)).0 / 1_000, 0);
-            request["name"] = name(words[1]).into();
+            let now = Timestamp::from_unix(NoContext, Clock::now(&HoursAhead(self.hours)).0 / 1_000, 0);
+            request["name"] = account_name(words[1]).into();
             request["requestId"] = Uuid::new_v7(now).to_string().into();
             self.api().ok(verb, request).await;
         }
     }
 
     pub(super) async fn get(&self, id: &str) -> Value {
-        self.api().ok("GetAccount", json!({ "name": name(id) })).await["account"].take()
+        self.api()
+            .ok("GetAccount", json!({ "name": account_name(id) }))
+            .await["account"]
+            .take()
     }
 
     /// For each account: `active`, `pending`, `held`, `gone`, or why it cannot be read.
@@ -120,7 +126,11 @@ impl Site {
         let mut states = Vec::new();
         for id in ids {
             states.push(
-                match self.api().call("GetAccount", json!({ "name": name(id) })).await {
+                match self
+                    .api()
+                    .call("GetAccount", json!({ "name": account_name(id) }))
+                    .await
+                {
                     Ok(found) if found["account"]["legalHolds"][0].is_object() => "held".into(),
                     Ok(found) => found["account"]["state"]
                         .as_str()
@@ -137,16 +147,16 @@ impl Site {
         states
     }
 
-    pub(super) async fn becomes(&self, id: &str, state: &str) {
+    pub(super) async fn wait_for_state(&self, id: &str, state: &str) {
         eventually(&format!("{id} is {state}"), async || {
             self.states(&[id]).await == [state]
         })
         .await;
     }
 
-    /// Waits until the place has all entries.
+    /// Waits until the backup location has all ledger entries.
     pub(super) async fn record(&self) {
-        let last = number(&self.api().ok("Forget", json!({})).await["number"]);
+        let last = parse_u64(&self.api().ok("Forget", json!({})).await["number"]);
         eventually("the ledger is copied", async || {
             let stages = ledger::stages(&*self.cluster.nodes[&1].group().view())
                 .unwrap()
@@ -157,12 +167,12 @@ impl Site {
     }
 
     /// Restarts the node, and copies its disk in between.
-    pub(super) async fn copy(&mut self) -> Saved {
+    pub(super) async fn save_state(&mut self) -> SavedState {
         self.cluster.stop(1).await;
         let (disk, path) = (self.cluster.disks[&1].clone(), new_uuid().to_string());
         disk.open().unwrap().checkpoint(Path::new(&path)).await.unwrap();
         self.run().await;
-        Saved {
+        SavedState {
             disk,
             path,
             place: self.place.clone(),
@@ -171,8 +181,8 @@ impl Site {
     }
 }
 
-/// The state of a cluster at some moment.
-pub(super) struct Saved {
+/// The state of a cluster at a point in time.
+pub(super) struct SavedState {
     disk: FaultyDisk,
     path: String,
     place: Arc<TempDir>,
@@ -181,15 +191,15 @@ pub(super) struct Saved {
 
 /// The options of a restore.
 #[derive(Default)]
-pub(super) struct Choices<'c> {
+pub(super) struct RestoreChoices<'c> {
     pub(super) relatives: &'c [(Uuid, bool)],
     pub(super) spared: &'c [&'c str],
     pub(super) pause_hours: u64,
-    /// How far the clock is ahead.
+    /// How many hours the clock is ahead.
     pub(super) hours: u64,
 }
 
-impl Surroundings for Ahead {
+impl RestoreHost for HoursAhead {
     fn now(&self) -> Millis {
         Clock::now(self)
     }
@@ -199,7 +209,7 @@ impl Surroundings for Ahead {
     }
 }
 
-impl Saved {
+impl SavedState {
     pub(super) fn disk(&self) -> FaultyDisk {
         self.disk.restore_checkpoint(Path::new(&self.path), 1).unwrap()
     }
@@ -210,7 +220,7 @@ impl Saved {
             .unwrap()
     }
 
-    pub(super) async fn later(&self, relatives: &[(Uuid, bool)], keys: &Keys) -> Later {
+    pub(super) async fn later(&self, relatives: &[(Uuid, bool)], keys: &Keys) -> LaterErasures {
         let lineage = Lineage {
             cluster_id: self.id.to_string(),
             relatives: relatives
@@ -223,23 +233,26 @@ impl Saved {
             Place::open(self.place.path().to_str().unwrap()).unwrap(),
             self.state().await,
         );
-        Later::read(&[place], &lineage, &*state.view(), keys)
+        LaterErasures::read(&[place], &lineage, &*state.view(), keys)
             .await
             .unwrap()
     }
 
-    pub(super) async fn doubt(&self, relatives: &[(Uuid, bool)]) -> Option<Doubt> {
+    pub(super) async fn doubt(&self, relatives: &[(Uuid, bool)]) -> Option<LedgerProblem> {
         self.later(relatives, &Keys::default()).await.doubt(false)
     }
 
-    /// Makes a new cluster of it, and starts that.
-    pub(super) async fn restore(&self, choices: Choices<'_>) -> (Site, Repeated) {
+    /// Restores this state as a new cluster, and starts it.
+    pub(super) async fn restore(&self, choices: RestoreChoices<'_>) -> (LedgerCluster, Reapplied) {
         self.try_restore(choices).await.unwrap()
     }
 
-    /// Fails with the reason why the restore is refused.
-    pub(super) async fn try_restore(&self, choices: Choices<'_>) -> Result<(Site, Repeated), String> {
-        let mut site = Site::lay_out(&self.place, self.disk(), choices.hours);
+    /// Like `restore`, but returns the reason if the restore is refused.
+    pub(super) async fn try_restore(
+        &self,
+        choices: RestoreChoices<'_>,
+    ) -> Result<(LedgerCluster, Reapplied), String> {
+        let mut site = LedgerCluster::configure(&self.place, self.disk(), choices.hours);
         let engine: Arc<dyn Engine> = Arc::new(site.cluster.disks[&1].open().unwrap());
         let at = site.cluster.addresses(1);
         let new = NewCluster {
@@ -256,19 +269,19 @@ impl Saved {
             .relatives
             .iter()
             .map(|(id, counts)| (id.to_string(), *counts));
-        let order = Order {
+        let order = RestoreOptions {
             relatives: relatives.collect(),
-            spared: choices.spared.iter().map(|id| name(id)).collect(),
+            spared: choices.spared.iter().map(|id| account_name(id)).collect(),
             pause_ms: choices.pause_hours * 3_600_000,
-            ..Order::new(new)
+            ..RestoreOptions::new(new)
         };
         let place = Place::open(self.place.path().to_str().unwrap()).unwrap();
         let generations = Generations::read(vec![place], Keys::default(), None)
             .await
             .unwrap();
         let origin = Origin::of_survivor(Survivor::read(&engine, ShardId(0)).await.unwrap(), &*engine);
-        let mut around = Ahead(choices.hours);
-        let asked = Box::pin(Asked::ask(&order, origin, generations, &mut around))
+        let mut around = HoursAhead(choices.hours);
+        let asked = Box::pin(Preflight::check(&order, origin, generations, &mut around))
             .await
             .unwrap();
         let prepared = Box::pin(asked.prepare(&mut around)).await.unwrap();
