@@ -11,7 +11,9 @@ use holdfast_keys::Keyring;
 use holdfast_machine::{FEATURE_LEVEL, State, Write};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::{RowView, encode_changes, keys, ledger};
-use holdfast_types::{Caller, ClockDoubt, Millis, Payer, Realm, Refusal, Secret, ShardId, Stamp, Usage};
+use holdfast_types::{
+    Caller, ClockUncertainty, Millis, Payer, Realm, Refusal, Secret, ShardId, Stamp, Usage,
+};
 use holdfast_wire::convert::import::{self, ImportOptions};
 use holdfast_wire::status::Problem;
 
@@ -90,7 +92,7 @@ impl Evaluator {
             realm: &realm.value,
             now,
             log_clock: now,
-            doubt: ClockDoubt::default(),
+            doubt: ClockUncertainty::default(),
         };
         let mut plan = match evaluate(&rows, &context, &request) {
             Ok(Evaluation::Propose(plan)) => plan,
