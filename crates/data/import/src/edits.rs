@@ -21,7 +21,7 @@ pub struct Edits {
     if_unchanged: bool,
     /// With `--mode patch`: remove this attribute from each line's account, whatever value the line
     /// has for it. May be repeated.
-    #[arg(long, value_name = "NAME", value_parser = attribute_name)]
+    #[arg(long, value_name = "NAME", value_parser = parse_attribute_name)]
     remove_attribute: Vec<String>,
 }
 
