@@ -97,15 +97,8 @@ const TASKS: &[TaskSpec] = &[
 /// Starts all background tasks. A panic in one is fatal, because the node would slowly degrade
 /// without it.
 pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
-    let Observer {
-        node,
-        shard,
-        writer,
-        calls,
-        members,
-        backups,
-        ..
-    } = &**parts;
+    let (node, shard, writer) = (&parts.node, &parts.shard, &parts.writer);
+    let (calls, members, backups) = (&parts.calls, &parts.members, &parts.backups);
     let mut tasks = Vec::new();
     let mut spawn =
         |what, task: BoxFuture<'static, ()>| tasks.push(tokio::spawn(node.fatal.clone().guard(what, task)));
@@ -146,10 +139,8 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
         removal::poll_while_isolated(shard.clone()).boxed(),
     );
     spawn("the audit log", audit::flush_periodically(calls.clone()).boxed());
-    spawn(
-        "opening keys",
-        privacy::root_key::unwrap_keys(shard.clone()).boxed(),
-    );
+    let unwrapping = privacy::root_key::unwrap_keys(shard.clone());
+    spawn("opening keys", unwrapping.boxed());
     spawn("tokens", privacy::root_key::renew_tokens(shard.clone()).boxed());
     if node.config.ledger_place().is_some() {
         spawn("the ledger", privacy::ledger::run(parts.privacy.clone()).boxed());
