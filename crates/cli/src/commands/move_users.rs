@@ -22,11 +22,11 @@ pub(crate) struct MoveUsers {
     #[arg(long, global = true, value_name = "FILE", default_value = "move.toml")]
     settings: PathBuf,
     #[command(subcommand)]
-    step: MoveCommand,
+    step: MoveStep,
 }
 
 #[derive(Debug, Subcommand)]
-enum MoveCommand {
+enum MoveStep {
     /// Report the problems that a move would have, and write the mapping file if it is missing.
     /// Changes neither side.
     Check,
@@ -119,7 +119,7 @@ impl From<KeptSide> for Side {
 impl MoveUsers {
     /// Whether the command compares all users, and so needs a multi-threaded runtime.
     pub(crate) fn needs_all_cores(&self) -> bool {
-        matches!(self.step, MoveCommand::Check | MoveCommand::Verify { .. })
+        matches!(self.step, MoveStep::Check | MoveStep::Verify { .. })
     }
 }
 
@@ -135,23 +135,23 @@ pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Fail
     )?;
     let format = global.output;
     match &command.step {
-        MoveCommand::Check => {
-            let checked = with_progress_bar(global, async |progress| moving.check(progress).await).await?;
+        MoveStep::Check => {
+            let checked = with_progress(global, async |progress| moving.check(progress).await).await?;
             output::result(format, &json!(checked), || show::check_report(&checked))?;
             require_no_problems(checked.findings.is_empty() && checked.obstacles.is_empty())
         }
-        MoveCommand::Setup => {
+        MoveStep::Setup => {
             let sql = moving.setup().await?;
             output::result(format, &json!({ "sql": sql }), || sql.clone())
         }
-        MoveCommand::Load { node, confirm } => {
+        MoveStep::Load { node, confirm } => {
             let confirm = confirm.clone().unwrap_or_default();
             let load = move |order| holdfast_load::from_view(order, &moving, &confirm);
             Box::pin(node.run_load(global, node.realm(global, None)?, load))
                 .await
                 .map(drop)
         }
-        MoveCommand::Run { confirm } => {
+        MoveStep::Run { confirm } => {
             let mut signals = Signals::install()?;
             tokio::select! {
                 biased;
@@ -159,33 +159,31 @@ pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Fail
                 Err(error) = Box::pin(moving.run(confirm.as_deref().unwrap_or_default())) => Err(error.into()),
             }
         }
-        MoveCommand::Status { metrics: true } => {
+        MoveStep::Status { metrics: true } => {
             output::line(&show::prometheus_metrics(&moving.status().await?))
         }
-        MoveCommand::Status { metrics: false } => {
+        MoveStep::Status { metrics: false } => {
             let status = moving.status().await?;
             output::result(format, &json!(status), || show::status_report(&status))
         }
-        MoveCommand::Verify { repair } => {
+        MoveStep::Verify { repair } => {
             let verified =
-                with_progress_bar(global, async |progress| moving.verify(*repair, progress).await).await?;
+                with_progress(global, async |progress| moving.verify(*repair, progress).await).await?;
             output::result(format, &json!(verified), || show::verify_report(&verified))?;
             require_no_problems(verified.open_problems == 0)
         }
-        MoveCommand::Switch { accept } => {
-            show::print_cutover(format, "Holdfast", moving.switch(accept).await?)
-        }
-        MoveCommand::Back {
+        MoveStep::Switch { accept } => show::print_cutover(format, "Holdfast", moving.switch(accept).await?),
+        MoveStep::Back {
             accept, force: false, ..
         } => show::print_cutover(format, "the source", moving.back(accept).await?),
-        MoveCommand::Back { lost_cluster, .. } => {
+        MoveStep::Back { lost_cluster, .. } => {
             let forced = moving.force_back(lost_cluster.as_deref()).await?;
             output::result(format, &json!(forced), || show::forced_back_report(&forced))
         }
-        MoveCommand::Settle { id, keep } => {
+        MoveStep::Settle { id, keep } => {
             show::print_settlement(format, moving.settle(id, (*keep).into()).await?)
         }
-        MoveCommand::Finish { abandon, accept } => {
+        MoveStep::Finish { abandon, accept } => {
             moving.finish(*abandon, accept).await?;
             output::result(format, &json!({ "abandoned": abandon }), || {
                 show::finish_message(*abandon).to_owned()
@@ -194,10 +192,7 @@ pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Fail
     }
 }
 
-async fn with_progress_bar<T>(
-    global: &Global,
-    work: impl AsyncFnOnce(holdfast_moving::Progress<'_>) -> T,
-) -> T {
+async fn with_progress<T>(global: &Global, work: impl AsyncFnOnce(holdfast_moving::Progress<'_>) -> T) -> T {
     let template = "{wide_bar} {human_pos} of about {human_len} users, {eta} left";
     let bar = progress::bar(Some(0), template, progress::is_visible(global.output, false));
     let show = |done: u64, all: u64| {

@@ -32,11 +32,11 @@ pub(super) fn build_filter(setting: &str) -> Result<EnvFilter, String> {
 /// The filter for a log level that an operator sets at run time. `configured` is the node's
 /// `log.level`.
 pub(super) fn runtime_filter(setting: &str, configured: &str) -> Result<EnvFilter, String> {
-    let least = LevelDirectives::parse(configured)?
+    let least = Directives::parse(configured)?
         .audit_level()
         .max(LevelFilter::INFO);
     if setting != configured
-        && LevelDirectives::parse(setting)?
+        && Directives::parse(setting)?
             .audit
             .is_some_and(|asked| asked < least)
     {
@@ -49,12 +49,12 @@ pub(super) fn runtime_filter(setting: &str, configured: &str) -> Result<EnvFilte
 
 /// A warning if the setting tries to hide the audit log.
 pub(super) fn audit_level_warning(setting: &str) -> Option<String> {
-    let is_too_low = LevelDirectives::parse(setting).ok()?.audit? < LevelFilter::INFO;
+    let is_too_low = Directives::parse(setting).ok()?.audit? < LevelFilter::INFO;
     is_too_low.then(|| format!("log.level: the target {AUDIT_TARGET} always has at least the level info"))
 }
 
 fn filter_with_audit(setting: &str, least: LevelFilter) -> Result<EnvFilter, String> {
-    let parts = LevelDirectives::parse(setting)?;
+    let parts = Directives::parse(setting)?;
     let audit = format!("{AUDIT_TARGET}={}", parts.audit_level().max(least));
     let all = [vec![OPENRAFT_DIRECTIVE.to_owned()], parts.others, vec![audit]].concat();
     EnvFilter::try_new(all.join(",")).map_err(|error| error.to_string())
@@ -62,7 +62,7 @@ fn filter_with_audit(setting: &str, least: LevelFilter) -> Result<EnvFilter, Str
 
 /// A `log.level` value, split into the audit log's level and the other directives.
 #[derive(Default)]
-struct LevelDirectives {
+struct Directives {
     /// The level of all targets that have none of their own.
     general: Option<LevelFilter>,
     audit: Option<LevelFilter>,
@@ -70,9 +70,9 @@ struct LevelDirectives {
     others: Vec<String>,
 }
 
-impl LevelDirectives {
+impl Directives {
     fn parse(setting: &str) -> Result<Self, String> {
-        let mut parts = LevelDirectives::default();
+        let mut parts = Directives::default();
         for part in normalize_directives(setting)?
             .split(',')
             .filter(|part| !part.is_empty())

@@ -101,7 +101,7 @@ fn fatal_failure(node_id: u64, reason: &str) -> Failure {
 
 /// The failure of a node that has no data and reached no member before it started. With
 /// `automation.rebuild_empty`, its next start contacts the members again.
-fn empty_node_failure(node_id: u64, reason: &str) -> Failure {
+fn no_data_error(node_id: u64, reason: &str) -> Failure {
     Failure::new(
         Exit::Unavailable,
         format!("node {node_id} has no data, and stopped: {reason}"),
@@ -188,9 +188,7 @@ async fn serve_until_signal(config: Config, filter: FilterReloader) -> Result<()
         let started =
             holdfast_node::start(opened.config, Arc::new(opened.engine), Arc::new(SystemClock)).await;
         let node = started.map_err(|error| match error {
-            StartError::IdUsed { node } if returns_empty => {
-                empty_node_failure(node, "the others remember its id")
-            }
+            StartError::IdUsed { node } if returns_empty => no_data_error(node, "the others remember its id"),
             error => rebuild.add_restart_hint(start_failure(&error)),
         })?;
         Ok::<_, Failure>((Arc::new(node), opened.former_ids))
@@ -206,10 +204,8 @@ async fn serve_until_signal(config: Config, filter: FilterReloader) -> Result<()
     };
     if !former_ids.is_empty() {
         node.was_rebuilt(former_ids);
-        let watching = rebuild
-            .clone()
-            .monitor_damaged_data(Arc::downgrade(&node), 2 * reserve_bytes);
-        tokio::spawn(watching);
+        let weak_node = Arc::downgrade(&node);
+        tokio::spawn(rebuild.clone().watch_damage(weak_node, 2 * reserve_bytes));
     }
     holdfast_storage_rocksdb::describe_metrics();
     node.change_log_level_with(move |level| {
@@ -218,7 +214,7 @@ async fn serve_until_signal(config: Config, filter: FilterReloader) -> Result<()
     });
     let node_id = node.group().status().node_id;
     let failed = |reason: String| match returns_empty && !node.has_data() {
-        true => Err(empty_node_failure(node_id, &reason)),
+        true => Err(no_data_error(node_id, &reason)),
         false => Err(rebuild.add_restart_hint(fatal_failure(node_id, &reason))),
     };
     tokio::select! {

@@ -121,7 +121,7 @@ impl Rebuild {
     /// Reports the size of the damaged data to the node, as long as it runs. Deletes the damaged
     /// rows if less than `free_bytes_min` is free on the disk, but only once the node is a
     /// committed member again: until then, they may be needed to restore the cluster.
-    pub(super) async fn monitor_damaged_data(self, node: Weak<NodeHandle>, free_bytes_min: u64) {
+    pub(super) async fn watch_damage(self, node: Weak<NodeHandle>, free_bytes_min: u64) {
         while let Some(running) = node.upgrade() {
             let status = running.group().status();
             let is_member = status.members.iter().any(|member| member.id == status.node_id);

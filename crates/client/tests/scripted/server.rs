@@ -157,10 +157,9 @@ impl AccountService for ScriptedServer {
             Behavior::BreakLater(count, pause) => (*count, *pause),
             _ => (usize::MAX, Duration::ZERO),
         };
-        let message_bytes_max = if let Behavior::RefuseAbove(bytes) = &act {
-            *bytes
-        } else {
-            usize::MAX
+        let message_bytes_max = match &act {
+            Behavior::RefuseAbove(bytes) => *bytes,
+            _ => usize::MAX,
         };
         let settled = self.settled.clone();
         let highest = settled.lock().unwrap().keys().next_back().copied().unwrap_or(0);

@@ -230,7 +230,7 @@ fn account_json(one: v1::PersonalAccount) -> Value {
     json!({
         "account": one.account.map(AccountJson::from),
         "pending_identifiers": one.pending_identifiers,
-        "credentials": one.credentials.iter().map(credential::json).collect::<Value>(),
+        "credentials": one.credentials.iter().map(credential::credential_json).collect::<Value>(),
         "activity": one.activity.as_ref().map(credential::activity_json),
         "consents": one.consents.iter().map(record_json).collect::<Value>(),
     })

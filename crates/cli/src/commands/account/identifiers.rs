@@ -45,7 +45,7 @@ pub(crate) struct Identifiers {
     /// Change only if the account has this etag.
     #[arg(long, value_name = "ETAG", value_parser = not_empty)]
     etag: Option<String>,
-    #[identifiers_command(flatten)]
+    #[command(flatten)]
     change: ChangeArgs,
 }
 
@@ -230,7 +230,7 @@ fn to_identifier(reference: &v1::IdentifierReference) -> v1::Identifier {
 mod tests {
     use super::*;
 
-    fn parsed_reference(text: &str) -> v1::IdentifierReference {
+    fn parse_ref(text: &str) -> v1::IdentifierReference {
         parse_reference(text).unwrap()
     }
 
@@ -238,7 +238,7 @@ mod tests {
         v1::Identifier {
             canonical_value: canonical.into(),
             normalizer_version: 1,
-            ..to_identifier(&parsed_reference(text))
+            ..to_identifier(&parse_ref(text))
         }
     }
 
@@ -253,12 +253,12 @@ mod tests {
     fn identifiers_command(add: &[&str], verify: &[&str]) -> Identifiers {
         Identifiers {
             account: "ada".into(),
-            add: add.iter().map(|text| parsed_reference(text)).collect(),
+            add: add.iter().map(|text| parse_ref(text)).collect(),
             remove: Vec::new(),
             replace: Vec::new(),
             moved: Vec::new(),
             primary: Vec::new(),
-            verify: verify.iter().map(|text| parsed_reference(text)).collect(),
+            verify: verify.iter().map(|text| parse_ref(text)).collect(),
             method: "operator".into(),
             etag: None,
             change: ChangeArgs::default(),
@@ -280,28 +280,28 @@ mod tests {
                 ("phone=044/668 18 00", 1),
                 ("username=ΝΙΚΟΣ", 2),
             ] {
-                let (old, new) = self_replacement(&parsed_reference(spelling), &known, &rules);
+                let (old, new) = self_replacement(&parse_ref(spelling), &known, &rules);
                 assert_eq!(new, known[at], "{spelling}");
                 assert_eq!(
                     old,
-                    parsed_reference(spelling),
+                    parse_ref(spelling),
                     "the server decides whether it is the same"
                 );
             }
         }
         // The realm's default phone region may have changed since the number was added.
         let (old, new) = self_replacement(
-            &parsed_reference("phone=044 668 18 00"),
+            &parse_ref("phone=044 668 18 00"),
             &known,
             &realm_config(true, "DE"),
         );
         assert_eq!((old.value.as_str(), new), ("+41446681800", known[1].clone()));
-        let (old, new) = self_replacement(&parsed_reference("username=ada"), &known, &realm_config(true, ""));
+        let (old, new) = self_replacement(&parse_ref("username=ada"), &known, &realm_config(true, ""));
         assert_eq!(
             (old, new),
             (
-                parsed_reference("username=ada"),
-                to_identifier(&parsed_reference("username=ada"))
+                parse_ref("username=ada"),
+                to_identifier(&parse_ref("username=ada"))
             )
         );
     }
@@ -317,17 +317,17 @@ mod tests {
             ("email=ann@example.com", 1),
             ("email=ann@EXAMPLE.com", 1),
         ] {
-            let (_, new) = self_replacement(&parsed_reference(spelling), &known, &realm_config(false, ""));
+            let (_, new) = self_replacement(&parse_ref(spelling), &known, &realm_config(false, ""));
             assert_eq!(new, known[at], "{spelling}");
         }
         let (_, new) = self_replacement(
-            &parsed_reference("email=ann@example.com"),
+            &parse_ref("email=ann@example.com"),
             &known,
             &realm_config(true, ""),
         );
         assert_eq!(new, known[1], "the exact spelling needs no rules");
         let (_, new) = self_replacement(
-            &parsed_reference("email=ANN@example.com"),
+            &parse_ref("email=ANN@example.com"),
             &known,
             &realm_config(false, ""),
         );
@@ -355,7 +355,7 @@ mod tests {
             let [OneChange::Add(added)] = &changes[..] else {
                 panic!("{changes:?}");
             };
-            assert_eq!(added.value, parsed_reference(add).value);
+            assert_eq!(added.value, parse_ref(add).value);
             assert!(added.verification.is_some());
         }
     }
@@ -385,11 +385,11 @@ mod tests {
     fn options_for_the_same_identifier_become_one_change() {
         let known = [stored_identifier("phone=+1 202 555 0143", "+12025550143")];
         let identifiers = Identifiers {
-            remove: vec![parsed_reference("username=ada")],
+            remove: vec![parse_ref("username=ada")],
             replace: vec!["email=old@example.org".into(), "email=new@example.org".into()],
             primary: vec![
-                parsed_reference("email=ADA@example.org"),
-                parsed_reference("phone=+12025550143"),
+                parse_ref("email=ADA@example.org"),
+                parse_ref("phone=+12025550143"),
             ],
             ..identifiers_command(
                 &["email=ada@example.org"],

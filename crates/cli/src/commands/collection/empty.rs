@@ -41,7 +41,7 @@ impl Empty {
             return Err(Failure::usage("--confirm: must be the name of the collection"));
         }
         let (client, mut emptied) = (global.client()?, 0);
-        self.scan_and_delete(&client, global, &mut emptied)
+        self.delete_all(&client, global, &mut emptied)
             .await
             .map_err(|error| {
                 let mut failure = Failure::from(error);
@@ -63,7 +63,7 @@ impl Empty {
         })
     }
 
-    async fn scan_and_delete(
+    async fn delete_all(
         &self,
         client: &Client,
         global: &Global,

@@ -24,10 +24,10 @@ pub(super) struct Supervisor<'a> {
 
 struct SupervisedNode {
     node: LocalNode,
-    state: ProcessState,
+    state: RunState,
 }
 
-enum ProcessState {
+enum RunState {
     Running(Child),
     /// The node has exited, and is restarted at this time.
     Waiting(Instant),
@@ -37,10 +37,10 @@ enum ProcessState {
 
 impl<'a> Supervisor<'a> {
     /// Starts all nodes.
-    pub(super) fn start_node(cluster: &LocalCluster, program: &'a Path) -> Result<Self, Failure> {
+    pub(super) fn start(cluster: &LocalCluster, program: &'a Path) -> Result<Self, Failure> {
         let mut nodes = Vec::new();
         for node in cluster.nodes() {
-            let state = ProcessState::Running(start_node(&node, program)?);
+            let state = RunState::Running(start_node(&node, program)?);
             nodes.push(SupervisedNode { node, state });
         }
         Ok(Supervisor { program, nodes })
@@ -52,11 +52,7 @@ impl<'a> Supervisor<'a> {
             for supervised in &mut self.nodes {
                 supervised.poll_process(self.program)?;
             }
-            if self
-                .nodes
-                .iter()
-                .all(|one| matches!(one.state, ProcessState::Ended))
-            {
+            if self.nodes.iter().all(|one| matches!(one.state, RunState::Ended)) {
                 return Err(Failure::new(Exit::Internal, "all nodes have stopped"));
             }
             std::thread::sleep(CHECK_INTERVAL);
@@ -69,7 +65,7 @@ impl SupervisedNode {
     fn poll_process(&mut self, program: &Path) -> Result<(), Failure> {
         let id = self.node.id;
         match &mut self.state {
-            ProcessState::Running(process) => {
+            RunState::Running(process) => {
                 let status = process
                     .try_wait()
                     .map_err(|error| Failure::io(format!("cannot watch node {id}"), &error))?;
@@ -77,29 +73,29 @@ impl SupervisedNode {
                     self.state = self.handle_exit(status);
                 }
             }
-            ProcessState::Waiting(until) if Instant::now() >= *until => {
-                self.state = ProcessState::Running(start_node(&self.node, program)?);
+            RunState::Waiting(until) if Instant::now() >= *until => {
+                self.state = RunState::Running(start_node(&self.node, program)?);
                 note!("Node {id} has been started again.");
             }
-            ProcessState::Waiting(_) | ProcessState::Ended => {}
+            RunState::Waiting(_) | RunState::Ended => {}
         }
         Ok(())
     }
 
     /// Reports the node's exit, and decides whether it is restarted.
-    fn handle_exit(&self, status: ExitStatus) -> ProcessState {
+    fn handle_exit(&self, status: ExitStatus) -> RunState {
         let id = self.node.id;
         if is_permanent_failure(status) {
             note!(
                 "Node {id} has stopped ({status}) and stays down. The end of its log:\n\n{}\n",
                 self.node.last_lines()
             );
-            return ProcessState::Ended;
+            return RunState::Ended;
         }
         note!(
             "Node {id} has ended ({status}). It starts again in {RESTART_DELAY_S} s. Two of three nodes are enough to go on."
         );
-        ProcessState::Waiting(Instant::now() + Duration::from_secs(RESTART_DELAY_S))
+        RunState::Waiting(Instant::now() + Duration::from_secs(RESTART_DELAY_S))
     }
 }
 

@@ -66,19 +66,15 @@ impl Create {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
         let request = v1::CreateRealmRequest {
             realm: Some(v1::Realm {
-                name: realm_resource_name(&self.name),
+                name: realm_name(&self.name),
                 ..v1::Realm::default()
             }),
-            rules_of: self
-                .rules_of
-                .as_deref()
-                .map(realm_resource_name)
-                .unwrap_or_default(),
+            rules_of: self.rules_of.as_deref().map(realm_name).unwrap_or_default(),
             context: self.why.context(),
             ..v1::CreateRealmRequest::default()
         };
         let response = global.client()?.create_realm(request, &global.call()).await?;
-        print_changed_realm(global, "created", response.realm, &response.consistency_token)
+        print_change(global, "created", response.realm, &response.consistency_token)
     }
 }
 
@@ -103,14 +99,14 @@ pub(crate) struct Delete {
 impl Delete {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
         let request = v1::DeleteRealmRequest {
-            name: realm_resource_name(&self.name),
+            name: realm_name(&self.name),
             confirm: self.confirm.clone(),
             grace: Some(time::duration(self.grace)),
             context: self.why.context(),
             validate_only: false,
         };
         let response = global.client()?.delete_realm(request, &global.call()).await?;
-        print_changed_realm(global, "deleted", response.realm, &response.consistency_token)
+        print_change(global, "deleted", response.realm, &response.consistency_token)
     }
 }
 
@@ -126,12 +122,12 @@ pub(crate) struct Undelete {
 impl Undelete {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
         let request = v1::UndeleteRealmRequest {
-            name: realm_resource_name(&self.name),
+            name: realm_name(&self.name),
             context: self.why.context(),
             validate_only: false,
         };
         let response = global.client()?.undelete_realm(request, &global.call()).await?;
-        print_changed_realm(global, "in use", response.realm, &response.consistency_token)
+        print_change(global, "in use", response.realm, &response.consistency_token)
     }
 }
 
@@ -152,7 +148,7 @@ pub(crate) struct EndSessions {
 
 impl EndSessions {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
-        let name = realm_resource_name(&self.name);
+        let name = realm_name(&self.name);
         let request = v1::EndRealmSessionsRequest {
             name: name.clone(),
             confirm: self.confirm.clone(),
@@ -171,16 +167,11 @@ impl EndSessions {
     }
 }
 
-fn realm_resource_name(realm: &str) -> String {
+fn realm_name(realm: &str) -> String {
     format!("realms/{}", realm.strip_prefix("realms/").unwrap_or(realm))
 }
 
-fn print_changed_realm(
-    global: &Global,
-    state: &str,
-    realm: Option<v1::Realm>,
-    token: &[u8],
-) -> Result<(), Failure> {
+fn print_change(global: &Global, state: &str, realm: Option<v1::Realm>, token: &[u8]) -> Result<(), Failure> {
     let realm = realm.unwrap_or_default();
     let done = format!("{} is {state}", realm.name);
     let purge = realm

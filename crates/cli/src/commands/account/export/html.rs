@@ -1,7 +1,7 @@
 //! A person's data as one HTML page, for a reader who does not know Holdfast.
 //!
 //! The page is made from the JSON entries, so a new field appears without a change here. [`FIELD_LABELS`]
-//! only gives fields better names and their order. All stored text goes through [`EscapedText`]. The page
+//! only gives fields better names and their order. All stored text goes through [`Escaped`]. The page
 //! has no script and loads nothing, and its policy forbids both.
 
 use std::fmt::{self, Display, Formatter, Write as _};
@@ -106,8 +106,8 @@ impl DocumentFormat for Html {
             out,
             "{PAGE_START}<p>This is what the account store had about the account <strong>{}</strong> at {}. All \
              times are in UTC. Passwords and other secrets are left out.</p>",
-            EscapedText(&head.account_id),
-            EscapedText(&head.export_time)
+            Escaped(&head.account_id),
+            Escaped(&head.export_time)
         )?;
         if !head.withheld_collections.is_empty() {
             let names = head.withheld_collections.join(", ");
@@ -115,7 +115,7 @@ impl DocumentFormat for Html {
             writeln!(
                 out,
                 "<p>The contents of these collections are withheld, {why}: {}.</p>",
-                EscapedText(&names)
+                Escaped(&names)
             )?;
         }
         Ok(())
@@ -196,7 +196,7 @@ fn write_account_table(
         writeln!(
             out,
             "<tr><th>{}</th><td>{}</td></tr>",
-            EscapedText(&field_label(name)),
+            Escaped(&field_label(name)),
             FieldHtml(name, value)
         )?;
     }
@@ -261,8 +261,8 @@ impl Display for FieldHtml<'_> {
             Value::Null => Ok(()),
             Value::Bool(is_so) => f.write_str(if *is_so { "yes" } else { "no" }),
             Value::Number(number) => number.fmt(f),
-            Value::String(text) if ENUM_FIELDS.contains(&name) => EscapedText(&sentence_case(text)).fmt(f),
-            Value::String(text) => EscapedText(text).fmt(f),
+            Value::String(text) if ENUM_FIELDS.contains(&name) => Escaped(&sentence_case(text)).fmt(f),
+            Value::String(text) => Escaped(text).fmt(f),
             Value::Array(all) if all.iter().any(Value::is_object) => all
                 .iter()
                 .try_for_each(|one| write!(f, "<div>{}</div>", FieldHtml("", one))),
@@ -274,7 +274,7 @@ impl Display for FieldHtml<'_> {
                     write!(
                         f,
                         "<div><strong>{}</strong> {}</div>",
-                        EscapedText(key),
+                        Escaped(key),
                         FieldHtml("", one)
                     )
                 })
@@ -288,7 +288,7 @@ impl Display for FieldHtml<'_> {
                         write!(
                             f,
                             "{gap}<small>{}:</small> {}",
-                            EscapedText(&field_label(name)),
+                            Escaped(&field_label(name)),
                             FieldHtml(name, one)
                         )
                     })
@@ -298,9 +298,9 @@ impl Display for FieldHtml<'_> {
 }
 
 /// Stored text, escaped for HTML. Control characters are shown as Unicode escapes.
-struct EscapedText<'t>(&'t str);
+struct Escaped<'t>(&'t str);
 
-impl Display for EscapedText<'_> {
+impl Display for Escaped<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         self.0.chars().try_for_each(|character| match character {
             '&' => f.write_str("&amp;"),
