@@ -205,7 +205,7 @@ async fn both_ends_say_why_a_certificate_is_refused() {
     })
     .await;
     assert!(
-        cluster.log(1).contains("no authority in tls.ca has signed it"),
+        cluster.log(1).contains("no CA in tls.ca has signed it"),
         "{}",
         cluster.log(1)
     );

@@ -157,7 +157,7 @@ async fn certificates_are_checked_with_the_configuration() {
         (
             &strange,
             &strange_key,
-            Some("was not signed by an authority in tls.ca"),
+            Some("was not signed by a CA in tls.ca"),
         ),
     ];
     for (cert, key, wrong) in table {

@@ -99,7 +99,7 @@ async fn a_second_founding_never_continues_the_archive() {
 
     fs::rename(&place, &away).unwrap();
     cluster.spawn(1);
-    expect_alarm(&cluster, "the backup place cannot be asked").await;
+    expect_alarm(&cluster, "the backup location cannot be asked").await;
     let init = ["cluster", "init", "--without-asking-backups", "--output", "json"];
     assert_eq!(cli::run(&cluster, &init).await.json()["created"], true);
     assert_eq!(cli::run(&cluster, &init).await.json()["created"], false);

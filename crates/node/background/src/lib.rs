@@ -109,10 +109,7 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
             async move { task.repeat(pause, || round(&parts, &task)).await }.boxed(),
         );
     }
-    spawn(
-        "the number of voters",
-        standbys::maintain_voters(calls.clone()).boxed(),
-    );
+    spawn("the number of voters", standbys::maintain(calls.clone()).boxed());
     spawn("the sequencer", sequencer::run(writer.clone()).boxed());
     spawn("the budget", steer_budget(shard.clone()).boxed());
     spawn(
@@ -125,14 +122,8 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
         "telling its health",
         health::keep_up_to_date(parts.clone(), health.clone()).boxed(),
     );
-    spawn(
-        "comparing members",
-        polling::poll_members(members.clone()).boxed(),
-    );
-    spawn(
-        "checking its id",
-        node_id::recheck_until_added(shard.clone()).boxed(),
-    );
+    spawn("comparing members", polling::run(members.clone()).boxed());
+    spawn("checking its id", node_id::recheck_id(shard.clone()).boxed());
     spawn("asking to join", auto_join::join_via_seeds(shard.clone()).boxed());
     spawn(
         "asking about its removal",

@@ -26,9 +26,9 @@ use crate::failure::Failure;
 use crate::metric_definitions::ADMISSION_REFUSED_TOTAL;
 
 /// Imports may use the memory budget divided by this.
-const IMPORT_PARTS: u32 = 4;
+const IMPORT_DIVISOR: u32 = 4;
 /// Partial responses may use the memory budget divided by this, because encoding copies them.
-const DRAFT_PARTS: u32 = 2;
+const DRAFT_DIVISOR: u32 = 2;
 /// A partial response up to this size needs no reservation, so large ones cannot block small reads.
 pub const SMALL_DRAFT_BYTES: usize = 16 << 10;
 /// The minimum limit of concurrent row fetches. It keeps a disk busy even with a small budget.
@@ -98,7 +98,7 @@ pub struct Admission {
     fetched_rows: Semaphore,
 }
 
-/// The memory reserved for a partial response. It is released on drop.
+/// The memory reserved for a response that is still being built. It is released on drop.
 #[derive(Debug, Default)]
 pub struct Draft(Option<OwnedSemaphorePermit>);
 
@@ -122,8 +122,8 @@ impl Admission {
             watches: Arc::new(Semaphore::new(limits.max_watches)),
             kibibytes: Arc::new(Semaphore::new(kibibytes_max as usize)),
             kibibytes_max,
-            imports: Arc::new(Semaphore::new((kibibytes_max / IMPORT_PARTS) as usize)),
-            drafts: Arc::new(Semaphore::new((kibibytes_max / DRAFT_PARTS) as usize)),
+            imports: Arc::new(Semaphore::new((kibibytes_max / IMPORT_DIVISOR) as usize)),
+            drafts: Arc::new(Semaphore::new((kibibytes_max / DRAFT_DIVISOR) as usize)),
             fetched_rows: Semaphore::new((kibibytes_max as usize / 256).max(FETCHED_ROWS_MIN)),
         }
     }
@@ -137,7 +137,7 @@ impl Admission {
             Work::Watch => Some(&self.watches),
             Work::Item => None,
         };
-        let kibibytes = self.kibibytes_of(bytes);
+        let kibibytes = self.cost_kib(bytes);
         let count = counted.map(|counted| counted.clone().try_acquire_owned());
         let permits = count.transpose().and_then(|count| {
             Ok(Permit {
@@ -159,8 +159,8 @@ impl Admission {
 
     /// Reserves memory for more items of an admitted import. `None`: not enough is free.
     pub fn try_reserve_for_import(&self, bytes: usize) -> Option<Permit> {
-        let kibibytes = self.kibibytes_of(bytes);
-        let part = kibibytes.min(self.kibibytes_max / IMPORT_PARTS);
+        let kibibytes = self.cost_kib(bytes);
+        let part = kibibytes.min(self.kibibytes_max / IMPORT_DIVISOR);
         let part = self.imports.clone().try_acquire_many_owned(part).ok()?;
         let bytes = self.kibibytes.clone().try_acquire_many_owned(kibibytes).ok()?;
         Some(Permit {
@@ -174,9 +174,9 @@ impl Admission {
     /// work that holds it during the wait. Otherwise several streams could wait for each other's
     /// memory indefinitely.
     pub async fn reserve_for_import(&self, bytes: usize) -> Permit {
-        let kibibytes = self.kibibytes_of(bytes);
+        let kibibytes = self.cost_kib(bytes);
         let unclosed = "the semaphores are never closed";
-        let part = kibibytes.min(self.kibibytes_max / IMPORT_PARTS);
+        let part = kibibytes.min(self.kibibytes_max / IMPORT_DIVISOR);
         let part = self
             .imports
             .clone()
@@ -203,7 +203,7 @@ impl Admission {
         let held = draft.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         let wanted = bytes
             .div_ceil(1024)
-            .min((self.kibibytes_max / DRAFT_PARTS) as usize);
+            .min((self.kibibytes_max / DRAFT_DIVISOR) as usize);
         if bytes <= SMALL_DRAFT_BYTES || wanted <= held {
             return Ok(());
         }
@@ -232,7 +232,7 @@ impl Admission {
     /// The memory that a request costs: its message, and about as much again for the values decoded
     /// from it. A request that costs more than the whole budget takes all of it. Otherwise it would
     /// wait indefinitely, and block all requests behind it.
-    fn kibibytes_of(&self, bytes: usize) -> u32 {
+    fn cost_kib(&self, bytes: usize) -> u32 {
         u32::try_from(bytes / 512 + 1)
             .unwrap_or(u32::MAX)
             .min(self.kibibytes_max)

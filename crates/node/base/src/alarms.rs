@@ -6,15 +6,15 @@ use holdfast_wire::convert::time;
 use holdfast_wire::v1;
 use parking_lot::Mutex;
 
-/// How often an active alarm is logged again.
-const LOG_AGAIN_MS: u64 = 3_600_000;
+/// How often an active alarm is logged again, in milliseconds.
+const LOG_INTERVAL_MS: u64 = 3_600_000;
 
 /// A condition that an operator should look at.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Condition {
     /// The kind of alarm that the condition raises.
     pub kind: v1::AlarmKind,
-    /// The other member that it concerns; `None`: this node.
+    /// The other member that the condition concerns. `None`: it concerns this node.
     pub member: Option<NodeId>,
     /// A human-readable description. It may change while the condition lasts.
     pub what: String,
@@ -62,7 +62,7 @@ impl Alarms {
                     why = what,
                     "an alarm was raised"
                 );
-            } else if now.0.saturating_sub(logged.0) >= LOG_AGAIN_MS {
+            } else if now.0.saturating_sub(logged.0) >= LOG_INTERVAL_MS {
                 logged = now;
                 tracing::warn!(
                     alarm = kind.as_str_name(),

@@ -6,13 +6,13 @@
 //! pause of three times its length. Steps that write also get smaller, because requests queue
 //! behind them.
 //!
-//! The width is unlimited on an idle node. `steering` lowers it when request latency rises, or when
-//! compaction falls behind. Each kind of work has a [`Lane`] with a minimum width, so none starves.
-//! Steps run on dedicated threads. An *urgent* step is exempt from the budget: requests have caused
-//! it, so it gets their priority.
+//! The width is unlimited on an idle node. `controller` lowers it when request latency rises, or
+//! when compaction falls behind. Each kind of work has a [`Lane`] with a minimum width, so none
+//! starves. Steps run on dedicated threads. An *urgent* step is exempt from the budget: requests
+//! have caused it, so it gets their priority.
 
+mod controller;
 mod lane;
-mod steering;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,10 +22,10 @@ use futures::FutureExt;
 use holdfast_markers::sizes::STEP_ACCOUNTS;
 use parking_lot::Mutex;
 
-use self::lane::Meter;
+use self::controller::Latencies;
+pub use self::controller::{Conditions, Controller, PERIOD};
+use self::lane::BusyTime;
 pub use self::lane::{Lane, Turn};
-use self::steering::Latencies;
-pub use self::steering::{Conditions, PERIOD, Steering};
 pub use crate::host::yield_cpu;
 use crate::host::{self, Threads};
 use crate::lifecycle::Tasks;
@@ -33,13 +33,14 @@ use crate::lifecycle::Tasks;
 /// The fraction of the cores that exports may use while the node serves requests. Sending their
 /// rows costs more CPU time outside the steps, and delays requests before their latency is
 /// measured.
-const EXPORT_SHARE: f64 = 0.25;
+const EXPORT_CORE_RATIO: f64 = 0.25;
 
 tokio::task_local! {
     static IS_URGENT: bool;
 }
 
-/// Runs a step. An urgent step waits for no turn, and has the priority of a request.
+/// Runs a step of bulk work. If `is_urgent`, it is not throttled, and has the priority of a
+/// request.
 pub async fn urgent_if<T>(is_urgent: bool, step: impl Future<Output = T>) -> T {
     IS_URGENT.scope(is_urgent, step).await
 }
@@ -56,7 +57,8 @@ pub enum Priority {
     Lowest,
     /// Low thread priority, throttled in the lane of scheduled backups.
     Scheduled,
-    /// Low thread priority. The computation needs no turn, or its caller already has one.
+    /// Low thread priority, not throttled here: the computation needs no [`Turn`], or its caller
+    /// already has one.
     Low,
     /// The same priority as a request.
     Normal,
@@ -64,15 +66,15 @@ pub enum Priority {
 
 /// The node's budget for bulk work, and the threads that run that work.
 pub struct Budget {
-    /// The current width, as the bits of an `f64`.
+    /// The current width (the allowed concurrency of bulk steps), as the bits of an `f64`.
     width: AtomicU64,
     /// The time spent in the steps of all lanes.
-    used: Mutex<Meter>,
+    used: Mutex<BusyTime>,
     latencies: Latencies,
     cores: usize,
     exports: Lane,
     backups: Lane,
-    /// The lane in which all imports take turns.
+    /// The throttle that all imports share.
     pub imports: Lane,
     threads: Threads,
 }
@@ -84,10 +86,10 @@ impl Budget {
         let cores = host::cores(worker_threads);
         Budget {
             width: f64::INFINITY.to_bits().into(),
-            used: Mutex::new(Meter::new()),
+            used: Mutex::new(BusyTime::new()),
             latencies: Latencies::new(),
             cores,
-            exports: Lane::deferrable().up_to(cores as f64 * EXPORT_SHARE),
+            exports: Lane::deferrable().cap(cores as f64 * EXPORT_CORE_RATIO),
             backups: Lane::with_deadline(),
             imports: Lane::deferrable(),
             threads: Threads::start(cores, tasks),
@@ -99,14 +101,14 @@ impl Budget {
         f64::from_bits(self.width.load(Ordering::Relaxed))
     }
 
-    /// How many accounts the next step should write.
+    /// How many accounts the next step of bulk work should write.
     pub fn step_accounts(&self) -> usize {
         let (at_one, [least, most]) = STEP_ACCOUNTS;
         ((self.width() * at_one) as usize).clamp(least, most)
     }
 
-    /// The priority for a step that has its turn. On an idle node, it need not yield to other
-    /// processes.
+    /// The thread priority for a step that holds a [`Turn`]. On an idle node, it need not yield to
+    /// other processes.
     pub fn priority(&self) -> Priority {
         if self.width().is_finite() && !is_urgent() {
             Priority::Low
@@ -116,12 +118,12 @@ impl Budget {
     }
 
     /// Records the latency of a client's read. `method` is the method's index.
-    pub fn read_took(&self, method: usize, time: Duration) {
+    pub fn record_read(&self, method: usize, time: Duration) {
         self.latencies.add(method + 1, time);
     }
 
     /// Records the latency of a client's write on the leader, whichever node received it.
-    pub fn write_took(&self, time: Duration) {
+    pub fn record_write(&self, time: Duration) {
         self.latencies.add(0, time);
     }
 

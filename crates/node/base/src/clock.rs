@@ -68,7 +68,7 @@ impl ClockGuard {
     ///
     /// A quorum confirms the clock as it was at the beginning of the round. If the clock jumps
     /// during the round, the peers that answered before the jump have not agreed with its new time.
-    pub fn measured(&self, began: (Millis, Instant), mut ahead_ms: Vec<i64>, voters: usize) {
+    pub fn record_round(&self, began: (Millis, Instant), mut ahead_ms: Vec<i64>, voters: usize) {
         let near = |ahead: &&i64| ahead.abs() <= self.offset_ms_max;
         let agreeing = 1 + ahead_ms.iter().filter(near).count();
         if agreeing > voters / 2 {
@@ -91,7 +91,7 @@ impl ClockGuard {
         metrics::gauge!(CLOCK_OFFSET_SECONDS).set(offset as f64 / 1_000.0);
     }
 
-    /// Whether this node may stamp an entry at `now` when the log clock shows `log_clock`.
+    /// Whether this node may timestamp a log entry at `now` when the log clock shows `log_clock`.
     pub fn may_stamp(&self, now: Millis, log_clock: Millis) -> bool {
         let believed = match self.confirmation() {
             None => now <= log_clock.plus(STEP_MS_MAX),
@@ -163,8 +163,8 @@ impl ClockGuard {
 mod tests {
     use super::*;
 
-    /// The current moment, with a wall clock that shows `wall`.
-    fn at(wall: Millis) -> (Millis, Instant) {
+    /// A wall-clock reading of `wall`, paired with the current monotonic time.
+    fn reading_of(wall: Millis) -> (Millis, Instant) {
         (wall, Instant::now())
     }
 
@@ -179,17 +179,17 @@ mod tests {
             (&[9_000, 5], -5, true),
             // Both agree that this clock is behind.
             (&[9_000, 8_000], -8_000, false),
-            // That result stays until a peer agrees with this clock.
+            // The previous offset stays until a peer agrees with this clock.
             (&[], -8_000, false),
             (&[7_000], -8_000, false),
             (&[9_000, 9_000, 2], -8_000, false),
             (&[40], -40, true),
-            // Two against two.
+            // Two clocks agree and two disagree, so the previous offset stays.
             (&[9_000, 9_000, 2], -40, true),
             (&[-700, -900, -600, 4], 600, false),
         ];
         for (ahead, offset, trusted) in table {
-            guard.measured(at(Millis(0)), ahead.to_vec(), 3);
+            guard.record_round(reading_of(Millis(0)), ahead.to_vec(), 3);
             assert_eq!(
                 (guard.offset_ms(), guard.trusted()),
                 (offset, trusted),
@@ -202,11 +202,11 @@ mod tests {
     fn the_estimate_corrects_a_wrong_clock() {
         let (guard, now) = (ClockGuard::new(500), Millis(1_000_000));
         assert_eq!(guard.estimate(now), now);
-        guard.measured(at(now), vec![20, -3], 3);
+        guard.record_round(reading_of(now), vec![20, -3], 3);
         assert!(guard.estimate(now.minus(60_000)) >= now, "it was set back");
-        guard.measured(at(now), vec![9_000, 9_000], 3);
+        guard.record_round(reading_of(now), vec![9_000, 9_000], 3);
         assert_eq!(guard.estimate(now), now.plus(9_000));
-        guard.measured(at(now), vec![-9_000, -9_000], 3);
+        guard.record_round(reading_of(now), vec![-9_000, -9_000], 3);
         assert_eq!(guard.estimate(now), now.minus(9_000));
     }
 
@@ -217,7 +217,7 @@ mod tests {
         let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
         metrics::with_local_recorder(&recorder, || {
             // This clock is a quarter of a second ahead of the others.
-            ClockGuard::new(500).measured(at(Millis(0)), vec![-250, -250], 3);
+            ClockGuard::new(500).record_round(reading_of(Millis(0)), vec![-250, -250], 3);
         });
         let metrics = recorder.handle().render();
         for line in [
@@ -234,15 +234,15 @@ mod tests {
         let (log_clock, years_later) = (Millis(1_000_000), Millis(100_000_000_000));
         assert!(guard.may_stamp(log_clock.plus(1_000), log_clock));
         assert!(!guard.may_stamp(years_later, log_clock));
-        guard.measured(at(years_later), vec![9_000], 3);
+        guard.record_round(reading_of(years_later), vec![9_000], 3);
         assert!(
             !guard.may_stamp(years_later, log_clock),
             "the one peer that answered does not agree"
         );
-        guard.measured(at(years_later), vec![20], 3);
+        guard.record_round(reading_of(years_later), vec![20], 3);
         assert!(guard.may_stamp(years_later, log_clock));
         let alone = ClockGuard::new(500);
-        alone.measured(at(years_later), vec![], 1);
+        alone.record_round(reading_of(years_later), vec![], 1);
         assert!(
             alone.may_stamp(years_later, log_clock),
             "a cluster of one has no peers to ask"
@@ -253,13 +253,13 @@ mod tests {
     fn a_clock_that_jumped_is_not_trusted_until_a_quorum_agrees_again() {
         let guard = ClockGuard::new(500);
         let (log_clock, now) = (Millis(1_000_000), Millis(1_000_100));
-        guard.measured(at(now), vec![20, -3], 3);
+        guard.record_round(reading_of(now), vec![20, -3], 3);
         assert!(guard.may_stamp(now.plus(200), log_clock));
         assert!(!guard.may_stamp(now.plus(15 * 60_000), log_clock));
         assert!(!guard.may_stamp(now.plus(2_000), log_clock));
         assert!(!guard.may_stamp(now.minus(2_000), log_clock));
         // The clock was corrected, and the peers agree with it.
-        guard.measured(at(now.plus(2_000)), vec![20, -3], 3);
+        guard.record_round(reading_of(now.plus(2_000)), vec![20, -3], 3);
         assert!(guard.may_stamp(now.plus(2_100), log_clock));
     }
 
@@ -267,10 +267,10 @@ mod tests {
     fn a_clock_that_jumps_during_a_comparison_is_not_trusted() {
         let guard = ClockGuard::new(500);
         let (log_clock, now) = (Millis(1_000_000), Millis(1_000_100));
-        let began = at(now);
+        let began = reading_of(now);
         // All peers were asked before the jump, but the round ends after it.
         let jumped = now.plus(18 * 60_000);
-        guard.measured(began, vec![20, -3, 5, 1], 5);
+        guard.record_round(began, vec![20, -3, 5, 1], 5);
         assert!(!guard.may_stamp(jumped, log_clock));
         assert!(guard.may_stamp(now.plus(100), log_clock));
     }

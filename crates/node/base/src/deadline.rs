@@ -57,12 +57,12 @@ impl Deadline {
     }
 
     /// The timeout for forwarding this call. It leaves time to relay the other node's response.
-    pub fn for_hop(self) -> Duration {
+    pub fn forward_timeout(self) -> Duration {
         let left = self.left();
         left.saturating_sub(response_margin(left))
     }
 
-    /// This deadline, or `budget` from now if that is sooner.
+    /// This deadline, or the time `budget` from now if that is sooner.
     pub fn at_most(self, budget: Duration) -> Self {
         Deadline {
             at: self.at.min(Instant::now() + budget),
@@ -130,7 +130,7 @@ mod tests {
         metadata.insert("grpc-timeout", "100m".parse().unwrap());
         let short = Deadline::of_call(&metadata, default, most);
         assert!(short.left() <= Duration::from_millis(90));
-        assert!(short.for_hop() <= Duration::from_millis(81));
+        assert!(short.forward_timeout() <= Duration::from_millis(81));
         metadata.insert("grpc-timeout", "9H".parse().unwrap());
         assert!(Deadline::of_call(&metadata, default, most).left() <= most);
     }

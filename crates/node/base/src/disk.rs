@@ -16,8 +16,8 @@ use holdfast_storage::engine::Usage;
 
 use crate::metric_definitions::DISK_NEARLY_FULL;
 
-/// The reserve is at least the size of the stored data divided by this.
-const RESERVE_SHARE: u64 = 50;
+/// The free-space reserve is at least the size of the stored data divided by this.
+const RESERVE_DIVISOR: u64 = 50;
 
 /// Whether there is space for more data, as last measured.
 #[derive(Debug)]
@@ -44,10 +44,10 @@ impl DiskGuard {
     }
 
     /// Records a measurement of free space. An engine without a file system never fills up.
-    pub fn measured(&self, usage: &Usage) {
+    pub fn record_usage(&self, usage: &Usage) {
         let Some(free) = usage.disk_free_bytes else { return };
         self.free_bytes.store(free, Ordering::Relaxed);
-        let reserve_bytes = self.reserve_bytes_min.max(usage.disk_bytes / RESERVE_SHARE);
+        let reserve_bytes = self.reserve_bytes_min.max(usage.disk_bytes / RESERVE_DIVISOR);
         self.reserve_bytes.store(reserve_bytes, Ordering::Relaxed);
         let was = self.nearly_full.load(Ordering::Relaxed);
         let until = reserve_bytes + if was { reserve_bytes / 10 } else { 0 };
@@ -74,7 +74,7 @@ impl DiskGuard {
 
     /// Records the number of other voters whose disks are nearly full, in a cluster of `voters`.
     /// One full disk affects only its own node, but too many threaten the quorum.
-    pub fn peers_nearly_full(&self, nearly_full: usize, voters: usize) {
+    pub fn record_full_peers(&self, nearly_full: usize, voters: usize) {
         let others = voters.saturating_sub(1);
         self.quorum_nearly_full
             .store(nearly_full > others / 2, Ordering::Relaxed);
@@ -114,7 +114,7 @@ mod tests {
         });
         let mut seen = Vec::new();
         for free_mib in [500, 100, 99, 105, 110, 100, 99] {
-            guard.measured(&Usage {
+            guard.record_usage(&Usage {
                 disk_free_bytes: Some(free_mib << 20),
                 ..Usage::default()
             });
@@ -122,7 +122,7 @@ mod tests {
         }
         assert_eq!(seen, [false, false, true, true, false, false, true]);
         assert!(guard.alarm().unwrap().contains("99 MiB free"));
-        guard.measured(&Usage::default());
+        guard.record_usage(&Usage::default());
         assert!(guard.nearly_full(), "no news is no news");
     }
 
@@ -130,7 +130,7 @@ mod tests {
     fn the_reserve_grows_with_the_data() {
         let guard = DiskGuard::new(&DiskSection::default());
         for (stored_gib, is_full) in [(100, false), (1_000, true)] {
-            guard.measured(&Usage {
+            guard.record_usage(&Usage {
                 disk_bytes: stored_gib << 30,
                 disk_free_bytes: Some(10 << 30),
                 ..Usage::default()

@@ -85,7 +85,8 @@ impl Failure {
         }
     }
 
-    /// The problem, or the unchanged status if it has no reason that this release knows.
+    /// Extracts the problem. Returns a remote status unchanged if this release does not know its
+    /// reason.
     fn into_problem(self) -> Result<Problem, Box<Status>> {
         match self {
             Failure::Local(problem) => Ok(*problem),

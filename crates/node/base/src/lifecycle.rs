@@ -40,7 +40,7 @@ impl Default for Lifecycle {
 }
 
 impl Lifecycle {
-    /// The phase now.
+    /// The current phase.
     pub fn phase(&self) -> Phase {
         *self.phase.borrow()
     }
@@ -99,7 +99,7 @@ pub struct Tasks {
     running: Arc<watch::Sender<usize>>,
 }
 
-/// A running task.
+/// Counts as one running task until it is dropped.
 #[derive(Debug)]
 pub struct TaskGuard {
     running: Arc<watch::Sender<usize>>,
@@ -181,15 +181,15 @@ mod tests {
 
     #[tokio::test]
     async fn clients_are_repeatedly_asked_to_leave_during_a_drain() {
-        const AGAIN: Duration = Duration::from_millis(10);
+        const REPEAT_INTERVAL: Duration = Duration::from_millis(10);
         let lifecycle = Lifecycle::default();
         let leave = |lifecycle: &Lifecycle| {
             let lifecycle = lifecycle.clone();
-            tokio::spawn(async move { lifecycle.clients_should_leave(AGAIN).await })
+            tokio::spawn(async move { lifecycle.clients_should_leave(REPEAT_INTERVAL).await })
         };
         let serving = leave(&lifecycle);
         lifecycle.advance(Phase::Serving);
-        tokio::time::sleep(AGAIN * 3).await;
+        tokio::time::sleep(REPEAT_INTERVAL * 3).await;
         assert!(!serving.is_finished());
         lifecycle.advance(Phase::Draining);
         serving.await.unwrap();

@@ -11,11 +11,11 @@ use crate::trace::SpanIds;
 /// The spans of a finished request.
 #[derive(Debug)]
 pub struct RequestSpans {
-    /// 32 hex digits.
+    /// The trace ID, as 32 hex digits.
     pub trace_id: String,
     /// The request's own span.
     pub ids: SpanIds,
-    /// As in `holdfast.v1.AccountService/GetAccount`.
+    /// The method's full name, as in `holdfast.v1.AccountService/GetAccount`.
     pub method: String,
     /// The gRPC status code of the response.
     pub code: Code,

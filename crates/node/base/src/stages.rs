@@ -52,7 +52,7 @@ impl Stage {
         Stage::Read,
     ];
 
-    /// The name in the API.
+    /// The stage's name in the API.
     pub fn name(self) -> &'static str {
         match self {
             Stage::Prepare => "prepare",
@@ -101,7 +101,7 @@ impl StageSpans {
             ended: Vec::new(),
             left_out: 0,
         };
-        stage_spans.next(stage, now);
+        stage_spans.begin_span(stage, now);
         stage_spans
     }
 
@@ -113,7 +113,7 @@ impl StageSpans {
     }
 
     /// Begins the next span, and returns its ID. `None`: there are too many.
-    fn next(&mut self, stage: Stage, now: Instant) -> Option<u64> {
+    fn begin_span(&mut self, stage: Stage, now: Instant) -> Option<u64> {
         self.end_current(now);
         if self.ended.len() >= SPANS_MAX {
             self.left_out += 1;
@@ -130,7 +130,7 @@ impl StageSpans {
     }
 }
 
-/// The time that a request has spent in each stage. Clones share it.
+/// The time that a request has spent in each stage. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct Timeline(Arc<Mutex<StageTimes>>);
 
@@ -154,12 +154,12 @@ tokio::task_local! {
 impl Timeline {
     /// The timeline of a request that has just arrived.
     pub fn begin() -> Self {
-        Self::begun(Stage::Prepare, Instant::now(), false)
+        Self::starting_in(Stage::Prepare, Instant::now(), false)
     }
 
     /// The timeline of a request that has been in `stage` since it arrived. Stage spans are
     /// recorded only if `is_exported`.
-    pub fn begun(stage: Stage, since: Instant, is_exported: bool) -> Self {
+    pub fn starting_in(stage: Stage, since: Instant, is_exported: bool) -> Self {
         let stage_spans = is_exported.then(|| StageSpans::begin(stage, since));
         Timeline(Arc::new(Mutex::new(StageTimes {
             stage,
@@ -189,7 +189,7 @@ impl Timeline {
     }
 
     /// Runs `work` with this as the task's current timeline.
-    pub fn follow<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+    pub fn scope<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
         TIMELINE.scope(self, work)
     }
 
@@ -201,7 +201,7 @@ impl Timeline {
         times.spent[last as usize] += now.duration_since(since);
         times.stage = stage;
         times.since = now;
-        times.stage_spans.as_mut()?.next(stage, now)
+        times.stage_spans.as_mut()?.begin_span(stage, now)
     }
 
     /// Ends the current span and takes all spans. Tasks that still work for the request add no
@@ -260,13 +260,13 @@ mod tests {
         let work = async {
             enter(Stage::Latch);
             tokio::time::sleep(pause).await;
-            let continued = Timeline::current().follow(async move {
+            let continued = Timeline::current().scope(async move {
                 enter(Stage::Commit);
                 tokio::time::sleep(pause).await;
             });
             tokio::spawn(continued).await.unwrap();
         };
-        timeline.clone().follow(work).await;
+        timeline.clone().scope(work).await;
         let spent = timeline.spent();
         assert!(spent[Stage::Latch as usize] >= pause);
         assert!(
@@ -279,8 +279,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_steps_of_an_exported_request_follow_each_other() {
-        let timeline = Timeline::begun(Stage::Prepare, Instant::now(), true);
-        let forwarding = timeline.clone().follow(async { enter(Stage::Forward) }).await;
+        let timeline = Timeline::starting_in(Stage::Prepare, Instant::now(), true);
+        let forwarding = timeline.clone().scope(async { enter(Stage::Forward) }).await;
         for _ in 0..SPANS_MAX {
             timeline.enter(Stage::Latch);
         }

@@ -30,7 +30,7 @@ pub struct Reading {
     pub time: Millis,
     /// How far the wall clocks are ahead of `time` after an ignored jump. Negative: behind.
     pub apart_ms: i64,
-    /// Whether the monotonic clock of this node or of a peer vouches for `time`.
+    /// Whether the monotonic clock of this node or of a peer confirms `time`.
     pub is_witnessed: bool,
 }
 
@@ -54,10 +54,10 @@ impl Reading {
 
 /// Tracks the steady time. See the [module](self).
 #[derive(Debug, Default)]
-pub struct SteadyTime(Mutex<Option<Anchor>>);
+pub struct SteadyTime(Mutex<Option<TimeAnchor>>);
 
 #[derive(Debug, Clone, Copy)]
-struct Anchor {
+struct TimeAnchor {
     /// The steady time at `at`, in the era of the log clock.
     stamp: Stamp,
     at: Instant,
@@ -68,11 +68,12 @@ struct Anchor {
     apart_since: Option<(Instant, Stamp)>,
 }
 
-impl Anchor {
-    /// Returns `known`, or a new anchor at the log clock if there is none for the current era.
-    fn of(known: Option<Anchor>, log: Stamp) -> Self {
-        let is_current = |anchor: &Anchor| anchor.stamp.era() == log.era();
-        known.filter(is_current).unwrap_or_else(|| Anchor {
+impl TimeAnchor {
+    /// Returns `known` if it is from the current era of the log clock, or else a new anchor at the
+    /// log clock.
+    fn of(known: Option<TimeAnchor>, log: Stamp) -> Self {
+        let is_current = |anchor: &TimeAnchor| anchor.stamp.era() == log.era();
+        known.filter(is_current).unwrap_or_else(|| TimeAnchor {
             stamp: log,
             at: Instant::now(),
             is_witnessed: false,
@@ -85,12 +86,12 @@ impl Anchor {
         self.at.elapsed().as_millis() as u64
     }
 
-    fn unadjusted(&self, log: Stamp) -> Millis {
+    fn extrapolate(&self, log: Stamp) -> Millis {
         self.stamp.millis().plus(self.elapsed_ms()).max(log.millis())
     }
 
     fn read(&self, wall: Option<Millis>, log: Stamp) -> Reading {
-        let steady = self.unadjusted(log);
+        let steady = self.extrapolate(log);
         let near = steady.minus(STEP_MS_MAX)..=steady.plus(STEP_MS_MAX.saturating_sub(self.stepped_ms));
         let follows_any_jump = planted!("leap-followed") || planted!("jumped-clock-believed");
         // A cluster with an empty log has no data that a jump could expire.
@@ -119,16 +120,16 @@ impl SteadyTime {
     /// The steady time now. `wall` is this node's clock if it is trusted, and `log` is the log
     /// clock.
     pub fn read(&self, wall: Option<Millis>, log: Stamp) -> Reading {
-        Anchor::of(*self.0.lock(), log).read(wall, log)
+        TimeAnchor::of(*self.0.lock(), log).read(wall, log)
     }
 
     /// Advances the steady time. `wall` is the time on which a quorum has just agreed, if any.
     pub fn advance(&self, wall: Option<Millis>, log: Stamp) {
         let mut known = self.0.lock();
-        let mut anchor = Anchor::of(*known, log);
+        let mut anchor = TimeAnchor::of(*known, log);
         let (reading, elapsed_ms) = (anchor.read(wall, log), anchor.elapsed_ms());
         if wall.is_some() && reading.apart_ms == 0 {
-            let step_ms = reading.time.0.saturating_sub(anchor.unadjusted(log).0);
+            let step_ms = reading.time.0.saturating_sub(anchor.extrapolate(log).0);
             let stepped_ms = anchor.stepped_ms + if anchor.is_witnessed { step_ms } else { 0 };
             anchor.stepped_ms = stepped_ms.saturating_sub(elapsed_ms / SLEW_DIVISOR);
             // Before the first entry, this node may not even know the cluster.
@@ -148,11 +149,11 @@ impl SteadyTime {
     /// time, not only a lower bound.
     pub fn learn(&self, passed: Stamp, is_now: bool, log: Stamp) {
         let mut known = self.0.lock();
-        let mut anchor = Anchor::of(*known, log);
+        let mut anchor = TimeAnchor::of(*known, log);
         if anchor.is_witnessed || passed.era() != log.era() || log == Stamp(0) {
             return;
         }
-        if passed.millis() > anchor.unadjusted(log) {
+        if passed.millis() > anchor.extrapolate(log) {
             (anchor.stamp, anchor.at) = (passed, Instant::now());
         }
         anchor.is_witnessed = is_now;
@@ -161,7 +162,7 @@ impl SteadyTime {
 
     /// How long the wall clocks have been ignored, and the log clock when that began.
     pub fn apart_since(&self, log: Stamp) -> (Duration, Stamp) {
-        let since = Anchor::of(*self.0.lock(), log).apart_since;
+        let since = TimeAnchor::of(*self.0.lock(), log).apart_since;
         since.map_or((Duration::ZERO, log), |(at, stamp)| (at.elapsed(), stamp))
     }
 }
@@ -171,11 +172,11 @@ mod tests {
     use super::*;
 
     const START: Millis = Millis(1_800_000_000_000);
-    const DAY: i64 = 86_400_000;
+    const DAY_MS: i64 = 86_400_000;
 
-    /// What a node reads after a round every two seconds, with these errors of the wall clocks.
-    /// Returns the error of the steady time, and how far apart the wall clocks are.
-    async fn after(errors_ms: impl IntoIterator<Item = i64>) -> (i64, i64) {
+    /// Advances the steady time every two seconds, with these errors of the wall clocks. Returns
+    /// the error of the steady time, and its distance from the wall clocks.
+    async fn simulate(errors_ms: impl IntoIterator<Item = i64>) -> (i64, i64) {
         let (steady, log, mut now) = (SteadyTime::default(), Stamp::first_of(START), START);
         steady.advance(Some(now), log);
         let mut wall = now;
@@ -194,23 +195,23 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_small_steps_are_followed() {
-        assert_eq!(after([5_000]).await, (5_000, 0));
-        assert_eq!(after([40 * DAY; 4]).await, (0, 40 * DAY));
-        assert_eq!(after([40 * DAY, 0]).await, (0, 0));
-        assert_eq!(after([-40 * DAY; 4]).await, (0, -40 * DAY));
-        assert_eq!(after([50_000, 100_000, 150_000]).await, (50_000, 100_000));
+        assert_eq!(simulate([5_000]).await, (5_000, 0));
+        assert_eq!(simulate([40 * DAY_MS; 4]).await, (0, 40 * DAY_MS));
+        assert_eq!(simulate([40 * DAY_MS, 0]).await, (0, 0));
+        assert_eq!(simulate([-40 * DAY_MS; 4]).await, (0, -40 * DAY_MS));
+        assert_eq!(simulate([50_000, 100_000, 150_000]).await, (50_000, 100_000));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_small_step_back_is_made_up_slowly() {
-        assert_eq!(after([-10_000; 5]).await, (-100, 0));
-        assert_eq!(after([-10_000; 600]).await, (-10_000, 0));
+        assert_eq!(simulate([-10_000; 5]).await, (-100, 0));
+        assert_eq!(simulate([-10_000; 600]).await, (-10_000, 0));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_node_that_starts_believes_a_member_that_has_run() {
         let (steady, log) = (SteadyTime::default(), Stamp::first_of(START));
-        let (now, wall) = (START.plus(3_600_000), Some(START.plus(40 * DAY as u64)));
+        let (now, wall) = (START.plus(3_600_000), Some(START.plus(40 * DAY_MS as u64)));
         steady.advance(wall, log);
         assert!(steady.read(wall, log).is_after_outage());
         steady.learn(Stamp::first_of(now), true, log);

@@ -24,17 +24,17 @@ const SAMPLING_UNDECIDED: &str = "holdfast=undecided";
 const TRACEPARENT_SHAPE: &str = "vv-tttttttttttttttttttttttttttttttt-pppppppppppppppp-ff";
 
 /// The flag "sampled": the trace is exported.
-const SAMPLED: u8 = 0b01;
+const SAMPLED_FLAG: u8 = 0b01;
 /// The flags that are passed on with the trace ID: "sampled", and "random trace ID" (Trace Context
 /// Level 2). Other flags have no known meaning, so they are not passed on.
-const FLAGS: u8 = 0b11;
+const KNOWN_FLAGS: u8 = 0b11;
 
 /// The trace of a call, and this node's span in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TraceContext {
     /// 32 lower-case hex digits, not all zero.
     pub trace_id: String,
-    /// The bits of [`FLAGS`] that the caller set.
+    /// The bits of [`KNOWN_FLAGS`] that the caller set in its `traceparent`.
     flags: u8,
     /// Whether this node created the ID, so that the caller does not know it yet.
     is_generated: bool,
@@ -55,8 +55,8 @@ impl TraceContext {
     /// The caller's trace, or a new one. `sampling_ratio`: the fraction of requests that this node
     /// exports if their callers have not decided. `None`: this node exports no traces.
     pub fn of_call(metadata: &MetadataMap, sampling_ratio: Option<f64>) -> Self {
-        let state = sampling_ratio.and_then(|_| text(metadata, TRACESTATE));
-        Self::of(text(metadata, TRACEPARENT), state, sampling_ratio)
+        let state = sampling_ratio.and_then(|_| metadata_text(metadata, TRACESTATE));
+        Self::of(metadata_text(metadata, TRACEPARENT), state, sampling_ratio)
     }
 
     /// Like [`Self::of_call`], from the values of `traceparent` and `tracestate`.
@@ -64,14 +64,14 @@ impl TraceContext {
         let given = parent.and_then(Self::parse);
         let is_decided = sampling_ratio.is_some() && state != Some(SAMPLING_UNDECIDED);
         match (given, sampling_ratio) {
-            (Some((trace, parent)), _) if is_decided => trace.exported(Some(parent)),
+            (Some((trace, parent)), _) if is_decided => trace.with_span(Some(parent)),
             (given, Some(ratio)) => {
                 let mut trace = given.map_or_else(Self::fresh, |(trace, _)| trace);
-                trace.flags &= !SAMPLED;
+                trace.flags &= !SAMPLED_FLAG;
                 if rand::random_bool(ratio) {
-                    trace.flags |= SAMPLED;
+                    trace.flags |= SAMPLED_FLAG;
                 }
-                trace.exported(None)
+                trace.with_span(None)
             }
             (given, None) => given.map_or_else(Self::fresh, |(trace, _)| trace),
         }
@@ -81,7 +81,7 @@ impl TraceContext {
     /// traces.
     pub fn of_forwarded(header: &str, exports: bool) -> Self {
         match Self::parse(header) {
-            Some((trace, parent)) if exports => trace.exported(Some(parent)),
+            Some((trace, parent)) if exports => trace.with_span(Some(parent)),
             Some((trace, _)) => trace,
             None => Self::fresh(),
         }
@@ -98,8 +98,8 @@ impl TraceContext {
     }
 
     /// Gives the request a span if its trace is sampled.
-    fn exported(self, parent: Option<u64>) -> Self {
-        let span = (self.flags & SAMPLED != 0).then(|| SpanIds {
+    fn with_span(self, parent: Option<u64>) -> Self {
+        let span = (self.flags & SAMPLED_FLAG != 0).then(|| SpanIds {
             id: new_span_id(),
             parent,
         });
@@ -125,7 +125,7 @@ impl TraceContext {
         if !(version != "ff" && has_ended && set(trace_id) && set(parent)) {
             return None;
         }
-        let flags = u8::from_str_radix(flags, 16).ok()? & FLAGS;
+        let flags = u8::from_str_radix(flags, 16).ok()? & KNOWN_FLAGS;
         let parent = u64::from_str_radix(parent, 16).ok()?;
         let trace = TraceContext {
             trace_id: trace_id.to_owned(),
@@ -139,7 +139,7 @@ impl TraceContext {
     /// The `traceparent` for work done on behalf of the request: the same trace, with this node's
     /// span or a new ID as the parent.
     pub fn to_header(&self) -> String {
-        self.header(self.span.map_or_else(new_span_id, |span| span.id), self.flags)
+        self.format_header(self.span.map_or_else(new_span_id, |span| span.id), self.flags)
     }
 
     /// The `traceparent` to return to the caller, if this node created the trace ID.
@@ -153,14 +153,14 @@ impl TraceContext {
     pub fn to_next_node(&self, span_id: Option<u64>) -> String {
         match (self.span, span_id) {
             (None, _) => self.to_header(),
-            (Some(_), Some(id)) => self.header(id, self.flags),
-            (Some(_), None) => self.header(new_span_id(), self.flags & !SAMPLED),
+            (Some(_), Some(id)) => self.format_header(id, self.flags),
+            (Some(_), None) => self.format_header(new_span_id(), self.flags & !SAMPLED_FLAG),
         }
     }
 
     /// Formats a `traceparent` by hand: this runs for every call, and `format!` is several times
     /// slower.
-    fn header(&self, parent: u64, flags: u8) -> String {
+    fn format_header(&self, parent: u64, flags: u8) -> String {
         let mut header = String::with_capacity(TRACEPARENT_SHAPE.len());
         header.extend(["00-", &self.trace_id]);
         for (number, digits) in [(parent, 16), (flags.into(), 2)] {
@@ -172,12 +172,12 @@ impl TraceContext {
     }
 }
 
-/// An ID for a span. Zero is not a valid one.
+/// A random span ID. Zero is not valid.
 pub(crate) fn new_span_id() -> u64 {
     rand::random::<u64>().max(1)
 }
 
-fn text<'m>(metadata: &'m MetadataMap, key: &str) -> Option<&'m str> {
+fn metadata_text<'m>(metadata: &'m MetadataMap, key: &str) -> Option<&'m str> {
     metadata.get(key)?.to_str().ok()
 }
 
@@ -185,17 +185,17 @@ fn text<'m>(metadata: &'m MetadataMap, key: &str) -> Option<&'m str> {
 mod tests {
     use super::*;
 
-    const GIVEN: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
-    const PARENT: u64 = 0x00f0_67aa_0ba9_02b7;
+    const HEADER: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+    const CALLER_SPAN_ID: u64 = 0x00f0_67aa_0ba9_02b7;
 
     #[test]
     fn a_trace_keeps_its_id_and_flags_between_nodes() {
-        let trace = TraceContext::of_forwarded(GIVEN, false);
+        let trace = TraceContext::of_forwarded(HEADER, false);
         assert_eq!(trace.trace_id, "4bf92f3577b34da6a3ce929d0e0e4736");
         let next = trace.to_next_node(None);
-        assert_ne!(next, GIVEN);
-        assert_eq!(trace.header(PARENT, SAMPLED), GIVEN);
-        let later_version = format!("01{}-more", &GIVEN[2..]);
+        assert_ne!(next, HEADER);
+        assert_eq!(trace.format_header(CALLER_SPAN_ID, SAMPLED_FLAG), HEADER);
+        let later_version = format!("01{}-more", &HEADER[2..]);
         assert_eq!(TraceContext::of_forwarded(&later_version, false), trace);
         assert_eq!(TraceContext::of_forwarded(&next, false), trace);
         for (flags, kept) in [("00", "00"), ("02", "02"), ("03", "03"), ("ff", "03")] {
@@ -223,8 +223,8 @@ mod tests {
         }
     }
 
-    /// A call with this `traceparent` and `tracestate`, if they are not empty.
-    fn call(traceparent: &str, tracestate: &str) -> MetadataMap {
+    /// The metadata of a call with this `traceparent` and `tracestate`. Empty values are omitted.
+    fn headers(traceparent: &str, tracestate: &str) -> MetadataMap {
         let mut metadata = MetadataMap::new();
         for (key, value) in [(TRACEPARENT, traceparent), (TRACESTATE, tracestate)] {
             if !value.is_empty() {
@@ -236,22 +236,26 @@ mod tests {
 
     #[test]
     fn a_caller_that_traces_its_requests_decides_which_are_exported() {
-        let unsampled = GIVEN.replace("-01", "-00");
+        let unsampled = HEADER.replace("-01", "-00");
         for ratio in [0.0, 1.0] {
-            let sampled = TraceContext::of_call(&call(GIVEN, "other=1"), Some(ratio));
-            assert_eq!(sampled.span.unwrap().parent, Some(PARENT));
+            let sampled = TraceContext::of_call(&headers(HEADER, "other=1"), Some(ratio));
+            assert_eq!(sampled.span.unwrap().parent, Some(CALLER_SPAN_ID));
             assert_eq!(
-                TraceContext::of_call(&call(&unsampled, ""), Some(ratio)).span,
+                TraceContext::of_call(&headers(&unsampled, ""), Some(ratio)).span,
                 None
             );
         }
-        assert_eq!(TraceContext::of_call(&call(GIVEN, ""), None).span, None, "off");
+        assert_eq!(
+            TraceContext::of_call(&headers(HEADER, ""), None).span,
+            None,
+            "off"
+        );
     }
 
     #[test]
     fn the_first_node_decides_for_other_callers() {
-        for (traceparent, tracestate) in [("", ""), (GIVEN, SAMPLING_UNDECIDED)] {
-            let call = call(traceparent, tracestate);
+        for (traceparent, tracestate) in [("", ""), (HEADER, SAMPLING_UNDECIDED)] {
+            let call = headers(traceparent, tracestate);
             let exported = TraceContext::of_call(&call, Some(1.0));
             assert_eq!(exported.span.unwrap().parent, None, "the trace begins here");
             assert!(exported.to_header().ends_with("-01"));
@@ -263,7 +267,7 @@ mod tests {
 
     #[test]
     fn the_next_node_continues_the_span_of_the_forwarding() {
-        let trace = TraceContext::of_call(&call(GIVEN, ""), Some(1.0));
+        let trace = TraceContext::of_call(&headers(HEADER, ""), Some(1.0));
         let next = TraceContext::of_forwarded(&trace.to_next_node(Some(7)), true);
         assert_eq!(next.trace_id, trace.trace_id);
         assert_eq!(next.span.unwrap().parent, Some(7));

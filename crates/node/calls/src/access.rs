@@ -56,7 +56,7 @@ pub(crate) fn check(shard: &Shard, callers: Callers, call: &Call) -> Result<(), 
         Callers::All => Ok(()),
         Callers::With(roles) => {
             require(shard, &call.caller, call.realm.as_ref(), roles).or_else(|refusal| match &call.realm {
-                Some(realm) if purged::admits(shard, realm, &call.caller, roles) => Ok(()),
+                Some(realm) if purged::admits_pipeline(shard, realm, &call.caller, roles) => Ok(()),
                 _ => Err(refusal),
             })
         }
@@ -80,10 +80,10 @@ pub fn check_observer(calls: &Calls, extensions: &Extensions) -> Result<(), Stat
         caller,
         certificate: transport::caller_certificate(extensions),
         address: transport::caller_address(extensions),
-        ..Call::of_the_cluster(method.deadline)
+        ..Call::internal(method.deadline)
     };
     check(&calls.shard, method.callers, &call).map_err(|refusal| {
-        audit::refused(calls, &call, method, refusal.reason());
+        audit::record_refusal(calls, &call, method, refusal.reason());
         refusal.for_node()
     })
 }
@@ -101,8 +101,9 @@ pub async fn admit(shard: &Shard, callers: Callers, call: &Call) -> Result<(), F
     }
 }
 
-/// Like [`admit`], for a stream that names its realm later. Its caller must be admitted again then.
-pub async fn admit_for_now(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
+/// Like [`admit`], for a stream that names its realm later. Its caller must be authorized again
+/// then.
+pub async fn admit_in_any_realm(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
     let refusal = match admit(shard, callers, call).await {
         Err(refusal) if refusal.reason() == Reason::RoleMissing => refusal,
         other => return other,

@@ -12,7 +12,7 @@
 //! an upgrade is finalized, records of a kind that the previous release cannot read are not stored.
 //! Only the nodes' own logs have them.
 
-mod collected;
+mod buffer;
 mod storage;
 
 use std::collections::VecDeque;
@@ -38,7 +38,7 @@ use holdfast_wire::{json, v1};
 use parking_lot::Mutex;
 use prost::Message;
 
-use self::collected::RecordBuffer;
+use self::buffer::RecordBuffer;
 use crate::access::disclosure::Allowances;
 use crate::call::Call;
 use crate::{Calls, router};
@@ -56,7 +56,7 @@ const REQUEST_BYTES_MAX: usize = 2_000;
 /// Maximum length of an actor or a reason, bytes. A longer one is refused, but the refused call is
 /// recorded.
 const REASON_BYTES_MAX: usize = 1_024;
-/// The target of the log lines.
+/// The `tracing` target of the audit log lines.
 const LOG_TARGET: &str = "audit";
 
 /// The records of this node that are not stored yet.
@@ -92,7 +92,7 @@ pub struct PendingRecord {
 
 /// Decodes only the `name` field, which comes first in every request about one account.
 #[derive(Message)]
-struct AboutAccount {
+struct AccountNameField {
     #[prost(string, tag = "1")]
     name: String,
 }
@@ -112,7 +112,7 @@ impl PendingRecord {
     /// any. `deadline` is the call's deadline.
     pub async fn ended(self, calls: &Arc<Calls>, error: Option<Reason>, deadline: Deadline) {
         if let Some(reason) = error.filter(|reason| is_refusal(*reason)) {
-            refused(calls, &self.call, self.method, reason);
+            record_refusal(calls, &self.call, self.method, reason);
         } else if self.record(calls, error) {
             // Boxed. Otherwise the future of every call would reserve memory for this rare step.
             Box::pin(flush_before_answer(calls, deadline)).await;
@@ -133,8 +133,8 @@ impl PendingRecord {
             reason: truncated(described.reason, REASON_BYTES_MAX),
             ..audited_call(&self.call, self.method.name)
         };
-        let about =
-            (self.method.audit == methods::Audit::ActsOnAccounts).then(|| AboutAccount::decode(&request[..]));
+        let about = (self.method.audit == methods::Audit::ActsOnAccounts)
+            .then(|| AccountNameField::decode(&request[..]));
         let account = about.and_then(Result::ok).map(|about| about.name);
         let entry = AuditEntry {
             request: truncated(described.request, REQUEST_BYTES_MAX),
@@ -188,14 +188,14 @@ fn is_refusal(reason: Reason) -> bool {
 
 /// Records a call that failed because of its caller's role or identity. Most methods are audited
 /// only in this case, so their calls need no [`PendingRecord`].
-pub fn failed(calls: &Calls, call: &Call, method: &Method, reason: Reason) {
+pub fn record_failure(calls: &Calls, call: &Call, method: &Method, reason: Reason) {
     if is_refusal(reason) {
-        refused(calls, call, method, reason);
+        record_refusal(calls, call, method, reason);
     }
 }
 
 /// Records that a caller lacked a role or a valid certificate.
-pub(crate) fn refused(calls: &Calls, call: &Call, method: &Method, reason: Reason) {
+pub(crate) fn record_refusal(calls: &Calls, call: &Call, method: &Method, reason: Reason) {
     let call = AuditedCall {
         error: reason_name(reason).to_owned(),
         ..audited_call(call, method.name)
@@ -204,7 +204,7 @@ pub(crate) fn refused(calls: &Calls, call: &Call, method: &Method, reason: Reaso
 }
 
 /// Records that a call had a bad token, or no identity at all.
-pub(crate) fn unidentified(calls: &Calls, call: &Call, method: &Method, problem: &Problem) {
+pub(crate) fn record_unidentified(calls: &Calls, call: &Call, method: &Method, problem: &Problem) {
     let call = AuditedCall {
         error: reason_name(problem.reason).to_owned(),
         reason: problem.metadata.get("cause").cloned().unwrap_or_default(),
@@ -229,7 +229,7 @@ pub fn credentials_read(calls: &Calls, call: &Call, context: v1::RequestContext,
 }
 
 /// Records an effect of a call on an account that the method's name does not imply.
-pub fn effect(calls: &Calls, kind: AuditKind, call: &Call, method: &str, account: &str) {
+pub fn record_effect(calls: &Calls, kind: AuditKind, call: &Call, method: &str, account: &str) {
     record(
         calls,
         kind,
@@ -239,11 +239,11 @@ pub fn effect(calls: &Calls, kind: AuditKind, call: &Call, method: &str, account
 }
 
 /// Records that the cluster has purged an account after its grace period.
-pub fn purged_in_time(calls: &Calls, call: &Call, realm: RealmNumber, account: &AccountId) {
+pub fn record_due_purge(calls: &Calls, call: &Call, realm: RealmNumber, account: &AccountId) {
     // The purge has just read the realm, so this fails only if the node is stopping.
     if let Ok(realm) = realms::by_number(&calls.shard, &calls.shard.group.view(), realm) {
         let name = account_name(&realm.value.id, account);
-        effect(calls, AuditKind::Purge, call, methods::PURGE_ACCOUNT.name, &name);
+        record_effect(calls, AuditKind::Purge, call, methods::PURGE_ACCOUNT.name, &name);
     }
 }
 
@@ -318,7 +318,7 @@ fn truncated(text: String, bytes_max: usize) -> String {
 }
 
 /// Flushes this node's audit records periodically, as long as it runs.
-pub async fn keep(calls: Arc<Calls>) {
+pub async fn flush_periodically(calls: Arc<Calls>) {
     loop {
         drop(tokio::time::timeout(FLUSH_INTERVAL, calls.audit.filling_up.notified()).await);
         flush(&calls).await;
@@ -333,7 +333,7 @@ pub async fn flush(calls: &Calls) {
         return;
     }
     while let Some((step, _)) = waiting.steps.front() {
-        if let Err(failure) = store(calls, step).await {
+        if let Err(failure) = store_batch(calls, step).await {
             tracing::debug!(reason = ?failure.reason(), "records of the audit log could not be stored yet");
             return;
         }
@@ -362,8 +362,8 @@ fn feature_of(kind: AuditKind) -> Feature {
     }
 }
 
-async fn store(calls: &Calls, step: &AuditStep) -> Result<(), Failure> {
-    let call = Call::of_the_cluster(STORE_TIMEOUT);
+async fn store_batch(calls: &Calls, step: &AuditStep) -> Result<(), Failure> {
+    let call = Call::internal(STORE_TIMEOUT);
     match tokio::time::timeout(STORE_TIMEOUT, router::route(calls, step, &call, None)).await {
         Ok(stored) => stored.map(drop),
         Err(_) => Err(Problem::outcome_unknown().into()),
@@ -389,7 +389,7 @@ impl PendingBatches {
             let (time, records) = (self.last, part.records);
             let mut parts = Vec::new();
             for (kind, groups) in part.by_kind() {
-                log(kind, &groups);
+                log_records(kind, &groups);
                 // A leader of the previous release would refuse the whole batch.
                 if feature_of(kind) == Feature::AuditLog
                     || feature_level::is_available(&calls.shard, feature_of(kind))
@@ -427,7 +427,7 @@ impl PendingBatches {
 
 /// Writes records to this node's log. There may be many reads of credentials, so their lines appear
 /// only at the level `debug`.
-fn log(kind: AuditKind, groups: &[AuditGroup]) {
+fn log_records(kind: AuditKind, groups: &[AuditGroup]) {
     for AuditGroup { call, entries } in groups {
         for entry in entries {
             let subject = match entry.request.is_empty() {

@@ -22,7 +22,7 @@ const CALLER_HEADER: &str = "holdfast-caller";
 /// Maximum length of the name that a caller gives, bytes.
 const CALLER_BYTES_MAX: usize = 128;
 /// The name under which the cluster itself makes changes.
-pub const THE_CLUSTER: &str = "holdfast";
+pub const CLUSTER_CALLER: &str = "holdfast";
 
 /// The context of a call.
 #[derive(Debug, Clone)]
@@ -61,7 +61,7 @@ impl Call {
             .as_ref()
             .map_or(ClientIdentity::NotAsked, |tls| tls.identity(connection));
         let has_certificate = matches!(identity, ClientIdentity::Name(_) | ClientIdentity::Nameless(_));
-        let (named, token) = match token(node, &identity, metadata, connection) {
+        let (named, token) = match verify_token(node, &identity, metadata, connection) {
             Ok(Some(token)) => (Ok(token.caller.clone()), Ok(Some(token))),
             Ok(None) => (caller(identity, metadata), Ok(None)),
             // Ignores the self-declared name. Otherwise an unauthenticated client could flood the
@@ -83,14 +83,14 @@ impl Call {
             trace: trace.clone(),
             deadline: Deadline::of_call(metadata, method.deadline, method.deadline_max),
         };
-        let token = token.inspect_err(|problem| audit::unidentified(calls, &call, method, problem))?;
+        let token = token.inspect_err(|problem| audit::record_unidentified(calls, &call, method, problem))?;
         Ok(Call { token, ..call })
     }
 
     /// The context of internal work, with a deadline `within` from now.
-    pub fn of_the_cluster(within: Duration) -> Self {
+    pub fn internal(within: Duration) -> Self {
         Call {
-            caller: Caller::new(THE_CLUSTER),
+            caller: Caller::new(CLUSTER_CALLER),
             realm: None,
             certificate: None,
             token: None,
@@ -115,7 +115,7 @@ impl Call {
     }
 
     /// Sets the actor's trace ID for the change log to that of this call, unless it has one.
-    pub fn complete(&self, actor: &mut Actor) {
+    pub fn fill_trace_id(&self, actor: &mut Actor) {
         if actor.trace_id.is_empty() {
             actor.trace_id.clone_from(&self.trace.trace_id);
         }
@@ -123,16 +123,16 @@ impl Call {
 }
 
 /// The actor and the reason for an internal request.
-pub fn context_of_the_cluster(reason: &str) -> v1::RequestContext {
+pub fn internal_context(reason: &str) -> v1::RequestContext {
     v1::RequestContext {
-        actor: THE_CLUSTER.to_owned(),
+        actor: CLUSTER_CALLER.to_owned(),
         reason: reason.to_owned(),
         ..v1::RequestContext::default()
     }
 }
 
 /// Verifies the bearer token of a call. An invalid token is refused even with a valid certificate.
-fn token(
+fn verify_token(
     node: &Node,
     identity: &ClientIdentity,
     metadata: &MetadataMap,

@@ -36,7 +36,7 @@ pub trait ErasedRequest: Send {
     /// The encoded request.
     fn encoded(&self) -> Vec<u8>;
     /// Decodes and stores the leader's response.
-    fn answered(&mut self, answer: Bytes) -> Result<(), DecodeError>;
+    fn set_response(&mut self, answer: Bytes) -> Result<(), DecodeError>;
 }
 
 /// A request, and its response once there is one.
@@ -65,7 +65,7 @@ impl<M: Forwardable> ErasedRequest for Exchange<'_, M> {
         self.request.encode_to_vec()
     }
 
-    fn answered(&mut self, answer: Bytes) -> Result<(), DecodeError> {
+    fn set_response(&mut self, answer: Bytes) -> Result<(), DecodeError> {
         self.response = Some(M::Response::decode(answer)?);
         Ok(())
     }
@@ -102,7 +102,7 @@ macro_rules! for_each_step {
         |extended| Some(&extended.step.as_ref()?.parent) }
         $each! { ImportSteps -> v1::ImportResultBatch, IMPORT_ACCOUNTS.callers, Some(Work::Item),
         |steps| Some(&steps.options.as_ref()?.parent) }
-        // These need no permit, because a stream or a node sends one at a time.
+        // The next steps need no permit, because a stream or a node sends one at a time.
         $each! { ImportCheckpoint -> internal::ImportState, IMPORT_ACCOUNTS.callers, None,
         |checkpoint| Some(&checkpoint.parent) }
         $each! { BackupStep -> v1::RecordBackupResponse, Callers::All, None, |_| None }
@@ -136,7 +136,7 @@ mod tests {
 
     use super::*;
 
-    fn declared<M: Forwardable>() -> (&'static str, Callers) {
+    fn name_and_callers<M: Forwardable>() -> (&'static str, Callers) {
         (M::NAME, M::CALLERS)
     }
 
@@ -144,14 +144,14 @@ mod tests {
     fn requests_keep_their_names_and_their_roles() {
         let importers = Callers::With(&[Application, Login]);
         let found = [
-            declared::<v1::CreateAccountRequest>(),
-            declared::<v1::GetAccessRequest>(),
-            declared::<internal::ImportStep>(),
-            declared::<internal::ExtendedImportStep>(),
-            declared::<internal::ImportSteps>(),
-            declared::<internal::ImportCheckpoint>(),
-            declared::<internal::BackupStep>(),
-            declared::<internal::AuditStep>(),
+            name_and_callers::<v1::CreateAccountRequest>(),
+            name_and_callers::<v1::GetAccessRequest>(),
+            name_and_callers::<internal::ImportStep>(),
+            name_and_callers::<internal::ExtendedImportStep>(),
+            name_and_callers::<internal::ImportSteps>(),
+            name_and_callers::<internal::ImportCheckpoint>(),
+            name_and_callers::<internal::BackupStep>(),
+            name_and_callers::<internal::AuditStep>(),
         ];
         let promised = [
             ("holdfast.v1.AccountService/CreateAccount", importers),

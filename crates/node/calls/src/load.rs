@@ -18,11 +18,12 @@ use tonic::Code;
 
 /// The rates are averages over about this many seconds. A snapshot of the counters is taken once a
 /// second.
-pub(super) const SECONDS: usize = 10;
-/// The number of samples in an hour. One is taken every [`SECONDS`].
-const SAMPLES: usize = 3_600 / SECONDS;
-/// Durations are counted in buckets, four for each power of two. The first has everything below 64
-/// microseconds. The last begins above an hour, which is the longest that a unary call may take.
+pub(super) const WINDOW_SECONDS: usize = 10;
+/// The number of samples in an hour. One is taken every [`WINDOW_SECONDS`].
+const HISTORY_SAMPLES: usize = 3_600 / WINDOW_SECONDS;
+/// The number of latency buckets. Durations are counted in buckets, four for each power of two. The
+/// first has everything below 64 microseconds. The last begins above an hour, which is the longest
+/// that a unary call may take.
 const BUCKETS: usize = 1 + 4 * OCTAVES;
 const OCTAVES: usize = 27;
 /// The binary logarithm of the first bucket's end, microseconds.
@@ -31,51 +32,51 @@ const FIRST_BUCKET_LOG2: u32 = 6;
 /// The call counters of all methods since the node started.
 #[derive(Debug)]
 pub struct Load {
-    methods: Vec<Counters>,
+    methods: Vec<MethodCounters>,
     /// Snapshots of the counters, oldest first.
-    snapshots: Mutex<VecDeque<Snapshot>>,
-    history: Mutex<History>,
+    snapshots: Mutex<VecDeque<CounterSnapshot>>,
+    history: Mutex<LoadHistory>,
 }
 
 #[derive(Debug)]
-struct History {
+struct LoadHistory {
     /// Oldest first.
     samples: VecDeque<v1::LoadSample>,
     /// When the last sample ended, and the totals of reads and writes at that time.
-    before: (Instant, [Counts; 2]),
+    before: (Instant, [MethodCounts; 2]),
 }
 
 #[derive(Debug)]
-struct Counters {
+struct MethodCounters {
     failures: AtomicU64,
     calls: [AtomicU64; BUCKETS],
 }
 
 #[derive(Debug)]
-struct Snapshot {
+struct CounterSnapshot {
     at: Instant,
-    methods: Vec<Counts>,
+    methods: Vec<MethodCounts>,
 }
 
 /// The failure count and the latency histogram of one method.
 #[derive(Debug, Clone)]
-struct Counts {
+struct MethodCounts {
     failures: u64,
     calls: [u64; BUCKETS],
 }
 
 impl Load {
     pub(crate) fn new() -> Self {
-        let counters = || Counters {
+        let counters = || MethodCounters {
             failures: AtomicU64::new(0),
             calls: std::array::from_fn(|_| AtomicU64::new(0)),
         };
         let load = Load {
             methods: methods::ALL.iter().map(|_| counters()).collect(),
             snapshots: Mutex::default(),
-            history: Mutex::new(History {
+            history: Mutex::new(LoadHistory {
                 samples: VecDeque::new(),
-                before: (Instant::now(), [Counts::NONE; 2]),
+                before: (Instant::now(), [MethodCounts::NONE; 2]),
             }),
         };
         load.take_snapshot();
@@ -83,9 +84,9 @@ impl Load {
     }
 
     /// Counts a call that has ended.
-    pub(crate) fn ended(&self, method: &Method, code: Code, took: Duration) {
+    pub(crate) fn record_call(&self, method: &Method, code: Code, took: Duration) {
         let counters = &self.methods[method.number];
-        counters.calls[bucket(took)].fetch_add(1, Ordering::Relaxed);
+        counters.calls[bucket_of(took)].fetch_add(1, Ordering::Relaxed);
         if is_failure(code) {
             counters.failures.fetch_add(1, Ordering::Relaxed);
         }
@@ -93,13 +94,13 @@ impl Load {
 
     /// Takes a snapshot of the counters. To be called once a second.
     pub fn take_snapshot(&self) {
-        let snapshot = Snapshot {
+        let snapshot = CounterSnapshot {
             at: Instant::now(),
-            methods: self.methods.iter().map(Counters::read).collect(),
+            methods: self.methods.iter().map(MethodCounters::read).collect(),
         };
         let mut snapshots = self.snapshots.lock();
         snapshots.push_back(snapshot);
-        if snapshots.len() > SECONDS {
+        if snapshots.len() > WINDOW_SECONDS {
             snapshots.pop_front();
         }
     }
@@ -108,17 +109,17 @@ impl Load {
     pub fn sample(&self, now: Millis, staleness: Option<Duration>) {
         let mut history = self.history.lock();
         let seconds = history.before.0.elapsed().as_secs_f64();
-        if seconds < SECONDS as f64 {
+        if seconds < WINDOW_SECONDS as f64 {
             return;
         }
-        let mut totals = [Counts::NONE; 2];
+        let mut totals = [MethodCounts::NONE; 2];
         for (method, counters) in methods::ALL.iter().zip(&self.methods) {
             if method.is_on_client_port() {
                 totals[usize::from(!method.reads())].add(&counters.read());
             }
         }
         let [reads, writes] = [0, 1].map(|kind| totals[kind].since(&history.before.1[kind]));
-        if history.samples.len() == SAMPLES {
+        if history.samples.len() == HISTORY_SAMPLES {
             history.samples.pop_front();
         }
         history.samples.push_back(v1::LoadSample {
@@ -154,22 +155,22 @@ impl Load {
     }
 }
 
-impl Counters {
-    fn read(&self) -> Counts {
-        Counts {
+impl MethodCounters {
+    fn read(&self) -> MethodCounts {
+        MethodCounts {
             failures: self.failures.load(Ordering::Relaxed),
             calls: std::array::from_fn(|bucket| self.calls[bucket].load(Ordering::Relaxed)),
         }
     }
 }
 
-impl Counts {
-    const NONE: Counts = Counts {
+impl MethodCounts {
+    const NONE: MethodCounts = MethodCounts {
         failures: 0,
         calls: [0; BUCKETS],
     };
 
-    fn add(&mut self, other: &Counts) {
+    fn add(&mut self, other: &MethodCounts) {
         self.failures += other.failures;
         self.calls
             .iter_mut()
@@ -187,8 +188,8 @@ impl Counts {
         (calls > 0).then(|| self.quantile(calls - calls / 100))
     }
 
-    fn since(&self, before: &Counts) -> Counts {
-        Counts {
+    fn since(&self, before: &MethodCounts) -> MethodCounts {
+        MethodCounts {
             failures: self.failures - before.failures,
             calls: std::array::from_fn(|bucket| self.calls[bucket] - before.calls[bucket]),
         }
@@ -217,7 +218,7 @@ impl Counts {
             counted += in_bucket;
             counted >= calls
         });
-        end_of(found.unwrap_or(BUCKETS - 1))
+        bucket_end(found.unwrap_or(BUCKETS - 1))
     }
 }
 
@@ -235,7 +236,7 @@ fn is_failure(code: Code) -> bool {
 }
 
 /// The bucket that counts calls of this duration.
-fn bucket(took: Duration) -> usize {
+fn bucket_of(took: Duration) -> usize {
     let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
     if micros < 1 << FIRST_BUCKET_LOG2 {
         return 0;
@@ -247,7 +248,7 @@ fn bucket(took: Duration) -> usize {
 }
 
 /// The upper bound of a bucket.
-fn end_of(bucket: usize) -> Duration {
+fn bucket_end(bucket: usize) -> Duration {
     let Some(bucket) = bucket.checked_sub(1) else {
         return Duration::from_micros(1 << FIRST_BUCKET_LOG2);
     };
@@ -263,27 +264,27 @@ mod tests {
     fn a_duration_is_in_the_bucket_that_ends_after_it() {
         for micros in [0, 63, 64, 79, 80, 1_000, 1_500_000, 3_600_000_000] {
             let took = Duration::from_micros(micros);
-            let bucket = bucket(took);
-            assert!(end_of(bucket) > took, "{micros}");
-            assert!(bucket == 0 || end_of(bucket - 1) <= took, "{micros}");
+            let bucket = bucket_of(took);
+            assert!(bucket_end(bucket) > took, "{micros}");
+            assert!(bucket == 0 || bucket_end(bucket - 1) <= took, "{micros}");
         }
-        assert_eq!(bucket(Duration::MAX), BUCKETS - 1);
+        assert_eq!(bucket_of(Duration::MAX), BUCKETS - 1);
     }
 
     #[tokio::test]
     async fn rates_and_durations_are_those_of_the_last_seconds() {
         let load = Load::new();
         let took = Duration::from_millis(1);
-        load.ended(&methods::GET_ACCOUNT, Code::Ok, Duration::from_secs(5));
+        load.record_call(&methods::GET_ACCOUNT, Code::Ok, Duration::from_secs(5));
         load.take_snapshot();
-        for _ in 1..SECONDS {
+        for _ in 1..WINDOW_SECONDS {
             load.take_snapshot();
         }
         for _ in 0..98 {
-            load.ended(&methods::GET_ACCOUNT, Code::NotFound, took);
+            load.record_call(&methods::GET_ACCOUNT, Code::NotFound, took);
         }
         for _ in 0..2 {
-            load.ended(&methods::GET_ACCOUNT, Code::Unavailable, took * 100);
+            load.record_call(&methods::GET_ACCOUNT, Code::Unavailable, took * 100);
         }
         tokio::time::sleep(took).await;
         let (window, recent) = load.recent();

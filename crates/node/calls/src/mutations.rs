@@ -20,10 +20,10 @@ use crate::call::Call;
 use crate::{Calls, audit};
 
 /// The name of the realm, and the result of a mutation.
-type Changed = (RealmId, Done);
+type Executed = (RealmId, Done);
 
-/// The name of the realm, and a request that is ready for the write path.
-pub type Prepared = Result<(RealmId, Request), Failure>;
+/// A request that is ready for the write path, with the name of its realm.
+pub type PreparedRequest = Result<(RealmId, Request), Failure>;
 
 /// Executes a well-formed mutation through the write path.
 ///
@@ -34,10 +34,10 @@ pub fn execute<'a>(
     mutation: mutations::WriteRequest,
     call: &'a Call,
     permit: Option<Arc<Permit>>,
-) -> BoxFuture<'a, Result<Changed, Failure>> {
+) -> BoxFuture<'a, Result<Executed, Failure>> {
     Box::pin(async move {
-        proposal::leading(&calls.shard)?;
-        let realm = admit(&calls.writer, &mutation, call).await?;
+        proposal::leader_term(&calls.shard)?;
+        let realm = check_mutation(&calls.writer, &mutation, call).await?;
         let (name, request) = request_of(mutation, &realm.value, call)?;
         let is_undo = matches!(request.operation, Operation::Lifecycle(Lifecycle::UndoMerge));
         let actor = request.actor.actor.clone();
@@ -45,13 +45,13 @@ pub fn execute<'a>(
         calls
             .writers
             .count(call.caller.as_str(), &actor, std::slice::from_ref(&done));
-        Ok(with_holds_audited(calls, call, is_undo, (name, done?)))
+        Ok(audit_restored_holds(calls, call, is_undo, (name, done?)))
     })
 }
 
 /// Audits the legal holds that an account brings back when it is imported or its merge is undone,
 /// like holds that are newly placed.
-fn with_holds_audited(calls: &Calls, call: &Call, is_undo: bool, changed: Changed) -> Changed {
+fn audit_restored_holds(calls: &Calls, call: &Call, is_undo: bool, changed: Executed) -> Executed {
     let (realm, done) = &changed;
     let is_back = is_undo || done.action == Some(ImportAction::Created);
     if is_back && !done.account.legal_holds.is_empty() {
@@ -61,7 +61,7 @@ fn with_holds_audited(calls: &Calls, call: &Call, is_undo: bool, changed: Change
             &methods::IMPORT_ACCOUNTS
         };
         let account = accounts::account_name(realm, &done.account.id);
-        audit::effect(calls, AuditKind::Act, call, method.name, &account);
+        audit::record_effect(calls, AuditKind::Act, call, method.name, &account);
     }
     changed
 }
@@ -71,12 +71,12 @@ pub async fn requests_of(
     writer: &Writer,
     mutations: Vec<Result<mutations::WriteRequest, Rejection>>,
     call: &Call,
-) -> Result<Vec<Prepared>, Failure> {
-    proposal::leading(&writer.shard)?;
+) -> Result<Vec<PreparedRequest>, Failure> {
+    proposal::leader_term(&writer.shard)?;
     let mutations = mutations.into_iter();
     let prepare = |mutation: Result<mutations::WriteRequest, Rejection>| async move {
         let mutation = mutation?;
-        let realm = admit(writer, &mutation, call).await?;
+        let realm = check_mutation(writer, &mutation, call).await?;
         request_of(mutation, &realm.value, call)
     };
     let requests: Vec<_> = mutations.map(|mutation| prepare(mutation).boxed()).collect();
@@ -88,11 +88,11 @@ pub async fn requests_of(
 /// completes. The future is boxed for the same reason as in [`execute`].
 pub fn execute_all<'a>(
     calls: &'a Calls,
-    prepared: Vec<Prepared>,
+    prepared: Vec<PreparedRequest>,
     call: &'a Call,
     permit: Option<Arc<Permit>>,
     turn: BoxFuture<'a, ()>,
-) -> BoxFuture<'a, Result<Vec<Result<Changed, Failure>>, Failure>> {
+) -> BoxFuture<'a, Result<Vec<Result<Executed, Failure>>, Failure>> {
     Box::pin(async move {
         let mut requests = Vec::with_capacity(prepared.len());
         let mut realms = Vec::with_capacity(prepared.len());
@@ -116,7 +116,7 @@ pub fn execute_all<'a>(
         let answered = realms.into_iter().map(|realm| {
             let realm = realm?;
             let answer = answers.next().expect("each request has an answer");
-            answer.map(|done| with_holds_audited(calls, call, false, (realm, done)))
+            answer.map(|done| audit_restored_holds(calls, call, false, (realm, done)))
         });
         Ok(answered.collect())
     })
@@ -124,7 +124,7 @@ pub fn execute_all<'a>(
 
 /// Checks that all members can read the rows of this mutation, and that its caller may use its
 /// collections. Returns the realm.
-async fn admit(
+async fn check_mutation(
     writer: &Writer,
     mutation: &mutations::WriteRequest,
     call: &Call,
@@ -132,7 +132,7 @@ async fn admit(
     let realm = realm_of(&writer.shard, mutation, call).await?;
     feature_level::ensure(writer, features::of_operation(&mutation.operation), call.deadline).await?;
     if let Some(transaction) = mutation.operation.transaction() {
-        collections::require_for(&writer.shard, &call.caller, &realm.value, transaction)?;
+        collections::require_for_steps(&writer.shard, &call.caller, &realm.value, transaction)?;
     }
     // A comparison during a migration writes nothing, so its plan requires no rights. But its
     // result reveals information about secrets.
@@ -145,10 +145,10 @@ async fn admit(
 }
 
 /// The request for a mutation, and the name of its realm.
-fn request_of(mutation: mutations::WriteRequest, realm: &Realm, call: &Call) -> Prepared {
+fn request_of(mutation: mutations::WriteRequest, realm: &Realm, call: &Call) -> PreparedRequest {
     let name = mutation.realm.clone();
     let mut request = mutation.into_request(realm, call.caller.clone());
-    call.complete(&mut request.actor);
+    call.fill_trace_id(&mut request.actor);
     if let Some(secrets) = request.operation.secrets_mut()
         && !secrets.consents.decisions.is_empty()
     {

@@ -31,11 +31,11 @@ use crate::call::Call;
 const BURST: Duration = Duration::from_secs(1);
 /// How many refusals per second are sent without delay. Callers that obey the retry hint rarely get
 /// more.
-const PROMPT_REFUSALS: u32 = 200;
+const UNDELAYED_PER_SECOND: u32 = 200;
 /// The longest delay of a refusal.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 /// The most refusals that may be delayed at a time. Each takes a few KiB.
-const DELAYED_MAX: usize = 4_096;
+const DELAYED_REFUSALS_MAX: usize = 4_096;
 
 /// What a rate limit applies to: a realm and a caller, or the whole realm for `None`.
 type LimitKey = (RealmNumber, Option<String>);
@@ -53,7 +53,7 @@ impl Default for RateLimiter {
     fn default() -> Self {
         RateLimiter {
             arrivals: Mutex::default(),
-            delayed: Semaphore::new(DELAYED_MAX),
+            delayed: Semaphore::new(DELAYED_REFUSALS_MAX),
         }
     }
 }
@@ -81,7 +81,7 @@ impl RateLimiter {
         if limits.0.is_empty() {
             return Ok(());
         }
-        self.take(&limits.0, weight, Instant::now())
+        self.try_charge(&limits.0, weight, Instant::now())
     }
 
     /// Charges a message of a stream, which cannot be refused. Returns when the next message may
@@ -105,7 +105,7 @@ impl RateLimiter {
         }
     }
 
-    fn take(&self, limits: &[(LimitKey, u32)], weight: usize, now: Instant) -> Result<(), Problem> {
+    fn try_charge(&self, limits: &[(LimitKey, u32)], weight: usize, now: Instant) -> Result<(), Problem> {
         let mut arrivals = self.arrivals.lock();
         // Check all limits before charging any. Otherwise one caller's refused calls could use up
         // its realm's limit.
@@ -128,7 +128,7 @@ impl ArrivalTimes {
         let until = self.refusals_until.map_or(now, |until| until.max(now));
         let may = until < now + BURST;
         if may {
-            self.refusals_until = Some(until + Duration::from_secs(1) / PROMPT_REFUSALS);
+            self.refusals_until = Some(until + Duration::from_secs(1) / UNDELAYED_PER_SECOND);
         }
         may
     }
@@ -173,7 +173,7 @@ fn limits(realm: &Realm, caller: &str) -> Vec<(LimitKey, u32)> {
 /// The error for an exceeded rate limit. `wait` is the time until the next request is allowed.
 fn limit_exceeded(is_caller: bool, limit: u32, wait: Duration) -> Problem {
     /// The minimum retry hint. With a shorter one, clients would keep the node busy with refusals.
-    const WAIT_MIN: Duration = Duration::from_millis(100);
+    const RETRY_AFTER_MIN: Duration = Duration::from_millis(100);
     reached!("shares.rate-used");
     metrics::counter!(SHARE_REFUSED_TOTAL, "limit" => "rate").increment(1);
     let share = if is_caller { "caller" } else { "realm" };
@@ -183,7 +183,7 @@ fn limit_exceeded(is_caller: bool, limit: u32, wait: Duration) -> Problem {
     Problem::new(Reason::RateShareUsed, why)
         .fact("share", share)
         .fact("limit", limit)
-        .retry_after(wait + WAIT_MIN)
+        .retry_after(wait + RETRY_AFTER_MIN)
 }
 
 #[cfg(test)]
@@ -197,7 +197,7 @@ mod tests {
             requests_per_second_max,
             stored_bytes_max: 0,
         };
-        let mut realm = holdfast_storage::schema::founding::fresh_realm(RealmId::default_realm()).unwrap();
+        let mut realm = holdfast_storage::schema::bootstrap::fresh_realm(RealmId::default_realm()).unwrap();
         realm.config.share = share(whole);
         realm.config.caller_shares.insert("*".into(), share(each));
         realm
@@ -209,32 +209,32 @@ mod tests {
         let (mut flood, mut calm) = (0, 0);
         for ms in 0..10_000 {
             let now = start + Duration::from_millis(ms);
-            flood += u32::from(rates.take(&limits(&realm, "flood"), 1, now).is_ok());
-            calm += u32::from(ms % 25 == 0 && rates.take(&limits(&realm, "calm"), 1, now).is_ok());
+            flood += u32::from(rates.try_charge(&limits(&realm, "flood"), 1, now).is_ok());
+            calm += u32::from(ms % 25 == 0 && rates.try_charge(&limits(&realm, "calm"), 1, now).is_ok());
         }
-        // Ten seconds, and one second's worth at once.
+        // Ten seconds at the limit, plus a burst of one second.
         assert_eq!((flood, calm), (1_100, 400));
     }
 
     #[test]
     fn a_batch_counts_in_full_and_the_hint_is_long_enough() {
         let (rates, realm, now) = (RateLimiter::default(), realm(0, 10), Instant::now());
-        rates.take(&limits(&realm, "shop"), 100, now).unwrap();
+        rates.try_charge(&limits(&realm, "shop"), 100, now).unwrap();
         let wait = rates
-            .take(&limits(&realm, "shop"), 1, now)
+            .try_charge(&limits(&realm, "shop"), 1, now)
             .unwrap_err()
             .retry_after
             .unwrap();
         assert!(
             rates
-                .take(&limits(&realm, "shop"), 1, now + Duration::from_secs(8))
+                .try_charge(&limits(&realm, "shop"), 1, now + Duration::from_secs(8))
                 .is_err()
         );
-        rates.take(&limits(&realm, "shop"), 1, now + wait).unwrap();
+        rates.try_charge(&limits(&realm, "shop"), 1, now + wait).unwrap();
     }
 
     /// How many refusals `threads` get in ten seconds, if each calls once per millisecond.
-    async fn refusals_of(threads: usize, budget: Duration) -> usize {
+    async fn count_refusals(threads: usize, budget: Duration) -> usize {
         let (rates, end) = (RateLimiter::default(), Instant::now() + Duration::from_secs(10));
         let thread = async || {
             let mut refusals = 0;
@@ -253,10 +253,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_flood_is_slowed_down_and_gets_its_refusals_in_time() {
-        // 2,200 at once, and two per second and thread. Without the wait, there are a million.
-        let refusals = refusals_of(100, Duration::from_secs(10)).await;
+        // 2,200 refusals without delay, and two per second and thread. Without the delay, there
+        // would be a million.
+        let refusals = count_refusals(100, Duration::from_secs(10)).await;
         assert!((3_500..5_000).contains(&refusals), "{refusals}");
-        assert!(refusals_of(100, Duration::from_millis(100)).await > 5 * refusals);
+        assert!(count_refusals(100, Duration::from_millis(100)).await > 5 * refusals);
     }
 
     #[test]
@@ -264,7 +265,7 @@ mod tests {
         let (rates, realm, start) = (RateLimiter::default(), realm(0, 10), Instant::now());
         for second in 0..10_000 {
             rates
-                .take(
+                .try_charge(
                     &limits(&realm, &second.to_string()),
                     1,
                     start + Duration::from_secs(second),

@@ -3,7 +3,7 @@
 //!
 //! The router hides elections. While there is no leader, it waits. It retries a mutation that
 //! certainly had no effect. It also retries one that may have had an effect, if the request ID
-//! makes the retry idempotent. It gives up if there is no leader for [`LEADER_WAIT`], or shortly
+//! makes the retry idempotent. It gives up if there is no leader for [`LEADER_TIMEOUT`], or shortly
 //! before the caller's deadline. Then it reports the true outcome: if one attempt may have had an
 //! effect, a later "no leader" does not hide that. A node that is not a member does not wait,
 //! because it will not hear of a new leader.
@@ -36,12 +36,12 @@ use crate::{Calls, access};
 
 /// How long the router waits for a leader before it reports that there is none. Longer than two
 /// elections.
-const LEADER_WAIT: Duration = Duration::from_secs(8);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(8);
 /// The pause before the first retry. It doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(320);
 /// The time that must be left before the deadline for another attempt.
-const ATTEMPT_MIN: Duration = Duration::from_millis(10);
+const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(10);
 
 /// A request that changes data, and is executed on the leader.
 ///
@@ -137,7 +137,7 @@ pub async fn route<Layer, M: OnLeader<Layer>>(
         continues: M::RESUMES_ON_NEXT_LEADER,
     };
     let mut typed = TypedMutation(Exchange::of(message), PhantomData);
-    retry_until_settled(calls, &mut typed, rules, call, permit).await?;
+    run_with_retries(calls, &mut typed, rules, call, permit).await?;
     Ok(typed
         .0
         .response
@@ -145,14 +145,14 @@ pub async fn route<Layer, M: OnLeader<Layer>>(
 }
 
 /// Retries until an attempt succeeds, or another attempt would be unsafe or too late.
-async fn retry_until_settled(
+async fn run_with_retries(
     calls: &Calls,
     mutation: &mut dyn ErasedMutation,
     rules: RoutingRules,
     call: &Call,
     permit: Option<Arc<Permit>>,
 ) -> Result<(), Failure> {
-    let mut give_up = call.deadline.at_most(LEADER_WAIT);
+    let mut give_up = call.deadline.at_most(LEADER_TIMEOUT);
     let mut leadership = calls.shard.group.leadership();
     let mut pause = BACKOFF_MIN;
     let mut unknown = false;
@@ -195,7 +195,7 @@ async fn retry_until_settled(
                 if failure.may_have_applied() {
                     // The old leader has worked on the mutation, perhaps for minutes. So the
                     // timeout for finding the next leader restarts.
-                    give_up = call.deadline.at_most(LEADER_WAIT);
+                    give_up = call.deadline.at_most(LEADER_TIMEOUT);
                 }
                 rules.continues || !unknown
             }
@@ -204,7 +204,7 @@ async fn retry_until_settled(
             Reason::OutcomeUnknown => rules.is_idempotent,
             _ => false,
         };
-        if !again || give_up.left() < pause + ATTEMPT_MIN {
+        if !again || give_up.left() < pause + ATTEMPT_TIME_MIN {
             return Err(final_failure(failure, unknown));
         }
         reached!("router.tried-again");
@@ -293,8 +293,8 @@ pub fn send_to_leader<'a>(
             "node {leader} leads, but its address is not known yet"
         )));
     };
-    let budget = call.deadline.for_hop();
-    if budget < ATTEMPT_MIN {
+    let budget = call.deadline.forward_timeout();
+    if budget < ATTEMPT_TIME_MIN {
         return Err(Problem::deadline(holdfast_wire::status::OutcomeView::NotApplied).into());
     }
     let span_id = stages::enter(Stage::Forward);
@@ -314,7 +314,7 @@ pub fn send_to_leader<'a>(
             Err(_) => Err(Problem::outcome_unknown().into()),
             Ok(Err(status)) => Err(failure_from_leader(status)),
             Ok(Ok(reply)) => exchange
-                .answered(reply.into_inner().response)
+                .set_response(reply.into_inner().response)
                 .map_err(|error| undecodable_response(&error, leader, call)),
         }
     }))

@@ -17,8 +17,8 @@ use holdfast_wire::v1;
 use parking_lot::Mutex;
 use tonic::Code;
 
-/// How many requests are kept.
-const LATEST_MAX: usize = 50;
+/// How many of the latest slow requests are kept.
+const KEPT_REQUESTS_MAX: usize = 50;
 /// Maximum number of requests that are logged per second.
 const LINES_PER_SECOND: u64 = 10;
 
@@ -27,12 +27,12 @@ const LINES_PER_SECOND: u64 = 10;
 pub struct SlowRequests {
     /// Requests that take at least this long are slow. `None`: none is.
     limit: Option<Duration>,
-    state: Mutex<State>,
+    state: Mutex<RecentRequests>,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    /// Newest first.
+struct RecentRequests {
+    /// The latest slow requests, newest first.
     latest: VecDeque<v1::RequestTiming>,
     /// The number of slow requests in the current second.
     in_this_second: u64,
@@ -49,7 +49,7 @@ pub(crate) struct FinishedRequest<'a> {
 }
 
 impl SlowRequests {
-    /// `limit_ms`: the setting `log.slow_request_ms`.
+    /// Creates an empty log. `limit_ms` is the setting `log.slow_request_ms`.
     pub(crate) fn new(limit_ms: u64) -> Self {
         SlowRequests {
             limit: (limit_ms > 0).then(|| Duration::from_millis(limit_ms)),
@@ -58,7 +58,7 @@ impl SlowRequests {
     }
 
     /// Logs and keeps a request if it was slow. Returns whether it was.
-    pub(crate) fn ended(
+    pub(crate) fn record_if_slow(
         &self,
         now: impl FnOnce() -> Millis,
         request: &FinishedRequest<'_>,
@@ -70,13 +70,13 @@ impl SlowRequests {
         let spent = timeline.spent();
         let logged = {
             let mut state = self.state.lock();
-            state.latest.truncate(LATEST_MAX - 1);
-            state.latest.push_front(message(now(), request, &spent));
+            state.latest.truncate(KEPT_REQUESTS_MAX - 1);
+            state.latest.push_front(timing_message(now(), request, &spent));
             state.in_this_second += 1;
             state.in_this_second <= LINES_PER_SECOND
         };
         if logged {
-            log(request, &spent);
+            log_slow_request(request, &spent);
         }
         true
     }
@@ -105,7 +105,7 @@ fn is_expected_quick(name: &str) -> bool {
     methods.any(|method| method.name == name && method.is_quick())
 }
 
-fn message(now: Millis, request: &FinishedRequest<'_>, spent: &[Duration]) -> v1::RequestTiming {
+fn timing_message(now: Millis, request: &FinishedRequest<'_>, spent: &[Duration]) -> v1::RequestTiming {
     let stages = Stage::ALL.into_iter().zip(spent);
     v1::RequestTiming {
         end_time: Some(time::timestamp(now)),
@@ -125,7 +125,7 @@ fn message(now: Millis, request: &FinishedRequest<'_>, spent: &[Duration]) -> v1
 }
 
 /// Logs a slow request with its time per stage, omitting stages of less than a millisecond.
-fn log(request: &FinishedRequest<'_>, spent: &[Duration]) {
+fn log_slow_request(request: &FinishedRequest<'_>, spent: &[Duration]) {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let of = |stage: Stage| Some(millis(spent[stage as usize])).filter(|ms| *ms > 0);
     tracing::warn!(
@@ -165,14 +165,14 @@ mod tests {
     fn only_slow_requests_are_kept_and_the_newest_come_first() {
         let slow = SlowRequests::new(100);
         let timeline = Timeline::begin();
-        assert!(!slow.ended(|| Millis(1), &request(99), &timeline));
+        assert!(!slow.record_if_slow(|| Millis(1), &request(99), &timeline));
         let stream = FinishedRequest {
             method: "holdfast.v1.AccountService/ExportAccounts",
             ..request(60_000)
         };
-        assert!(!slow.ended(|| Millis(1), &stream, &timeline));
+        assert!(!slow.record_if_slow(|| Millis(1), &stream, &timeline));
         for at in 1..=60 {
-            assert!(slow.ended(|| Millis(at * 1_000), &request(100), &timeline));
+            assert!(slow.record_if_slow(|| Millis(at * 1_000), &request(100), &timeline));
         }
         let latest = slow.latest();
         let seconds = |timing: &v1::RequestTiming| timing.end_time.unwrap().seconds;
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn with_a_limit_of_zero_no_request_is_slow() {
         let slow = SlowRequests::new(0);
-        assert!(!slow.ended(|| Millis(1), &request(60_000), &Timeline::begin()));
+        assert!(!slow.record_if_slow(|| Millis(1), &request(60_000), &Timeline::begin()));
         assert!(slow.latest().is_empty());
     }
 }

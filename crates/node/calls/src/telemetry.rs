@@ -25,7 +25,7 @@ use tracing::Instrument;
 use crate::Calls;
 use crate::slow_requests::FinishedRequest;
 
-/// How a request arrived at its handler.
+/// How a call arrived at its handler: alone or in a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Arrival {
     /// As a call of its own.
@@ -58,7 +58,7 @@ impl<'a> ForwardObserver<'a> {
             method,
             trace,
             started,
-            timeline: Timeline::begun(Stage::Prepare, started, trace.span.is_some()),
+            timeline: Timeline::starting_in(Stage::Prepare, started, trace.span.is_some()),
             code: Code::Cancelled,
         }
     }
@@ -73,16 +73,16 @@ impl Drop for ForwardObserver<'_> {
             duration: self.started.elapsed(),
             forwarded: true,
         };
-        report(self.calls, &ended, self.trace, &self.timeline);
+        report_request(self.calls, &ended, self.trace, &self.timeline);
     }
 }
 
 /// Logs a request if it was slow, and exports its spans if its trace is sampled.
-fn report(calls: &Calls, ended: &FinishedRequest<'_>, trace: &TraceContext, timeline: &Timeline) {
+fn report_request(calls: &Calls, ended: &FinishedRequest<'_>, trace: &TraceContext, timeline: &Timeline) {
     // A forwarded request is counted by the node that received it from the client.
     if calls
         .slow_requests
-        .ended(|| calls.node.clock.now(), ended, timeline)
+        .record_if_slow(|| calls.node.clock.now(), ended, timeline)
         && !ended.forwarded
     {
         metrics::counter!(SLOW_REQUESTS_TOTAL).increment(1);
@@ -162,7 +162,7 @@ impl<'a> CallObserver<'a> {
             method,
             series,
             started,
-            timeline: Timeline::begun(stage, started, is_exported),
+            timeline: Timeline::starting_in(stage, started, is_exported),
             open: traces.into_iter().map(Some).collect(),
         }
     }
@@ -182,7 +182,7 @@ impl<'a> CallObserver<'a> {
     /// and log lines get `trace`.
     pub fn scope(&self, trace: &TraceContext) -> CallScope {
         CallScope {
-            span: span(self.method, trace),
+            span: call_span(self.method, trace),
             timeline: self.timeline.clone(),
             trace_parent: trace.to_header(),
         }
@@ -199,13 +199,13 @@ impl<'a> CallObserver<'a> {
         if let Some(age) = self.timeline.staleness() {
             let mut value = MetadataValue::from(age.as_micros().div_ceil(1_000) as u64);
             value.set_sensitive(true);
-            metadata_of(&mut answer).insert(STALENESS, value);
+            metadata_of(&mut answer).insert(STALENESS_HEADER, value);
         }
-        self.count(&trace, answer.as_ref().map_or_else(Status::code, |_| Code::Ok));
+        self.record_metrics(&trace, answer.as_ref().map_or_else(Status::code, |_| Code::Ok));
         answer
     }
 
-    fn count(&self, trace: &TraceContext, code: Code) {
+    fn record_metrics(&self, trace: &TraceContext, code: Code) {
         let (method, took) = (self.method, self.started.elapsed());
         self.series.in_flight.decrement(1);
         match code {
@@ -214,7 +214,7 @@ impl<'a> CallObserver<'a> {
         }
         self.series.duration.record(took.as_secs_f64());
         if method.is_quick() {
-            self.calls.load.ended(method, code, took);
+            self.calls.load.record_call(method, code, took);
         }
         // Timeouts count too, or a node whose reads all time out would seem idle. Refusals say
         // nothing about latency.
@@ -223,7 +223,7 @@ impl<'a> CallObserver<'a> {
             Code::Ok | Code::NotFound | Code::DeadlineExceeded | Code::Cancelled
         );
         if method.permit == methods::Permit::Read && method.is_on_client_port() && has_read {
-            self.calls.node.budget.read_took(method.number, took);
+            self.calls.node.budget.record_read(method.number, took);
         }
         let ended = FinishedRequest {
             method: method.name,
@@ -232,14 +232,14 @@ impl<'a> CallObserver<'a> {
             duration: took,
             forwarded: false,
         };
-        report(self.calls, &ended, trace, &self.timeline);
+        report_request(self.calls, &ended, trace, &self.timeline);
     }
 }
 
 impl Drop for CallObserver<'_> {
     fn drop(&mut self) {
         for trace in self.open.iter().flatten() {
-            self.count(trace, Code::Cancelled);
+            self.record_metrics(trace, Code::Cancelled);
         }
     }
 }
@@ -254,7 +254,7 @@ pub struct CallScope {
 impl CallScope {
     /// Runs `work` in this context.
     pub fn run<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
-        let work = self.timeline.follow(work).instrument(self.span);
+        let work = self.timeline.scope(work).instrument(self.span);
         holdfast_consensus::traced(self.trace_parent, work)
     }
 }
@@ -272,7 +272,7 @@ fn log_failure(method: &Method, trace: &TraceContext, status: &Status) {
 /// The response metadata with the leader's address. Clients can use it to save a hop.
 const LEADER_HEADER: &str = "holdfast-leader";
 /// The response metadata with the maximum age of a stale read, milliseconds.
-pub const STALENESS: &str = "holdfast-staleness-ms";
+pub const STALENESS_HEADER: &str = "holdfast-staleness-ms";
 
 /// Runs an unbatched call, records its metrics, and adds the usual metadata to its response.
 pub async fn observe<T>(
@@ -322,7 +322,7 @@ fn metadata_of<T>(answer: &mut Result<Response<T>, Status>) -> &mut MetadataMap 
 
 /// Account reads and writes get a span only at `debug`, because formatting thousands per second is
 /// expensive. All other calls get one at `info`.
-fn span(method: &Method, trace: &TraceContext) -> tracing::Span {
+fn call_span(method: &Method, trace: &TraceContext) -> tracing::Span {
     if (method.is_quick() && method.is_on_client_port()) || method.number == methods::BATCH.number {
         tracing::debug_span!("rpc", method = method.name, trace_id = %trace.trace_id)
     } else {

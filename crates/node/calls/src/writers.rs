@@ -11,19 +11,19 @@ use holdfast_wire::convert::time;
 use holdfast_wire::v1;
 use parking_lot::Mutex;
 
-use super::load::SECONDS;
+use super::load::WINDOW_SECONDS;
 
-/// With this many callers, a new one replaces the one that has been idle longest.
+/// With this many callers tracked, a new one evicts the one that has been idle longest.
 const CALLERS_MAX: usize = 100;
-/// A caller is forgotten this long after its last write.
-const KEPT_MS: u64 = 3_600_000;
+/// A caller is dropped from the counts this long after its last write.
+const IDLE_TTL_MS: u64 = 3_600_000;
 /// The number of actors that are kept for each caller.
 const ACTORS_MAX: usize = 3;
 
 /// The callers that have written lately, and the time at which the current second began.
-pub struct Writers(Mutex<(BTreeMap<String, Counts>, Millis)>);
+pub struct Writers(Mutex<(BTreeMap<String, WriteCounts>, Millis)>);
 
-struct Counts {
+struct WriteCounts {
     /// The successful and the failed writes of each recent second, newest first.
     seconds: VecDeque<(usize, usize)>,
     writes: u64,
@@ -51,7 +51,7 @@ impl Writers {
                 {
                     callers.remove(&idle.clone());
                 }
-                callers.entry(caller.to_owned()).or_insert(Counts {
+                callers.entry(caller.to_owned()).or_insert(WriteCounts {
                     seconds: [(0, 0)].into(),
                     writes: 0,
                     first: *now,
@@ -82,15 +82,15 @@ impl Writers {
         *began = now;
         callers.retain(|_, counts| {
             counts.seconds.push_front((0, 0));
-            counts.seconds.truncate(SECONDS);
-            counts.last.plus(KEPT_MS) > now
+            counts.seconds.truncate(WINDOW_SECONDS);
+            counts.last.plus(IDLE_TTL_MS) > now
         });
     }
 
     /// The callers, with their rates in the load's `window`.
     pub fn recent(&self, window: Duration) -> Vec<v1::CallerLoad> {
         let rate = |count: usize| count as f64 / window.as_secs_f64().max(1.0);
-        let message = |(caller, counts): (&String, &Counts)| v1::CallerLoad {
+        let message = |(caller, counts): (&String, &WriteCounts)| v1::CallerLoad {
             caller: caller.clone(),
             writes_per_second: rate(counts.seconds.iter().map(|one| one.0).sum()),
             refusals_per_second: rate(counts.seconds.iter().map(|one| one.1).sum()),
@@ -135,9 +135,9 @@ mod tests {
             (job.writes, job.writes_per_second, job.refusals_per_second)
         };
         assert_eq!(job(), (2, 1.0, 0.5));
-        (0..SECONDS).for_each(|_| writers.next_second(Millis(1)));
+        (0..WINDOW_SECONDS).for_each(|_| writers.next_second(Millis(1)));
         assert_eq!(job(), (2, 0.0, 0.0));
-        writers.next_second(Millis(KEPT_MS));
+        writers.next_second(Millis(IDLE_TTL_MS));
         assert_eq!(recent(), []);
     }
 }

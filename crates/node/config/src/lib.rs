@@ -714,28 +714,28 @@ impl Config {
 
     /// Whether this node is one of the initial members, which bootstrap the cluster. A rebuilt node
     /// is not.
-    pub fn is_founder(&self) -> bool {
-        let mut founders = self.cluster.initial_members.iter();
-        founders.any(|founder| founder.id == self.node.id)
+    pub fn is_initial_member(&self) -> bool {
+        let mut members = self.cluster.initial_members.iter();
+        members.any(|member| member.id == self.node.id)
     }
 
     /// The bootstrap that `cluster.keep_founding` names.
-    pub fn kept_founding(&self) -> Option<u64> {
+    pub fn kept_bootstrap(&self) -> Option<u64> {
         u64::from_str_radix(self.cluster.keep_founding.as_ref()?, 16).ok()
     }
 
     /// Whether `cluster.join` names a node that is not an initial member.
-    pub fn joins_others(&self) -> bool {
-        let founders = &self.cluster.initial_members;
-        let is_other = |seed: &String| founders.iter().all(|founder| founder.peer != *seed);
+    pub fn has_other_seeds(&self) -> bool {
+        let members = &self.cluster.initial_members;
+        let is_other = |seed: &String| members.iter().all(|member| member.peer != *seed);
         self.cluster.join.iter().any(is_other)
     }
 
     /// Where others reach this node: at its entry in `cluster.initial_members`, or else at
     /// `node.host` and its ports. `None`: it listens on all addresses, and names none.
     pub fn own_addresses(&self) -> Option<PeerAddresses> {
-        let mut founders = self.cluster.initial_members.iter();
-        if let Some(me) = founders.find(|founder| founder.id == self.node.id) {
+        let mut members = self.cluster.initial_members.iter();
+        if let Some(me) = members.find(|member| member.id == self.node.id) {
             return Some(me.addresses());
         }
         let at = |listener: SocketAddr| {
@@ -787,7 +787,7 @@ impl Config {
         )
     }
 
-    fn listeners(&self) -> [(&'static str, Option<SocketAddr>, SocketAddr); 4] {
+    fn listen_addresses(&self) -> [(&'static str, Option<SocketAddr>, SocketAddr); 4] {
         [
             ("listen.client", self.listen.client, self.listen_client()),
             ("listen.admin", self.listen.admin, self.listen_admin()),

@@ -21,7 +21,7 @@ const AUTOMATION_S_MAX: u64 = 366 * 86_400;
 /// The longest time for which audit records are kept: a hundred years. It catches times in seconds.
 const AUDIT_DAYS_MAX: u64 = 36_500;
 
-/// The lowest `replace_after_s`. A node that restarts must not lose its vote.
+/// The lowest `replace_after_s`. A voter that merely restarts must not be replaced.
 const REPLACE_AFTER_S_MIN: u64 = 5;
 
 impl Config {
@@ -34,7 +34,7 @@ impl Config {
         self.validate_joining(&mut problems);
         self.validate_listeners(&mut problems);
         self.validate_numbers(&mut problems);
-        self.validate_maxima(&mut problems);
+        self.validate_upper_bounds(&mut problems);
         self.validate_automation(&mut problems);
         self.validate_audit(&mut problems);
         self.validate_backup(&mut problems);
@@ -102,7 +102,7 @@ impl Config {
 
     fn validate_listeners(&self, problems: &mut Problems) {
         let mut taken = BTreeSet::new();
-        for (field, given, address) in self.listeners() {
+        for (field, given, address) in self.listen_addresses() {
             if given.is_none() && self.node.id > 99 {
                 problems.add(
                     field,
@@ -214,7 +214,7 @@ impl Config {
         }
     }
 
-    fn validate_maxima(&self, problems: &mut Problems) {
+    fn validate_upper_bounds(&self, problems: &mut Problems) {
         let (limits, disk) = (&self.limits, &self.disk);
         for (field, mib) in [
             ("limits.memory_budget_mib", limits.memory_budget_mib),
@@ -278,7 +278,7 @@ impl Config {
         if self.erasure.pass_after_s > 86_400 {
             problems.add(
                 "erasure.pass_after_s",
-                "must be at most 86400, so that a pass ends within three days",
+                "must be at most 86400, so that erasure compaction ends within three days",
             );
         }
         match &self.erasure.ledger_place {
@@ -288,7 +288,7 @@ impl Config {
             ),
             Some(_) if self.backup.is_some() => problems.add(
                 "erasure.ledger_place",
-                "must not be set with [backup], whose place has the ledger",
+                "must not be set with [backup], whose location has the ledger",
             ),
             Some(place) if place.trim().is_empty() => problems.add(
                 "erasure.ledger_place",
@@ -404,7 +404,7 @@ mod tests {
         }
     }
 
-    fn good() -> Config {
+    fn valid_config() -> Config {
         Config {
             node: NodeSection {
                 id: 1,
@@ -421,9 +421,9 @@ mod tests {
 
     #[test]
     fn the_defaults_need_only_ids() {
-        assert_eq!(good().validate(), Ok(()));
-        assert_eq!(good().listen_client().to_string(), "127.0.0.1:7101");
-        assert_eq!(good().listen_metrics().to_string(), "127.0.0.1:7401");
+        assert_eq!(valid_config().validate(), Ok(()));
+        assert_eq!(valid_config().listen_client().to_string(), "127.0.0.1:7101");
+        assert_eq!(valid_config().listen_metrics().to_string(), "127.0.0.1:7401");
         let fields: Vec<_> = Config::default()
             .validate()
             .unwrap_err()
@@ -433,9 +433,9 @@ mod tests {
         assert_eq!(fields, ["node.id", "cluster.id"]);
     }
 
-    type Spoil = fn(&mut Config);
+    type Invalidate = fn(&mut Config);
 
-    fn certificates_without_an_authority() -> TlsSection {
+    fn tls_without_ca() -> TlsSection {
         TlsSection {
             require_client_cert: true,
             ..TlsSection::new("c".into(), "k".into(), None)
@@ -444,7 +444,7 @@ mod tests {
 
     #[test]
     fn each_mistake_is_named() {
-        let table: &[(&str, Spoil)] = &[
+        let table: &[(&str, Invalidate)] = &[
             ("node.id", |c| {
                 c.cluster.initial_members.clear();
                 c.node.id = 0;
@@ -469,7 +469,7 @@ mod tests {
             }),
             ("tls.ca", |c| {
                 c.cluster.initial_members.truncate(1);
-                c.tls = Some(certificates_without_an_authority());
+                c.tls = Some(tls_without_ca());
             }),
             ("raft.election_timeout_ms_min", |c| c.raft.heartbeat_ms = 200),
             ("raft.election_timeout_ms_max", |c| {
@@ -499,7 +499,7 @@ mod tests {
             }),
         ];
         for (field, spoil) in table {
-            let mut config = good();
+            let mut config = valid_config();
             spoil(&mut config);
             let fields: Vec<_> = config
                 .validate()
@@ -513,7 +513,7 @@ mod tests {
 
     #[test]
     fn backups_need_a_place_and_intervals() {
-        let mut config = good();
+        let mut config = valid_config();
         let mut fields = |backup: BackupSection| -> Vec<String> {
             config.backup = Some(backup);
             let problems = config.validate().err().unwrap_or_default();
@@ -538,7 +538,7 @@ mod tests {
     #[test]
     fn traces_go_to_a_port_for_grpc() {
         let problem = |endpoint: &str, ca: Option<&str>, sampling_ratio: f64| {
-            let mut config = good();
+            let mut config = valid_config();
             config.traces = TracesSection {
                 endpoint: Some(endpoint.into()),
                 ca: ca.map(PathBuf::from),
@@ -583,7 +583,7 @@ mod tests {
 
     #[test]
     fn open_ports_need_tls_or_the_insecure_setting() {
-        let mut config = good();
+        let mut config = valid_config();
         config.listen.client = Some("10.0.0.1:7101".parse().unwrap());
         config.listen.metrics = Some("10.0.0.1:7401".parse().unwrap());
         assert_eq!(config.validate().unwrap_err().len(), 1);

@@ -19,7 +19,7 @@ impl Config {
         for (field, name) in
             own.chain(listed.map(|(at, name)| (format!("automation.leader_zones[{at}]"), name)))
         {
-            if !is_name(name) || name.len() > NAME_BYTES_MAX {
+            if !is_valid_name(name) || name.len() > NAME_BYTES_MAX {
                 let why = format!("{name:?} must be 1 to {NAME_BYTES_MAX} letters, digits, `-`, `_` and `.`");
                 problems.add(field, why);
             }
@@ -27,7 +27,7 @@ impl Config {
         if !preferred.is_empty() && node.zone.is_none() && !node.read_replica {
             problems.add("node.zone", "must be set if automation.leader_zones is");
         }
-        if node.read_replica && self.is_founder() {
+        if node.read_replica && self.is_initial_member() {
             problems.add(
                 "node.read_replica",
                 "must not be set on a node in cluster.initial_members, because these nodes vote; use cluster.join",
@@ -45,7 +45,7 @@ impl Config {
                 );
             }
         }
-        if cluster.keep_founding.is_some() && self.kept_founding().is_none() {
+        if cluster.keep_founding.is_some() && self.kept_bootstrap().is_none() {
             problems.add(
                 "cluster.keep_founding",
                 "must be the 16 hexadecimal digits that the alarm TWO_CLUSTERS names",
@@ -53,7 +53,7 @@ impl Config {
         }
         let ports = [self.listen_peer(), self.listen_client(), self.listen_admin()];
         match &self.node.host {
-            Some(host) if !is_name(host) && host.parse::<Ipv6Addr>().is_err() => {
+            Some(host) if !is_valid_name(host) && host.parse::<Ipv6Addr>().is_err() => {
                 problems.add(
                     "node.host",
                     format!("{host:?} must be a name or an IP address, without a port"),
@@ -73,7 +73,7 @@ impl Config {
     }
 }
 
-fn is_name(name: &str) -> bool {
+fn is_valid_name(name: &str) -> bool {
     !name.is_empty()
         && name
             .bytes()
@@ -85,8 +85,8 @@ mod tests {
     use super::*;
     use crate::InitialMember;
 
-    /// The fields that are wrong after a change of a read replica's valid settings.
-    fn wrong(change: impl FnOnce(&mut Config)) -> Vec<String> {
+    /// The invalid fields after `change` is applied to the valid settings of a read replica.
+    fn invalid_fields(change: impl FnOnce(&mut Config)) -> Vec<String> {
         let mut config = Config::default();
         (config.node.id, config.cluster.id) = (1, uuid::Uuid::from_u128(1));
         (config.node.read_replica, config.node.host) = (true, Some("::1".into()));
@@ -107,31 +107,34 @@ mod tests {
             client: "a:2".into(),
             admin: "a:3".into(),
         };
-        assert!(wrong(|_| {}).is_empty());
+        assert!(invalid_fields(|_| {}).is_empty());
         assert_eq!(
-            wrong(|config| config.node.zone = Some("a b".into())),
+            invalid_fields(|config| config.node.zone = Some("a b".into())),
             ["node.zone"]
         );
         assert_eq!(
-            wrong(|config| config.node.region = Some(String::new())),
+            invalid_fields(|config| config.node.region = Some(String::new())),
             ["node.region"]
         );
-        assert_eq!(wrong(|config| config.node.read_replica = false), ["node.zone"]);
         assert_eq!(
-            wrong(|config| config.cluster.initial_members.push(founder)),
+            invalid_fields(|config| config.node.read_replica = false),
+            ["node.zone"]
+        );
+        assert_eq!(
+            invalid_fields(|config| config.cluster.initial_members.push(founder)),
             ["node.read_replica"]
         );
         assert_eq!(
-            wrong(|config| config.cluster.join[0] = "a".into()),
+            invalid_fields(|config| config.cluster.join[0] = "a".into()),
             ["cluster.join[0]"]
         );
-        assert_eq!(wrong(|config| config.node.host = None), ["node.host"]);
+        assert_eq!(invalid_fields(|config| config.node.host = None), ["node.host"]);
         assert_eq!(
-            wrong(|config| config.node.host = Some("a:1".into())),
+            invalid_fields(|config| config.node.host = Some("a:1".into())),
             ["node.host"]
         );
         assert_eq!(
-            wrong(|config| config.cluster.join.clear()),
+            invalid_fields(|config| config.cluster.join.clear()),
             ["automation.rebuild_empty"]
         );
     }

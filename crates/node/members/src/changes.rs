@@ -8,7 +8,7 @@ use holdfast_markers::{crash_point, planted, reached};
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
-use holdfast_node_calls::call::{Call, THE_CLUSTER};
+use holdfast_node_calls::call::{CLUSTER_CALLER, Call};
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::{Shard, reads};
 use holdfast_node_write::{Writer, feature_level};
@@ -18,7 +18,7 @@ use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 
 use super::messages::{self, from_message, membership, to_message};
-use super::refusals::{changed, member, refused, refused_member};
+use super::refusals::{change_error, promotion_error, require_member, stale_membership};
 use crate::Members;
 use crate::{joining, roster};
 
@@ -85,11 +85,11 @@ async fn add_learner(
     call: &Call,
     learner: (NodeId, v1::MemberAddresses, Terms),
 ) -> Result<DryRunResult, Failure> {
-    add(writer, call, learner, None).await
+    add_member(writer, call, learner, None).await
 }
 
 /// Adds a learner. If it is to replace the member `replaced`, it may have the same addresses.
-async fn add(
+async fn add_member(
     writer: &Writer,
     call: &Call,
     (node, addresses, terms): (NodeId, v1::MemberAddresses, Terms),
@@ -97,7 +97,7 @@ async fn add(
 ) -> Result<DryRunResult, Failure> {
     let shard = &writer.shard;
     let status = shard.group.status();
-    require_expected(&status, &terms)?;
+    require_membership_id(&status, &terms)?;
     let mut location = roster::location(shard, node)?;
     let mut addresses = from_message(addresses);
     match status.members.iter().find(|member| member.id == node) {
@@ -123,7 +123,7 @@ async fn add(
         }
     }
     if replaced.is_some_and(|old| is_voter(&status, old)) {
-        may_vote(&location, node, "new_node_id")?;
+        require_may_vote(&location, node, "new_node_id")?;
     }
     if terms.validate_only {
         return Ok(dry_run_membership(&status, |members| {
@@ -143,7 +143,7 @@ async fn add(
     }
     // Stored before the node is added, so that a read replica can never be mistaken for a standby.
     if location != roster::location(shard, node)? {
-        roster::remember(writer, node, |member| member.location = location.clone()).await?;
+        roster::update_record(writer, node, |member| member.location = location.clone()).await?;
     }
     roster::load_locations(shard, Some(node));
     let (group, based_on, until) = (&shard.group, terms.expected_membership_id, call.deadline.at());
@@ -151,7 +151,7 @@ async fn add(
         Some(old) => group.add_replacement(node, addresses, old, based_on, until).await,
         None => group.add_learner(node, addresses, based_on, until).await,
     };
-    let id = added.map_err(|error| refused(shard, error, Reason::MemberExists))?;
+    let id = added.map_err(|error| change_error(shard, error, Reason::MemberExists))?;
     crash_point!("membership.learner-added").await;
     log_change(&terms.actor, &id, &format!("node {node} was added as a learner"));
     Ok(None)
@@ -173,13 +173,13 @@ pub(crate) async fn add_rebuilt(
         expected_membership_id: Some(status.membership_id.clone()),
         validate_only: false,
         actor: Actor {
-            actor: THE_CLUSTER.to_owned(),
+            actor: CLUSTER_CALLER.to_owned(),
             reason: why.to_owned(),
             ..Actor::default()
         },
     };
     let learner = (new, to_message(&member.addresses), terms);
-    add(writer, call, learner, Some(old)).await.map(drop)
+    add_member(writer, call, learner, Some(old)).await.map(drop)
 }
 
 /// Logs a change of the membership, with its actor and reason.
@@ -194,13 +194,13 @@ async fn promote(
     (node, terms): (NodeId, Terms),
 ) -> Result<DryRunResult, Failure> {
     let status = shard.group.status();
-    require_expected(&status, &terms)?;
-    member(&status, node)?;
+    require_membership_id(&status, &terms)?;
+    require_member(&status, node)?;
     if is_voter(&status, node) && !status.membership_changing() {
         return Ok(None);
     }
     if !is_voter(&status, node) {
-        may_vote(&roster::location(shard, node)?, node, "node_id")?;
+        require_may_vote(&roster::location(shard, node)?, node, "node_id")?;
     }
     if terms.validate_only {
         require_quorum_after(shard, call, None, Some(node)).await?;
@@ -215,7 +215,7 @@ async fn promote(
         .promote(node, terms.expected_membership_id, call.deadline.at());
     let id = promoted
         .await
-        .map_err(|error| refused_member(shard, error, Some(node)))?;
+        .map_err(|error| promotion_error(shard, error, Some(node)))?;
     log_change(&terms.actor, &id, &format!("node {node} was promoted to voter"));
     Ok(None)
 }
@@ -226,8 +226,8 @@ async fn remove(
     (node, terms): (NodeId, Terms),
 ) -> Result<DryRunResult, Failure> {
     let status = writer.shard.group.status();
-    require_expected(&status, &terms)?;
-    member(&status, node)?;
+    require_membership_id(&status, &terms)?;
+    require_member(&status, node)?;
     if !status.membership_changing() {
         require_quorum_after(&writer.shard, call, Some(node), None).await?;
     }
@@ -240,7 +240,7 @@ async fn remove(
     // the removal then fails, the member continues as before. During an unfinished membership
     // change, no row can be written, but the mark was written before that change.
     if !status.membership_changing() {
-        roster::remember(writer, node, |member| member.retired = true).await?;
+        roster::update_record(writer, node, |member| member.retired = true).await?;
     }
     crash_point!("membership.retired-not-removed").await;
     let removed = writer
@@ -249,7 +249,7 @@ async fn remove(
         .remove(node, terms.expected_membership_id, call.deadline.at());
     let id = removed
         .await
-        .map_err(|error| refused(&writer.shard, error, Reason::QuorumAtRisk))?;
+        .map_err(|error| change_error(&writer.shard, error, Reason::QuorumAtRisk))?;
     log_change(&terms.actor, &id, &format!("node {node} was removed"));
     Ok(None)
 }
@@ -266,7 +266,7 @@ async fn replace(
         terms,
     } = replace;
     let status = writer.shard.group.status();
-    require_expected(&status, &terms)?;
+    require_membership_id(&status, &terms)?;
     let known = |node| status.members.iter().any(|member| member.id == node);
     // Either this request is the retry of a completed one, or the old node was removed before the
     // replacement was complete. In the second case, only the new node's vote is missing.
@@ -279,20 +279,20 @@ async fn replace(
         }
         return promote(&writer.shard, call, (new, terms)).await;
     }
-    member(&status, old)?;
+    require_member(&status, old)?;
     if status.membership_changing() {
         let ended = writer
             .shard
             .group
             .replace(old, new, None, call.deadline.at())
             .await;
-        let id = ended.map_err(|error| refused_member(&writer.shard, error, Some(new)))?;
+        let id = ended.map_err(|error| promotion_error(&writer.shard, error, Some(new)))?;
         log_change(&terms.actor, &id, &format!("node {new} has replaced node {old}"));
         return Ok(None);
     }
     let location = roster::location(&writer.shard, new)?;
     if is_voter(&status, old) {
-        may_vote(&location, new, "new_node_id")?;
+        require_may_vote(&location, new, "new_node_id")?;
     }
     require_quorum_after(&writer.shard, call, Some(old), Some(new)).await?;
     if terms.validate_only {
@@ -312,13 +312,13 @@ async fn replace(
         expected_membership_id: None,
         ..terms.clone()
     };
-    add(writer, call, (new, addresses, terms), Some(old)).await?;
-    let swapped = swap(writer, call, &status, (old, new), next).await;
+    add_member(writer, call, (new, addresses, terms), Some(old)).await?;
+    let swapped = swap_members(writer, call, &status, (old, new), next).await;
     swapped.map_err(|failure| failure.after(&format!("node {new} has joined to replace node {old}")))
 }
 
 /// Replaces `old` with the member `new`. `before` is the status from before `new` joined.
-async fn swap(
+async fn swap_members(
     writer: &Writer,
     call: &Call,
     before: &GroupStatus,
@@ -331,14 +331,14 @@ async fn swap(
         }
         return remove(writer, call, (old, terms)).await;
     }
-    roster::remember(writer, old, |member| member.retired = true).await?;
+    roster::update_record(writer, old, |member| member.retired = true).await?;
     crash_point!("membership.retired-not-replaced").await;
     let swapped = writer
         .shard
         .group
         .replace(old, new, None, call.deadline.at())
         .await;
-    let id = swapped.map_err(|error| refused_member(&writer.shard, error, Some(new)))?;
+    let id = swapped.map_err(|error| promotion_error(&writer.shard, error, Some(new)))?;
     log_change(&terms.actor, &id, &format!("node {new} has replaced node {old}"));
     Ok(None)
 }
@@ -351,8 +351,8 @@ async fn set_addresses(
     (node, addresses, terms): (NodeId, v1::MemberAddresses, Terms),
 ) -> Result<DryRunResult, Failure> {
     let status = shard.group.status();
-    require_expected(&status, &terms)?;
-    member(&status, node)?;
+    require_membership_id(&status, &terms)?;
+    require_member(&status, node)?;
     let addresses = from_message(addresses);
     let is_known = |member: &MemberStatus| member.id == node && member.addresses.same_ports(&addresses);
     if status.members.iter().any(is_known) && !terms.validate_only {
@@ -383,13 +383,13 @@ async fn set_addresses(
             .set_addresses(node, addresses, terms.expected_membership_id, call.deadline.at());
     let id = changed
         .await
-        .map_err(|error| refused(shard, error, Reason::MemberExists))?;
+        .map_err(|error| change_error(shard, error, Reason::MemberExists))?;
     log_change(&terms.actor, &id, &format!("node {node} is now at {peer}"));
     Ok(None)
 }
 
 /// Refuses to give a read replica a vote. `field` is the request field with the node's ID.
-pub(super) fn may_vote(location: &Location, node: NodeId, field: &str) -> Result<(), Rejection> {
+pub(super) fn require_may_vote(location: &Location, node: NodeId, field: &str) -> Result<(), Rejection> {
     if !location.read_replica || planted!("replica-gets-a-vote") {
         return Ok(());
     }
@@ -407,9 +407,9 @@ fn is_voter(status: &GroupStatus, node: NodeId) -> bool {
 
 /// Refuses a request that expects another membership. Consensus checks this again when it makes the
 /// change.
-fn require_expected(status: &GroupStatus, terms: &Terms) -> Result<(), Failure> {
+fn require_membership_id(status: &GroupStatus, terms: &Terms) -> Result<(), Failure> {
     match &terms.expected_membership_id {
-        Some(expected) if *expected != status.membership_id => Err(changed(&status.membership_id)),
+        Some(expected) if *expected != status.membership_id => Err(stale_membership(&status.membership_id)),
         _ => Ok(()),
     }
 }
@@ -422,5 +422,5 @@ async fn require_quorum_after(
     joins: Option<NodeId>,
 ) -> Result<(), Failure> {
     let checked = shard.group.check_quorum(leaves, joins, call.deadline.at()).await;
-    checked.map_err(|error| refused(shard, error, Reason::QuorumAtRisk))
+    checked.map_err(|error| change_error(shard, error, Reason::QuorumAtRisk))
 }

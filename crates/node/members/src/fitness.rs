@@ -11,7 +11,7 @@ use holdfast_node_shard::Shard;
 use holdfast_wire::internal::ReportReply;
 use tokio::time::Instant;
 
-use super::leadership::other_voters;
+use super::leadership::voter_reports;
 
 /// The timeout of a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -22,60 +22,64 @@ const UNWRAP_GRACE: Duration = Duration::from_secs(5);
 
 /// Why a node would refuse writes as the leader.
 #[derive(Debug, thiserror::Error)]
-pub enum Obstacle {
-    /// Its clock cannot be trusted, for this reason.
+pub enum WriteBlocker {
+    /// The node's clock cannot be trusted, for this reason.
     #[error("{0}")]
     Clock(String),
-    /// Its disk is nearly full.
+    /// The node's disk is nearly full.
     #[error("its disk is nearly full")]
     DiskFull,
-    /// It cannot unwrap a data key that encrypts secrets.
+    /// The node cannot unwrap a data key that encrypts secrets.
     #[error("it lacks a key for secrets")]
     Locked,
 }
 
-/// This node's obstacle, if it has one.
-pub fn obstacle(shard: &Shard) -> Option<Obstacle> {
-    let clock = shard.clock_fault().map(Obstacle::Clock);
+/// Why this node would refuse writes as the leader, if it would.
+pub fn blocker(shard: &Shard) -> Option<WriteBlocker> {
+    let clock = shard.clock_fault().map(WriteBlocker::Clock);
     clock
-        .or_else(|| shard.node.disk.nearly_full().then_some(Obstacle::DiskFull))
+        .or_else(|| shard.node.disk.nearly_full().then_some(WriteBlocker::DiskFull))
         .or_else(|| {
-            (shard.node.started.elapsed() >= UNWRAP_GRACE && shard.is_locked()).then_some(Obstacle::Locked)
+            (shard.node.started.elapsed() >= UNWRAP_GRACE && shard.is_locked())
+                .then_some(WriteBlocker::Locked)
         })
 }
 
 /// Whether the member with this report could accept writes, and is not draining.
-pub(super) fn is_fit(report: &ReportReply) -> bool {
+pub(super) fn can_lead(report: &ReportReply) -> bool {
     // Releases before 0.5.0 report only their disk.
     !report.draining && !report.disk_nearly_full && report.unfit.is_empty()
 }
 
 /// The backoff state of this node's leadership transfers.
 #[derive(Default)]
-pub(super) struct Handover {
+pub(super) struct TransferBackoff {
     failed: Option<Instant>,
 }
 
-impl Handover {
+impl TransferBackoff {
     /// Transfers leadership if this node leads and has an obstacle, and another voter has none.
-    pub(super) async fn if_unfit(&mut self, shard: &Shard) {
+    pub(super) async fn transfer_if_unfit(&mut self, shard: &Shard) {
         let is_resting = self
             .failed
             .is_some_and(|failed| failed.elapsed() < FAILURE_BACKOFF);
         if !shard.leadership().is_me || is_resting {
             return;
         }
-        let Some(obstacle) = obstacle(shard) else { return };
+        let Some(obstacle) = blocker(shard) else {
+            return;
+        };
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
-        let others = other_voters(shard, &shard.group.status(), deadline).await;
+        let others = voter_reports(shard, &shard.group.status(), deadline).await;
         // A voter of an earlier release does not report a clock fault, so skip voters whose clock
         // is as wrong as this node's.
         let shares_clock = |report: &ReportReply| {
             let apart_ms = report.wall_ms.abs_diff(shard.node.clock.now().0);
-            matches!(obstacle, Obstacle::Clock(_)) && apart_ms <= shard.node.config.limits.clock_offset_ms_max
+            matches!(obstacle, WriteBlocker::Clock(_))
+                && apart_ms <= shard.node.config.limits.clock_offset_ms_max
         };
         let reports = others.into_iter().filter_map(|(_, report)| report);
-        let fit = reports.filter(|report| is_fit(report) && !shares_clock(report));
+        let fit = reports.filter(|report| can_lead(report) && !shares_clock(report));
         let Some(to) = fit
             .max_by_key(|report| report.last_log_index)
             .map(|report| report.node_id)
@@ -87,7 +91,7 @@ impl Handover {
         if let Err(error) = shard.group.transfer_leadership(Some(to), &[], deadline).await {
             tracing::warn!(to, %error, "leadership could not be handed over");
             // A wrong clock already stops all writes, so another attempt needs no backoff.
-            self.failed = (!matches!(obstacle, Obstacle::Clock(_))).then(Instant::now);
+            self.failed = (!matches!(obstacle, WriteBlocker::Clock(_))).then(Instant::now);
         }
     }
 }

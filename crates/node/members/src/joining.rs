@@ -1,6 +1,6 @@
 //! How a node joins its cluster, and how it finds out that it never can.
 //!
-//! An empty node waits until a leader adds it, unless it bootstraps the cluster (`founding`). A
+//! An empty node waits until a leader adds it, unless it bootstraps the cluster (`bootstrap`). A
 //! removed node that comes back is told so and stops.
 
 use std::time::Duration;
@@ -9,8 +9,8 @@ use holdfast_consensus::{Directory, PeerAddresses};
 use holdfast_markers::reached;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
-use holdfast_node_shard::founding::founding_in;
-use holdfast_node_transport::peers::{CLUSTER_ID, NODE_ID};
+use holdfast_node_shard::bootstrap_id::bootstrap_in;
+use holdfast_node_transport::peers::{CLUSTER_ID_KEY, NODE_ID_KEY};
 use holdfast_node_transport::start_error::StartError;
 use holdfast_types::{FieldViolation, Location, NodeId, Rejection};
 use holdfast_wire::internal::{ReportReply, ReportRequest};
@@ -19,14 +19,14 @@ use holdfast_wire::status::{ErrorView, Problem, Reason};
 use super::messages;
 
 /// How long another node may take to answer.
-pub(super) const ASK_TIMEOUT: Duration = Duration::from_millis(1_000);
+pub(super) const REPORT_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// The error metadata key that says whether the refusing node has joined its own cluster.
-pub(super) const JOINED: &str = "joined";
+pub(super) const JOINED_KEY: &str = "joined";
 
 /// Whether this node has ever belonged to a working cluster: its log has an entry of an elected
 /// leader. The first membership alone proves nothing, because each initial member writes it for
 /// itself.
-pub fn joined(shard: &Shard) -> bool {
+pub fn has_joined(shard: &Shard) -> bool {
     shard.group.status().last_log.is_some_and(|last| last.term > 0)
 }
 
@@ -40,7 +40,7 @@ pub fn has_data(shard: &Shard) -> bool {
 /// If it has, the other node stops, unless that node has joined a cluster, too.
 pub fn with_joined_flag(shard: &Shard, refusal: Failure) -> Failure {
     match refusal {
-        Failure::Local(problem) => (*problem).fact(JOINED, joined(shard)).into(),
+        Failure::Local(problem) => (*problem).fact(JOINED_KEY, has_joined(shard)).into(),
         there => there,
     }
 }
@@ -77,11 +77,11 @@ pub(crate) async fn verify_new_member(
             format!("node {node} does not answer at {peer}: {why}; start it first, with this cluster's id"),
         )
     };
-    let status = match tokio::time::timeout(ASK_TIMEOUT, client.report(request)).await {
+    let status = match tokio::time::timeout(REPORT_TIMEOUT, client.report(request)).await {
         Ok(Ok(reply)) => {
             let reply = reply.into_inner();
             if reply.feature_level_max < shard.group.state().feature_level {
-                return Err(too_old(node));
+                return Err(old_release_error(node));
             }
             check_ports(&reply, addresses)?;
             let directory =
@@ -103,19 +103,19 @@ pub(crate) async fn verify_new_member(
         .fact("expected_node_id", node)
         .fact("expected_cluster_id", ours)
     };
-    if let Some(cluster) = view.metadata.get(CLUSTER_ID) {
+    if let Some(cluster) = view.metadata.get(CLUSTER_ID_KEY) {
         reached!("roster.new-member-of-another-cluster");
         let what =
             format!("the node at {peer} belongs to another cluster, {cluster}; this cluster is {ours}");
         return Err(other(what).fact("found_cluster_id", cluster).into());
     }
-    if let Some(founding) = founding_in(&status) {
+    if let Some(founding) = bootstrap_in(&status) {
         let what = format!(
-            "the node at {peer} has the data of another cluster with this id, from the founding {founding}"
+            "the node at {peer} has the data of another cluster with this id, from the bootstrap {founding}"
         );
         return Err(other(what).into());
     }
-    if let Some(found) = view.metadata.get(NODE_ID) {
+    if let Some(found) = view.metadata.get(NODE_ID_KEY) {
         reached!("roster.new-member-is-another-node");
         let what = format!("node {found} answers at {peer}, not node {node}");
         return Err(other(what).fact("found_node_id", found).into());
@@ -123,8 +123,8 @@ pub(crate) async fn verify_new_member(
     Err(silent(status.message()))
 }
 
-/// The failure for a new member that could not read the cluster's data.
-fn too_old(node: NodeId) -> Failure {
+/// The failure for a new member whose release is too old to read the cluster's data.
+fn old_release_error(node: NodeId) -> Failure {
     let message = format!(
         "node {node} runs a release that cannot read this cluster's data; install the release of the other members there"
     );

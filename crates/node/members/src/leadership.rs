@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use holdfast_consensus::{GroupStatus, MemberRole, MembershipError};
+use holdfast_consensus::{GroupStatus, MembershipError};
 use holdfast_markers::reached;
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
@@ -20,8 +20,9 @@ use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use tokio::time::Instant;
 
-use super::changes::may_vote;
-use super::refusals::{member, refused_member};
+use super::changes::require_may_vote;
+use super::refusals::{promotion_error, require_member};
+use super::zones::voters;
 use super::{fitness, roster};
 use crate::Members;
 
@@ -30,7 +31,7 @@ use crate::Members;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Transfers leadership to another voter if this node leads. A failure is only logged.
-pub async fn hand_over(shard: &Shard, deadline: Instant) {
+pub async fn try_step_down(shard: &Shard, deadline: Instant) {
     if let Err(error) = step_down(shard, deadline).await {
         reached!("leadership.not-handed-over");
         tracing::warn!(%error, "leadership could not be handed over");
@@ -76,12 +77,12 @@ impl OnLeader<Members> for v1::TransferLeadershipRequest {
         }
         if let Some(to) = to {
             let status = calls.shard.group.status();
-            member(&status, to)?;
-            may_vote(&roster::location(&calls.shard, to)?, to, "node_id")?;
+            require_member(&status, to)?;
+            require_may_vote(&roster::location(&calls.shard, to)?, to, "node_id")?;
             require_not_draining(&calls.shard, &status, to, call.deadline.at()).await?;
         }
         let handed = transfer(&calls.shard, to, call.deadline.at()).await;
-        let leader_node_id = handed.map_err(|error| refused_member(&calls.shard, error, to))?;
+        let leader_node_id = handed.map_err(|error| promotion_error(&calls.shard, error, to))?;
         tracing::info!(
             leader = leader_node_id,
             actor = actor.actor,
@@ -106,7 +107,7 @@ async fn require_not_draining(
     let draining = if node == shard.node.id() {
         shard.node.lifecycle.phase() >= Phase::Draining
     } else {
-        report(shard, status, node, deadline)
+        fetch_report(shard, status, node, deadline)
             .await
             .is_some_and(|report| report.draining)
     };
@@ -122,7 +123,7 @@ async fn require_not_draining(
 /// Refuses to drain this node if it is the last one that clients can use: all other voters that
 /// answer are draining.
 pub async fn require_other_serving_voter(shard: &Shard, deadline: Instant) -> Result<(), Failure> {
-    let others = other_voters(shard, &shard.group.status(), deadline).await;
+    let others = voter_reports(shard, &shard.group.status(), deadline).await;
     if others
         .iter()
         .any(|(_, report)| report.as_ref().is_some_and(|report| !report.draining))
@@ -149,30 +150,28 @@ pub async fn require_other_serving_voter(shard: &Shard, deadline: Instant) -> Re
 
 /// The other voters that are not fit to lead, or do not answer.
 async fn unfit_voters(shard: &Shard, status: &GroupStatus, deadline: Instant) -> Vec<NodeId> {
-    let others = other_voters(shard, status, deadline).await;
+    let others = voter_reports(shard, status, deadline).await;
     others
         .into_iter()
-        .filter(|(_, report)| !report.as_ref().is_some_and(fitness::is_fit))
+        .filter(|(_, report)| !report.as_ref().is_some_and(fitness::can_lead))
         .map(|(node, _)| node)
         .collect()
 }
 
 /// The other voters and their reports. `None`: that voter did not answer.
-pub(super) async fn other_voters(
+pub(super) async fn voter_reports(
     shard: &Shard,
     status: &GroupStatus,
     deadline: Instant,
 ) -> Vec<(NodeId, Option<ReportReply>)> {
-    let voters = status
-        .members
-        .iter()
-        .filter(|member| member.role == MemberRole::Voter && member.id != shard.node.id());
-    let asked = voters.map(|member| async { (member.id, report(shard, status, member.id, deadline).await) });
+    let others = voters(status).filter(|member| member.id != shard.node.id());
+    let asked =
+        others.map(|member| async { (member.id, fetch_report(shard, status, member.id, deadline).await) });
     join_all(asked).await
 }
 
 /// The report of another member, if it answers in time.
-pub(super) async fn report(
+pub(super) async fn fetch_report(
     shard: &Shard,
     status: &GroupStatus,
     node: NodeId,

@@ -1,35 +1,35 @@
 //! Cluster membership.
 //!
-//! `founding` bootstraps the cluster, after `founders` has asked the other initial members.
+//! `bootstrap` creates the cluster, after `initial_members` has polled the other initial members.
 //!
 //! `joining` makes a node a member, and `roster` remembers the IDs of all past and present members.
 //! Operators make membership `changes`, transfer `leadership` and finalize an `upgrade`. The leader
-//! makes the same changes automatically for standby nodes (`spares`), and for nodes that restart
-//! empty after data damage (`rebuilding`). `comparison` polls the other members for their clocks,
-//! disks and state digests, and `replicas` detects divergence from the digests. `numbering` gives a
-//! node with an empty disk a new ID, and `applying` has it added without an operator. `zones`
-//! keeps the leader in a preferred zone. `contacts` tracks which members can reach each other, and
-//! `removal` informs nodes that have missed their own removal.
+//! makes the same changes automatically for `standbys`, and for nodes that restart empty after data
+//! damage (`rebuilding`). `polling` asks the other members for their clocks, disks and state
+//! digests, and `divergence` compares the digests. `node_id` gives a node with an empty disk a new
+//! ID, and `auto_join` has it added without an operator. `zones` keeps the leader in a preferred
+//! zone. `reachability` tracks which members can reach each other, and `removal` informs nodes that
+//! have missed their own removal.
 #![forbid(unsafe_code)]
 
-pub mod applying;
+pub mod auto_join;
+pub mod bootstrap;
 mod changes;
-pub mod comparison;
-pub mod contacts;
+pub mod divergence;
 pub mod fitness;
-mod founders;
-pub mod founding;
+mod initial_members;
 pub mod joining;
 pub mod leadership;
 pub mod messages;
-pub mod numbering;
+pub mod node_id;
 pub mod overviews;
+pub mod polling;
+pub mod reachability;
 pub mod rebuilding;
 pub mod refusals;
 pub mod removal;
-pub mod replicas;
 pub mod roster;
-pub mod spares;
+pub mod standbys;
 mod upgrade;
 pub mod zones;
 
@@ -43,10 +43,10 @@ use holdfast_node_write::Writer;
 use holdfast_types::{Location, NodeId};
 use parking_lot::Mutex;
 
-use self::contacts::Contacts;
+use self::divergence::Divergences;
+use self::reachability::Reachability;
 use self::rebuilding::Rebuilding;
-use self::replicas::Divergences;
-use self::zones::Tenure;
+use self::zones::LeaderHistory;
 
 /// What this node has learned about the other members.
 pub struct Members {
@@ -55,16 +55,16 @@ pub struct Members {
     /// The nodes that restarted empty because their data was damaged.
     pub rebuilding: Rebuilding,
     /// Which members can reach each other, as they last reported.
-    pub contacts: Contacts,
+    pub contacts: Reachability,
     writer: Arc<Writer>,
     calls: Arc<Calls>,
     /// The members whose state differs from this node's.
     differing: Divergences,
     /// Why this node's last attempt to bootstrap the cluster did not proceed.
-    founding_obstacle: Mutex<Option<String>>,
+    bootstrap_error: Mutex<Option<String>>,
     /// The zone and region that each other member last reported.
     reported_locations: Mutex<BTreeMap<NodeId, Location>>,
-    tenure: Tenure,
+    tenure: LeaderHistory,
 }
 
 impl Members {
@@ -74,13 +74,13 @@ impl Members {
             node: calls.node.clone(),
             shard: calls.shard.clone(),
             rebuilding: Rebuilding::default(),
-            contacts: Contacts::default(),
+            contacts: Reachability::default(),
             writer: calls.writer.clone(),
             calls: calls.clone(),
             differing: Divergences::default(),
-            founding_obstacle: Mutex::default(),
+            bootstrap_error: Mutex::default(),
             reported_locations: Mutex::default(),
-            tenure: Tenure::default(),
+            tenure: LeaderHistory::default(),
         }
     }
 }

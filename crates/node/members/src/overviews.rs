@@ -16,18 +16,18 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The overviews of the other members. For a member that does not respond, it has only an error.
 pub async fn of_others(shard: &Shard, deadline: Deadline, with_history: bool) -> Vec<v1::NodeOverview> {
-    let patience = deadline.for_hop().min(RESPONSE_TIMEOUT);
+    let timeout = deadline.forward_timeout().min(RESPONSE_TIMEOUT);
     let me = shard.node.id();
     let others = shard.group.members().into_iter().filter(|(id, _)| *id != me);
-    let asking = others.map(|(id, addresses)| ask(shard, id, addresses, patience, with_history));
+    let asking = others.map(|(id, addresses)| fetch_overview(shard, id, addresses, timeout, with_history));
     futures::future::join_all(asking).await
 }
 
-async fn ask(
+async fn fetch_overview(
     shard: &Shard,
     node_id: NodeId,
     addresses: PeerAddresses,
-    patience: Duration,
+    timeout: Duration,
     with_history: bool,
 ) -> v1::NodeOverview {
     let answer = async {
@@ -37,10 +37,10 @@ async fn ask(
             header: Some(shard.header(node_id)),
             with_history,
         });
-        request.set_timeout(patience);
+        request.set_timeout(timeout);
         client.observe(request).await
     };
-    let error = match tokio::time::timeout(patience, answer).await {
+    let error = match tokio::time::timeout(timeout, answer).await {
         Ok(Ok(reply)) => match reply.into_inner().overview {
             Some(overview) => return overview,
             None => "it sent an empty response".to_owned(),
@@ -49,7 +49,7 @@ async fn ask(
             "it runs an earlier release, which does not report this".to_owned()
         }
         Ok(Err(status)) => format!("it does not respond: {}", status.message()),
-        Err(_) => format!("it did not respond within {} ms", patience.as_millis()),
+        Err(_) => format!("it did not respond within {} ms", timeout.as_millis()),
     };
     v1::NodeOverview {
         node_id,

@@ -18,24 +18,24 @@ use holdfast_consensus::{GroupStatus, MemberRole, MemberStatus};
 use holdfast_node_base::alarms::Condition;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
-use holdfast_node_calls::call::{Call, context_of_the_cluster};
+use holdfast_node_calls::call::{Call, internal_context};
 use holdfast_node_calls::router::OnLeader;
-use holdfast_node_transport::peers::NODE_ID;
+use holdfast_node_transport::peers::NODE_ID_KEY;
 use holdfast_types::NodeId;
 use holdfast_wire::status::ErrorView;
 use holdfast_wire::v1;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tonic::Status;
 
 use crate::changes::add_rebuilt;
-use crate::{Members, spares};
+use crate::{Members, standbys};
 
 /// The timeout of a membership change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause after a change was refused.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
 /// The error metadata key with the IDs that the refusing node had before it was rebuilt.
-const FORMER_IDS: &str = "former_node_ids";
+const FORMER_IDS_KEY: &str = "former_node_ids";
 /// The reason that is logged for the changes.
 const LOGGED_REASON: &str = "its data was damaged or lost, and it was rebuilt";
 
@@ -44,7 +44,7 @@ const LOGGED_REASON: &str = "its data was damaged or lost, and it was rebuilt";
 pub struct DamagedData {
     /// The directory to which the damaged data was moved.
     pub directory: PathBuf,
-    /// Its size, bytes.
+    /// The size of the damaged data, in bytes.
     pub bytes: u64,
 }
 
@@ -60,24 +60,24 @@ pub struct Rebuilding {
 
 impl Rebuilding {
     /// Records that this node was rebuilt. Only the first call has an effect.
-    pub fn was(&self, former_ids: Vec<NodeId>) {
+    pub fn set_former_ids(&self, former_ids: Vec<NodeId>) {
         drop(self.former_ids.set(former_ids));
     }
 
     /// Replaces what is known about this node's damaged data. `None`: it has none.
-    pub fn keeps(&self, damaged: Option<DamagedData>) {
-        *lock(&self.damaged_data) = damaged;
+    pub fn set_damaged_data(&self, damaged: Option<DamagedData>) {
+        *self.damaged_data.lock() = damaged;
     }
 
     /// The size of this node's damaged data, bytes.
     pub fn damaged_bytes(&self) -> u64 {
-        lock(&self.damaged_data).as_ref().map_or(0, |data| data.bytes)
+        self.damaged_data.lock().as_ref().map_or(0, |data| data.bytes)
     }
 
     /// Records from the result of a call to `member` whether it was rebuilt. A rebuilt node refuses
     /// the call, and names its new ID.
-    pub(crate) fn note(&self, member: NodeId, refusal: Option<&Status>) {
-        let mut rebuilt = lock(&self.rebuilt);
+    pub(crate) fn record_reply(&self, member: NodeId, refusal: Option<&Status>) {
+        let mut rebuilt = self.rebuilt.lock();
         match refusal.and_then(|refusal| new_id(refusal, member)) {
             Some(new) => drop(rebuilt.insert(member, new)),
             None => drop(rebuilt.remove(&member)),
@@ -85,16 +85,12 @@ impl Rebuilding {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 /// Adds the former IDs of this node, if it was rebuilt, to the refusal of a call for another node.
 pub fn with_former_ids(members: &Members, refusal: Failure) -> Failure {
     match (members.rebuilding.former_ids.get(), refusal) {
         (Some(former), Failure::Local(problem)) => {
             let former: Vec<String> = former.iter().map(ToString::to_string).collect();
-            (*problem).fact(FORMER_IDS, former.join(",")).into()
+            (*problem).fact(FORMER_IDS_KEY, former.join(",")).into()
         }
         (_, refusal) => refusal,
     }
@@ -104,11 +100,11 @@ pub fn with_former_ids(members: &Members, refusal: Failure) -> Failure {
 /// IDs.
 fn new_id(refusal: &Status, member: NodeId) -> Option<NodeId> {
     let view = ErrorView::of(refusal)?;
-    let mut former = view.metadata.get(FORMER_IDS)?.split(',');
+    let mut former = view.metadata.get(FORMER_IDS_KEY)?.split(',');
     if !former.any(|id| id.parse::<NodeId>() == Ok(member)) {
         return None;
     }
-    view.metadata.get(NODE_ID)?.parse().ok()
+    view.metadata.get(NODE_ID_KEY)?.parse().ok()
 }
 
 /// The next membership change that reintegrates a rebuilt node.
@@ -125,11 +121,11 @@ enum MembershipStep {
 /// Makes the next membership change for a rebuilt node. The leader calls this periodically.
 pub async fn reintegrate(members: &Members) -> Result<(), Failure> {
     let status = members.shard.group.status();
-    let rebuilt = lock(&members.rebuilding.rebuilt).clone();
-    let Some(step) = next(&status, &rebuilt) else {
+    let rebuilt = members.rebuilding.rebuilt.lock().clone();
+    let Some(step) = next_step(&status, &rebuilt) else {
         return Ok(());
     };
-    if let Err(failure) = execute(&members.calls, &status, step).await {
+    if let Err(failure) = execute_step(&members.calls, &status, step).await {
         let refusal = failure.clone().for_node();
         let why = refusal.message();
         tracing::warn!(?step, why, "a node that was rebuilt cannot be brought back yet");
@@ -140,7 +136,7 @@ pub async fn reintegrate(members: &Members) -> Result<(), Failure> {
 }
 
 /// The next change, if any is due. `rebuilt` maps old member IDs to their current IDs.
-fn next(status: &GroupStatus, rebuilt: &BTreeMap<NodeId, NodeId>) -> Option<MembershipStep> {
+fn next_step(status: &GroupStatus, rebuilt: &BTreeMap<NodeId, NodeId>) -> Option<MembershipStep> {
     if status.membership_changing() || !status.membership_committed {
         return None;
     }
@@ -163,7 +159,7 @@ fn next(status: &GroupStatus, rebuilt: &BTreeMap<NodeId, NodeId>) -> Option<Memb
     match member(new) {
         None => Some(MembershipStep::TakeIn { old: old.id, new }),
         Some(_) if old.role == MemberRole::Learner => Some(MembershipStep::Remove(old.id)),
-        Some(found) if found.role == MemberRole::Voter || spares::is_ready(status, found) => {
+        Some(found) if found.role == MemberRole::Voter || standbys::is_promotable(status, found) => {
             Some(MembershipStep::Replace { old: old.id, new })
         }
         Some(_) => None,
@@ -171,20 +167,20 @@ fn next(status: &GroupStatus, rebuilt: &BTreeMap<NodeId, NodeId>) -> Option<Memb
 }
 
 /// Executes a change as if an operator had requested it.
-async fn execute(calls: &Calls, status: &GroupStatus, step: MembershipStep) -> Result<(), Failure> {
-    let call = Call::of_the_cluster(CHANGE_TIMEOUT);
+async fn execute_step(calls: &Calls, status: &GroupStatus, step: MembershipStep) -> Result<(), Failure> {
+    let call = Call::internal(CHANGE_TIMEOUT);
     match step {
         MembershipStep::TakeIn { old, new } => {
             Box::pin(add_rebuilt(&calls.writer, &call, (old, new), LOGGED_REASON)).await
         }
         MembershipStep::Replace { old, new } => {
-            spares::replace(calls, &call, status, (old, new), LOGGED_REASON).await
+            standbys::replace(calls, &call, status, (old, new), LOGGED_REASON).await
         }
         MembershipStep::Remove(node_id) => {
             let request = v1::RemoveMemberRequest {
                 node_id,
                 expected_membership_id: status.membership_id.clone(),
-                context: Some(context_of_the_cluster(LOGGED_REASON)),
+                context: Some(internal_context(LOGGED_REASON)),
                 ..v1::RemoveMemberRequest::default()
             };
             Box::pin(request.run(calls, &call, None)).await.map(drop)
@@ -197,7 +193,7 @@ async fn execute(calls: &Calls, status: &GroupStatus, step: MembershipStep) -> R
 pub fn condition(members: &Members) -> Option<Condition> {
     let former = members.rebuilding.former_ids.get()?.last()?;
     let me = members.node.id();
-    let damaged = lock(&members.rebuilding.damaged_data).clone();
+    let damaged = members.rebuilding.damaged_data.lock().clone();
     let what = match damaged {
         _ if !members.shard.is_member() => format!(
             "the data of node {former} was damaged or lost, so the node begins again as node {me}. It waits until the leader \
@@ -223,21 +219,21 @@ mod tests {
     use holdfast_wire::status::{Problem, Reason};
 
     use super::*;
-    use crate::spares::testing::{member, status};
+    use crate::standbys::testing::{member, status};
 
     #[test]
     fn a_refusal_tells_the_new_id_of_a_node_that_was_rebuilt() {
-        let refusal = Problem::new(Reason::NotLeader, "this is node 1000003").fact(NODE_ID, 1_000_003);
+        let refusal = Problem::new(Reason::NotLeader, "this is node 1000003").fact(NODE_ID_KEY, 1_000_003);
         assert_eq!(new_id(&refusal.to_status(), 3), None, "a wrong address");
-        let refusal = refusal.fact(FORMER_IDS, "3,4").to_status();
+        let refusal = refusal.fact(FORMER_IDS_KEY, "3,4").to_status();
         assert_eq!(new_id(&refusal, 3), Some(1_000_003));
         assert_eq!(new_id(&refusal, 5), None);
 
         let known = Rebuilding::default();
-        known.note(3, Some(&refusal));
-        assert_eq!(lock(&known.rebuilt).get(&3), Some(&1_000_003));
-        known.note(3, None);
-        assert!(lock(&known.rebuilt).is_empty(), "node 3 itself has answered");
+        known.record_reply(3, Some(&refusal));
+        assert_eq!(known.rebuilt.lock().get(&3), Some(&1_000_003));
+        known.record_reply(3, None);
+        assert!(known.rebuilt.lock().is_empty(), "node 3 itself has answered");
     }
 
     #[test]
@@ -249,7 +245,7 @@ mod tests {
             member(2, Voter, Some(0)),
             member(3, Voter, None),
         ];
-        let next = |members: &[MemberStatus]| next(&status(members.to_vec()), &rebuilt);
+        let next = |members: &[MemberStatus]| next_step(&status(members.to_vec()), &rebuilt);
         assert_eq!(next(&members[..2]), None, "node 3 was removed");
         assert_eq!(next(&members), Some(MembershipStep::TakeIn { old: 3, new: 13 }));
 
@@ -269,7 +265,7 @@ mod tests {
     fn a_node_may_lose_its_data_again_while_it_catches_up() {
         let mut members: Vec<_> = (1..=3).map(|id| member(id, MemberRole::Voter, None)).collect();
         members.push(member(13, MemberRole::Learner, None));
-        let step = next(&status(members), &BTreeMap::from([(3, 23), (13, 23)]));
+        let step = next_step(&status(members), &BTreeMap::from([(3, 23), (13, 23)]));
         assert_eq!(step, Some(MembershipStep::Remove(13)));
     }
 
@@ -280,10 +276,10 @@ mod tests {
         let mut members: Vec<_> = (1..=5).map(|id| member(id, Voter, None)).collect();
         members.push(member(13, Learner, Some(0)));
         members[5].matched = Some(10);
-        assert_eq!(next(&status(members.clone()), &rebuilt), None);
+        assert_eq!(next_step(&status(members.clone()), &rebuilt), None);
         // Node 13 has replaced node 3.
         members.remove(2);
-        let step = next(&status(members), &rebuilt);
+        let step = next_step(&status(members), &rebuilt);
         assert_eq!(step, Some(MembershipStep::TakeIn { old: 2, new: 12 }));
     }
 }

@@ -6,7 +6,7 @@ use holdfast_node_shard::Shard;
 use holdfast_types::NodeId;
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 
-pub(crate) fn member(status: &GroupStatus, node: NodeId) -> Result<(), Failure> {
+pub(crate) fn require_member(status: &GroupStatus, node: NodeId) -> Result<(), Failure> {
     if status.members.iter().any(|member| member.id == node) {
         return Ok(());
     }
@@ -17,10 +17,10 @@ pub(crate) fn member(status: &GroupStatus, node: NodeId) -> Result<(), Failure> 
 }
 
 /// The failure for a refused change. `otherwise` is the reason for a generic refusal.
-pub(crate) fn refused(shard: &Shard, error: MembershipError, otherwise: Reason) -> Failure {
+pub(crate) fn change_error(shard: &Shard, error: MembershipError, otherwise: Reason) -> Failure {
     match error {
         MembershipError::NotLeader { .. } => shard.not_leader(),
-        MembershipError::Changed { found, .. } => changed(&found),
+        MembershipError::Changed { found, .. } => stale_membership(&found),
         MembershipError::Busy => Failure::new(
             Reason::MembershipChangeInProgress,
             "another membership change is in progress, and the leader normally finishes it soon. If it cannot, repeat the \
@@ -42,10 +42,10 @@ pub(crate) fn refused(shard: &Shard, error: MembershipError, otherwise: Reason) 
     }
 }
 
-/// The failure for a refused change that gives `member` a vote or the leadership.
-pub fn refused_member(shard: &Shard, error: MembershipError, member: Option<NodeId>) -> Failure {
+/// The failure for a refused change that gives `require_member` a vote or the leadership.
+pub fn promotion_error(shard: &Shard, error: MembershipError, member: Option<NodeId>) -> Failure {
     let MembershipError::Refused(why) = error else {
-        return refused(shard, error, Reason::MemberLags);
+        return change_error(shard, error, Reason::MemberLags);
     };
     let status = shard.group.status();
     let found = status.members.iter().find(|found| Some(found.id) == member);
@@ -58,7 +58,7 @@ pub fn refused_member(shard: &Shard, error: MembershipError, member: Option<Node
     }
 }
 
-pub(crate) fn changed(current: &str) -> Failure {
+pub(crate) fn stale_membership(current: &str) -> Failure {
     Problem::new(
         Reason::MembershipChanged,
         "the membership is not the one that the request expects",

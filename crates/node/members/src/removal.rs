@@ -16,9 +16,9 @@ use tonic::Status;
 use super::{joining, roster};
 
 /// The error metadata key with the ID of the membership that removed the caller.
-const REMOVED_BY: &str = "sender_removed_by";
+const REMOVED_BY_KEY: &str = "sender_removed_by";
 /// How often a node without a leader asks the addresses of `cluster.join`, and how long it waits.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Adds to a refusal that its caller was removed from this cluster, if it was.
 pub fn with_removal_notice(shard: &Shard, header: Option<ForwardHeader>, refusal: Failure) -> Failure {
@@ -27,7 +27,7 @@ pub fn with_removal_notice(shard: &Shard, header: Option<ForwardHeader>, refusal
     let sender = shard.check_sender(header.map(|header| ForwardHeader { to_node, ..header }).as_ref());
     match (sender.map(|sender| roster::removed_by(shard, sender)), refusal) {
         (Ok(membership), Failure::Local(problem)) if !membership.is_empty() => {
-            (*problem).fact(REMOVED_BY, membership).into()
+            (*problem).fact(REMOVED_BY_KEY, membership).into()
         }
         (_, refusal) => refusal,
     }
@@ -35,7 +35,7 @@ pub fn with_removal_notice(shard: &Shard, header: Option<ForwardHeader>, refusal
 
 /// Stops this node if a refusal says that it was removed.
 pub(super) fn stop_if_removed(shard: &Shard, refusal: &Status) {
-    let membership = ErrorView::of(refusal).and_then(|view| view.metadata.get(REMOVED_BY).cloned());
+    let membership = ErrorView::of(refusal).and_then(|view| view.metadata.get(REMOVED_BY_KEY).cloned());
     if let Some(sender_removed_by) = membership {
         joining::stop_if_removed(
             shard,
@@ -49,10 +49,10 @@ pub(super) fn stop_if_removed(shard: &Shard, refusal: &Status) {
 
 /// Polls the addresses of `cluster.join` while this member has no leader, to learn of its removal.
 /// They may lead to nodes that joined after it lost contact.
-pub async fn ask_while_cut_off(shard: Arc<Shard>) {
+pub async fn poll_while_isolated(shard: Arc<Shard>) {
     let ask = |address| refusal_at(&shard, address);
     loop {
-        tokio::time::sleep(ASK_TIMEOUT).await;
+        tokio::time::sleep(POLL_TIMEOUT).await;
         if shard.is_member() && shard.group.confirmed_leader().is_none() {
             let calls: Vec<_> = shard
                 .node
@@ -77,7 +77,7 @@ async fn refusal_at(shard: &Shard, address: &str) -> Option<Status> {
         ..ReportRequest::default()
     };
     let mut client = shard.node.peers.client(address).ok()?;
-    tokio::time::timeout(ASK_TIMEOUT, client.report(request))
+    tokio::time::timeout(POLL_TIMEOUT, client.report(request))
         .await
         .ok()?
         .err()

@@ -3,8 +3,8 @@
 //! If a node loses its log and votes again under its old ID, it can undo what a quorum agreed on
 //! (Alagappan et al., *Protocol-Aware Recovery for Consensus-Based Storage*, FAST'18). So the
 //! cluster remembers, in replicated rows, which IDs have held a part of the log and which were
-//! removed. A removed ID cannot be added again. `founders` refuses an empty node whose ID has been
-//! used.
+//! removed. A removed ID cannot be added again. `initial_members` refuses an empty node whose ID
+//! has been used.
 //!
 //! The rows also say each node's zone and region. That is not in Raft's membership, because earlier
 //! releases could not read it there.
@@ -23,13 +23,13 @@ use super::Members;
 
 /// Whether a node ID has held a part of the log or was removed, as far as this node has applied the
 /// log.
-pub fn used(shard: &Shard, node: NodeId) -> bool {
-    is_remembered(shard, node, |member| member.joined || member.retired)
+pub fn is_used(shard: &Shard, node: NodeId) -> bool {
+    record_matches(shard, node, |member| member.joined || member.retired)
 }
 
 /// Whether a node ID was removed, or is about to be, as far as this node has applied the log.
 pub(crate) fn is_retired(shard: &Shard, node: NodeId) -> bool {
-    is_remembered(shard, node, |member| member.retired)
+    record_matches(shard, node, |member| member.retired)
 }
 
 /// Whether the roster rows certainly belong to this cluster. After `holdfast recover`, the only
@@ -39,7 +39,7 @@ fn is_of_this_cluster(shard: &Shard) -> bool {
     status.recovered || status.members.len() > 1
 }
 
-fn is_remembered(shard: &Shard, node: NodeId, so: fn(&Member) -> bool) -> bool {
+fn record_matches(shard: &Shard, node: NodeId, so: fn(&Member) -> bool) -> bool {
     if !is_of_this_cluster(shard) {
         return false;
     }
@@ -71,7 +71,7 @@ pub(crate) fn require_not_removed(shard: &Shard, node: NodeId) -> Result<(), Fai
 }
 
 /// Changes the record of a node ID. On the leader only.
-pub(crate) async fn remember(
+pub(crate) async fn update_record(
     writer: &Writer,
     node: NodeId,
     change: impl Fn(&mut Member),
@@ -94,7 +94,7 @@ pub(crate) async fn remember(
 
 /// Records every member that is known to hold a part of the log, with its location. The leader
 /// calls this periodically.
-pub async fn keep(members: &Members) -> Result<(), Failure> {
+pub async fn record_members(members: &Members) -> Result<(), Failure> {
     let (writer, me) = (&members.writer, members.node.id());
     let mut locations = members.reported_locations.lock().clone();
     locations.insert(me, members.node.config.location());
@@ -107,7 +107,7 @@ pub async fn keep(members: &Members) -> Result<(), Failure> {
             record.joined |= holds;
             record.location = location.unwrap_or(&record.location).clone();
         };
-        remember(writer, member.id, change).await?;
+        update_record(writer, member.id, change).await?;
     }
     load_locations(&writer.shard, None);
     Ok(())
@@ -115,7 +115,7 @@ pub async fn keep(members: &Members) -> Result<(), Failure> {
 
 /// A node's zone and region, as far as this node has applied the log.
 pub fn location(shard: &Shard, node: NodeId) -> Result<Location, Failure> {
-    let found = shard.look(|view| row::read(view, node))?;
+    let found = shard.read_applied(|view| row::read(view, node))?;
     Ok(found.map(|found| found.value.location).unwrap_or_default())
 }
 

@@ -18,17 +18,17 @@ use holdfast_wire::v1;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{Members, fitness, leadership, spares};
+use super::{Members, fitness, leadership, standbys};
 
 /// How long a node leads before it transfers leadership to a better zone. This doubles with each
 /// such transfer within [`BACKOFF_WINDOW`], because the preferred node may fail only while it
 /// leads.
-const TENURE_MIN: Duration = Duration::from_secs(10);
+const LEAD_TIME_MIN: Duration = Duration::from_secs(10);
 const BACKOFF_WINDOW: Duration = Duration::from_secs(3_600);
 /// The uptime that a node needs to get leadership for its zone. It excludes a node in a crash loop.
 const UPTIME_MIN: Duration = Duration::from_secs(15);
 /// How long a former leader does not get leadership back for its zone.
-const COOLDOWN: Duration = Duration::from_secs(300);
+const FORMER_LEADER_COOLDOWN: Duration = Duration::from_secs(300);
 /// The timeout of a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a transfer has failed, because each attempt may interrupt writes.
@@ -36,33 +36,33 @@ const FAILURE_BACKOFF: Duration = Duration::from_secs(60);
 
 /// This node's recent history as the leader.
 #[derive(Debug, Default)]
-pub(crate) struct Tenure {
-    last: Mutex<Option<LastTenure>>,
+pub(crate) struct LeaderHistory {
+    last: Mutex<Option<LastLeadership>>,
     /// When this node transferred leadership to a better zone.
     handovers: Mutex<Vec<Instant>>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct LastTenure {
+struct LastLeadership {
     term: u64,
     since: Instant,
     until: Instant,
 }
 
-impl Tenure {
+impl LeaderHistory {
     /// Records that this node leads now. Returns how long it has led in this term.
-    fn leads(&self, term: u64) -> Duration {
+    fn record_leading(&self, term: u64) -> Duration {
         let (mut last, until) = (self.last.lock(), Instant::now());
         let since = last.filter(|led| led.term == term).map_or(until, |led| led.since);
-        *last = Some(LastTenure { term, since, until });
+        *last = Some(LastLeadership { term, since, until });
         until - since
     }
 
     /// How long this node must lead before it transfers leadership.
-    fn patience(&self) -> Duration {
+    fn lead_time_min(&self) -> Duration {
         let mut handovers = self.handovers.lock();
         handovers.retain(|at| at.elapsed() < BACKOFF_WINDOW);
-        TENURE_MIN * 2_u32.saturating_pow(handovers.len() as u32)
+        LEAD_TIME_MIN * 2_u32.saturating_pow(handovers.len() as u32)
     }
 }
 
@@ -73,27 +73,29 @@ pub fn is_fit_to_lead(members: &Members) -> bool {
         .tenure
         .last
         .lock()
-        .is_none_or(|led| led.until.elapsed() >= COOLDOWN);
-    let is_well = fitness::obstacle(shard).is_none() && shard.engine.stall() == Stall::None;
+        .is_none_or(|led| led.until.elapsed() >= FORMER_LEADER_COOLDOWN);
+    let is_well = fitness::blocker(shard).is_none() && shard.engine.stall() == Stall::None;
     let is_serving = node.lifecycle.phase() == Phase::Serving && shard.group.trusts_state();
     has_rested && is_well && is_serving && node.started.elapsed() >= UPTIME_MIN
 }
 
 /// Transfers leadership to a fit voter in a better zone, if any. The leader calls this
 /// periodically.
-pub async fn prefer(members: &Members) -> Result<(), Failure> {
+pub async fn move_to_preferred(members: &Members) -> Result<(), Failure> {
     let (shard, preferred) = (&members.shard, &members.node.config.automation.leader_zones);
     if planted!("preferred-zone-ignored") {
         return Ok(());
     }
-    if preferred.is_empty() || members.tenure.leads(shard.leadership().term) < members.tenure.patience() {
+    if preferred.is_empty()
+        || members.tenure.record_leading(shard.leadership().term) < members.tenure.lead_time_min()
+    {
         return Ok(());
     }
     let status = shard.group.status();
     let own_zone = members.node.config.location().zone;
     for to in better_voters(&status, &own_zone, preferred) {
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
-        let report = leadership::report(shard, &status, to, deadline).await;
+        let report = leadership::fetch_report(shard, &status, to, deadline).await;
         if !report.is_some_and(|report| report.fit_to_lead && report.leader_zones == *preferred) {
             continue;
         }
@@ -120,7 +122,7 @@ pub async fn prefer(members: &Members) -> Result<(), Failure> {
 /// The voters that have caught up and are in a better zone than `own_zone`, best first.
 fn better_voters(status: &GroupStatus, own_zone: &str, preferred: &[String]) -> Vec<NodeId> {
     let rank = |zone: &str| preferred.iter().position(|one| one == zone).unwrap_or(usize::MAX);
-    let ready = voters(status).filter(|voter| spares::has_caught_up(status, voter));
+    let ready = voters(status).filter(|voter| standbys::has_caught_up(status, voter));
     let mut better: Vec<_> = ready
         .map(|voter| (rank(&voter.location.zone), voter.id))
         .collect();
@@ -131,7 +133,8 @@ fn better_voters(status: &GroupStatus, own_zone: &str, preferred: &[String]) -> 
     better.into_iter().map(|(_, id)| id).collect()
 }
 
-pub(super) fn voters(status: &GroupStatus) -> impl Iterator<Item = &MemberStatus> {
+/// The members that have a vote.
+pub fn voters(status: &GroupStatus) -> impl Iterator<Item = &MemberStatus> {
     status
         .members
         .iter()
@@ -183,7 +186,7 @@ pub fn condition(status: &GroupStatus, preferred: &[String]) -> Option<Condition
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spares::testing::{in_zone, member, status};
+    use crate::standbys::testing::{in_zone, member, status};
 
     fn voters_in(zones: &[&str]) -> GroupStatus {
         let voter = |(zone, id): (&&str, u64)| in_zone(member(id, MemberRole::Voter, Some(0)), zone);

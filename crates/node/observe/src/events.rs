@@ -16,20 +16,21 @@ use crate::Observer;
 
 const EVENTS_MAX: usize = 50;
 
-/// The sentences that are true now, each with the message for when it stops being true, if any.
-type Facts = BTreeMap<String, Option<String>>;
+/// The statements about the cluster that are true now, each with the message for when it stops
+/// being true, if any.
+type ClusterFacts = BTreeMap<String, Option<String>>;
 
 /// The events that this node has observed.
 #[derive(Debug, Default)]
 pub(super) struct Events {
-    facts: Option<Facts>,
-    /// Newest first.
+    facts: Option<ClusterFacts>,
+    /// The latest events, newest first.
     pub(super) latest: VecDeque<v1::NodeEvent>,
 }
 
 impl Events {
     /// Records an event for each fact that has changed. The facts of the first call are not events.
-    pub(super) fn update(&mut self, now: Millis, facts: Facts) {
+    pub(super) fn update(&mut self, now: Millis, facts: ClusterFacts) {
         let mut note = |message: &str| {
             self.latest.push_front(v1::NodeEvent {
                 event_time: Some(time::timestamp(now)),
@@ -52,7 +53,7 @@ impl Events {
 }
 
 /// What is true of the cluster, as far as this node knows.
-pub(super) fn facts(observer: &Observer) -> Result<Facts, Failure> {
+pub(super) fn current_facts(observer: &Observer) -> Result<ClusterFacts, Failure> {
     let shard = &observer.shard;
     let (status, view) = (shard.group.status(), shard.group.view());
     let unreadable = |error| shard.stop_on_unreadable_row(&error);

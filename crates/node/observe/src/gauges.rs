@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_consensus::{GroupStatus, MemberRole, MemberStatus};
+use holdfast_consensus::{GroupStatus, MemberStatus};
 use holdfast_node_base::metric_definitions::{
     ADMISSION_IN_FLIGHT, ADMISSION_LIMIT, ALARMS, BACKUP_AGE_SECONDS, DAMAGED_DATA_BYTES, MEMBER_LAG_ENTRIES,
     QUEUE_LENGTH, VOTERS, VOTERS_ANSWERING,
 };
+use holdfast_node_members::zones::voters;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::node::Node;
 use holdfast_node_write::Writer;
@@ -42,26 +43,27 @@ impl Gauges {
         self.members.extend(status.members.iter().map(|member| member.id));
         for id in &self.members {
             let member = status.members.iter().find(|member| member.id == *id);
-            let known = member.filter(|member| leads(status) && member.matched.is_some());
+            let known = member.filter(|member| is_leader(status) && member.matched.is_some());
             let lag = known.map_or(f64::NAN, |member| status.lag_entries(member) as f64);
             metrics::gauge!(MEMBER_LAG_ENTRIES, "member" => id.to_string()).set(lag);
         }
     }
 }
 
-/// How long a healthy member may not respond. It is longer than elections take.
-pub(crate) fn patience_ms(node: &Node) -> u64 {
+/// How long a healthy member may take to respond, in milliseconds. It is longer than elections
+/// take.
+pub(crate) fn timeout_ms(node: &Node) -> u64 {
     node.config.raft.election_timeout_ms_max * 4
 }
 
 /// Whether a member has not answered the leader for too long. A member that is installing a
-/// snapshot does not answer heartbeats, and is not silent.
-pub(crate) fn is_silent(node: &Node, member: &MemberStatus) -> bool {
-    let is_long = |silence_ms: u64| silence_ms > patience_ms(node);
+/// snapshot does not answer heartbeats, and does not count as unresponsive.
+pub(crate) fn is_unresponsive(node: &Node, member: &MemberStatus) -> bool {
+    let is_long = |silence_ms: u64| silence_ms > timeout_ms(node);
     member.snapshot.is_none() && member.last_heard_ms.is_none_or(is_long)
 }
 
-fn leads(status: &GroupStatus) -> bool {
+fn is_leader(status: &GroupStatus) -> bool {
     status.leader == Some(status.node_id)
 }
 
@@ -76,16 +78,12 @@ fn record_alarms(observer: &Observer) {
 }
 
 fn record_quorum(node: &Node, status: &GroupStatus) {
-    let voters = || {
-        let members = status.members.iter();
-        members.filter(|member| member.role == MemberRole::Voter)
-    };
-    let answers = |member: &&MemberStatus| member.id == status.node_id || !is_silent(node, member);
-    let answering = match leads(status) {
-        true => voters().filter(answers).count() as f64,
+    let answers = |member: &&MemberStatus| member.id == status.node_id || !is_unresponsive(node, member);
+    let answering = match is_leader(status) {
+        true => voters(status).filter(answers).count() as f64,
         false => f64::NAN,
     };
-    metrics::gauge!(VOTERS).set(voters().count() as f64);
+    metrics::gauge!(VOTERS).set(voters(status).count() as f64);
     metrics::gauge!(VOTERS_ANSWERING).set(answering);
 }
 
@@ -130,7 +128,7 @@ pub(crate) fn queues(writer: &Writer) -> Vec<v1::QueueStatus> {
         .collect()
 }
 
-/// A kind of work in plain words.
+/// Describes a queue in plain words.
 fn description_of(queue: &'static str) -> &'static str {
     match queue {
         "read" => "reads",

@@ -21,14 +21,14 @@ use bytes::Bytes;
 use holdfast_markers::reached;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_base::metric_definitions::{READY, STALENESS_SECONDS};
-use holdfast_node_members::spares;
+use holdfast_node_members::standbys;
 use holdfast_node_shard::{Shard, realms};
 use holdfast_node_transport::{Health, Probe, Readiness};
 use tokio::time::Instant;
 
 use crate::Observer;
 use crate::overview::OverviewCache;
-use crate::stragglers::BEHIND_MAX;
+use crate::stragglers::LAG_TIME_MAX;
 
 /// A quorum is asked to confirm the leader at least this often, even if there are no reads.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
@@ -44,7 +44,7 @@ pub(crate) fn readiness(observer: &Observer) -> Readiness {
         Phase::Starting => Readiness::Starting,
         Phase::Draining => Readiness::Draining,
         Phase::Stopping | Phase::Stopped => Readiness::Stopping,
-        Phase::Serving if shard.founded_again().is_some() => Readiness::SecondCluster,
+        Phase::Serving if shard.later_bootstrap().is_some() => Readiness::SecondCluster,
         // A fenced cluster still serves reads, but they miss all writes of the restored cluster.
         Phase::Serving if shard.successor().is_some() => Readiness::Replaced,
         Phase::Serving if shard.group.is_suspect() => Readiness::NoQuorum,
@@ -52,15 +52,15 @@ pub(crate) fn readiness(observer: &Observer) -> Readiness {
         Phase::Serving if has_caught_up && shard.node.config.node.read_replica => Readiness::Ready,
         // The leader's heartbeats arrive before the first entries.
         Phase::Serving if !has_caught_up && !shard.is_member() => Readiness::CatchingUp,
-        Phase::Serving if !confirmed_lately(shard) => match shard.leadership().leader {
+        Phase::Serving if !has_recent_leader(shard) => match shard.leadership().leader {
             Some(_) => Readiness::NoQuorum,
             None => Readiness::NoLeader,
         },
         Phase::Serving if !has_caught_up || is_far_behind(shard) => Readiness::CatchingUp,
-        Phase::Serving if !realms::is_founded(shard, &*shard.group.view()).unwrap_or(false) => {
+        Phase::Serving if !realms::is_bootstrapped(shard, &*shard.group.view()).unwrap_or(false) => {
             Readiness::Starting
         }
-        Phase::Serving if spares::awaits_vote(&observer.members) => Readiness::NoVoteYet,
+        Phase::Serving if standbys::awaits_vote(&observer.members) => Readiness::NoVoteYet,
         Phase::Serving => Readiness::Ready,
     }
 }
@@ -81,11 +81,11 @@ fn is_current(shard: &Shard) -> bool {
 }
 
 fn is_far_behind(shard: &Shard) -> bool {
-    !is_current(shard) && shard.group.staleness().is_none_or(|age| age > BEHIND_MAX)
+    !is_current(shard) && shard.group.staleness().is_none_or(|age| age > LAG_TIME_MAX)
 }
 
 /// Whether a quorum confirms a leader, or did so within the time that an election may take.
-fn confirmed_lately(shard: &Shard) -> bool {
+fn has_recent_leader(shard: &Shard) -> bool {
     shard.group.confirmed_leader().is_some() || is_current(shard)
 }
 

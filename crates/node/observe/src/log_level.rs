@@ -13,10 +13,10 @@ type SetLevel = Box<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
 pub struct LogLevel {
     /// The setting `log.level`.
     configured: String,
-    state: Mutex<State>,
+    state: Mutex<LevelState>,
 }
 
-struct State {
+struct LevelState {
     /// The current level, as the operator wrote it.
     level: String,
     change: Option<SetLevel>,
@@ -27,7 +27,7 @@ impl LogLevel {
     pub fn new(configured: &str) -> Self {
         LogLevel {
             configured: configured.to_owned(),
-            state: Mutex::new(State {
+            state: Mutex::new(LevelState {
                 level: configured.to_owned(),
                 change: None,
             }),
@@ -35,13 +35,14 @@ impl LogLevel {
     }
 
     /// Installs the function that sets the level.
-    pub fn changes_with(&self, change: SetLevel) {
-        self.lock().change = Some(change);
+    pub fn install_setter(&self, change: SetLevel) {
+        self.state.lock().change = Some(change);
     }
 
-    /// The level now. Empty if the node does not know it, because it cannot change it.
-    pub(crate) fn now(&self) -> String {
-        let state = self.lock();
+    /// The current level. Empty if no setter is installed, because the node then does not know the
+    /// level.
+    pub(crate) fn current(&self) -> String {
+        let state = self.state.lock();
         match state.change {
             Some(_) => state.level.clone(),
             None => String::new(),
@@ -50,7 +51,7 @@ impl LogLevel {
 
     /// Sets the level, and returns it. `None` restores the configured level.
     pub fn set(&self, level: Option<String>) -> Result<String, Failure> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let Some(change) = &state.change else {
             return Err(Failure::new(
                 Reason::NodeNotServing,
@@ -62,10 +63,6 @@ impl LogLevel {
         state.level.clone_from(&level);
         Ok(level)
     }
-
-    fn lock(&self) -> parking_lot::MutexGuard<'_, State> {
-        self.state.lock()
-    }
 }
 
 #[cfg(test)]
@@ -75,19 +72,19 @@ mod tests {
     #[test]
     fn the_configured_level_can_be_restored() {
         let log_level = LogLevel::new("info");
-        assert_eq!(log_level.now(), "", "not known yet");
+        assert_eq!(log_level.current(), "", "not known yet");
         let refused = log_level.set(Some("debug".into())).unwrap_err();
         assert_eq!(refused.reason(), Reason::NodeNotServing);
 
-        log_level.changes_with(Box::new(|level| match level {
+        log_level.install_setter(Box::new(|level| match level {
             "loud" => Err("is not a level".into()),
             _ => Ok(()),
         }));
         assert_eq!(log_level.set(Some("debug".into())).unwrap(), "debug");
         let refused = log_level.set(Some("loud".into())).unwrap_err();
         assert_eq!(refused.reason(), Reason::InvalidField);
-        assert_eq!(log_level.now(), "debug");
+        assert_eq!(log_level.current(), "debug");
         assert_eq!(log_level.set(None).unwrap(), "info");
-        assert_eq!(log_level.now(), "info");
+        assert_eq!(log_level.current(), "info");
     }
 }

@@ -7,34 +7,34 @@ use holdfast_node_base::alarms::Condition;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_calls::access;
 use holdfast_node_duties::{backups, certificates, fence, log_clock};
-use holdfast_node_members::{founding, rebuilding, replicas, roster, zones};
+use holdfast_node_members::{bootstrap, divergence, rebuilding, roster, zones};
 use holdfast_storage::engine::Stall;
 use holdfast_wire::v1;
 
 use crate::Observer;
 use crate::events::{self, Events};
 use crate::gauges::{self, Gauges};
-use crate::process::Process;
-use crate::realms::Realms;
+use crate::process::ProcessUsage;
+use crate::realms::RealmMeasurements;
 use crate::stragglers::Stragglers;
 
 /// Pause between two measurements of this node.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What is measured only for the overview.
+/// The measurements that only the overview uses.
 #[derive(Default)]
-pub struct Measured {
-    pub(super) process: Process,
+pub struct OverviewData {
+    pub(super) process: ProcessUsage,
     pub(super) events: Events,
     pub(super) realms: Vec<v1::RealmOverview>,
     pub(super) realm_count: u64,
 }
 
-fn measure_for_overview(observer: &Observer, realms: &Realms) {
+fn measure_for_overview(observer: &Observer, realms: &RealmMeasurements) {
     let now = observer.node.clock.now();
     observer.calls.writers.next_second(now);
     // A read error has already stopped the node.
-    let Ok(facts) = events::facts(observer) else {
+    let Ok(facts) = events::current_facts(observer) else {
         return;
     };
     let mut measured = observer.measured.lock();
@@ -48,11 +48,11 @@ fn measure_for_overview(observer: &Observer, realms: &Realms) {
 pub async fn measure(observer: Arc<Observer>) {
     let mut gauges = Gauges::default();
     let mut stragglers = Stragglers::default();
-    let mut realms = Realms::default();
+    let mut realms = RealmMeasurements::default();
     loop {
         roster::load_locations(&observer.shard, None);
         match observer.shard.engine.usage() {
-            Ok(usage) => observer.node.disk.measured(&usage),
+            Ok(usage) => observer.node.disk.record_usage(&usage),
             Err(error) => observer.node.fatal.report(error.to_string()),
         }
         let mut found = conditions(&observer, &mut stragglers);
@@ -86,7 +86,7 @@ fn conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Condition
     if let Some(message) = observer.node.disk.alarm() {
         raise(v1::AlarmKind::DiskFull, None, message);
     }
-    let is_new = observer.node.started.elapsed() < Duration::from_millis(gauges::patience_ms(&observer.node));
+    let is_new = observer.node.started.elapsed() < Duration::from_millis(gauges::timeout_ms(&observer.node));
     let slow_sync_ms = status
         .sync_age_ms
         .filter(|age_ms| *age_ms > observer.node.config.raft.election_timeout_ms_max);
@@ -111,10 +111,10 @@ fn conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Condition
         let what = "the storage engine is delaying writes";
         raise(v1::AlarmKind::WriteStall, None, what.to_owned());
     }
-    found.extend(replicas::conditions(&observer.members));
+    found.extend(divergence::conditions(&observer.members));
     let lagging = stragglers.conditions(&observer.node, &status);
     // A deposed leader that has not noticed yet would report the healthy members as lagging.
-    if !observer.members.contacts.has_ended(status.term) {
+    if !observer.members.contacts.has_later_term(status.term) {
         found.extend(lagging);
     }
     found.extend(log_clock::condition(&observer.shard));
@@ -124,7 +124,7 @@ fn conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Condition
     found.extend(observer.privacy.conditions());
     found.extend(observer.duties.condition());
     found.extend(access::conditions(&observer.shard));
-    found.extend(founding::conditions(&observer.members, &status));
+    found.extend(bootstrap::conditions(&observer.members, &status));
     found.extend(rebuilding::condition(&observer.members));
     found.extend(zones::condition(
         &status,

@@ -8,18 +8,18 @@ const TICKS_PER_SECOND: f64 = 100.0;
 
 /// The resources that the process used at the last measurement. `None`: the OS does not report it.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Process {
+pub(super) struct ProcessUsage {
     pub(super) memory_bytes: Option<u64>,
     /// CPU seconds per second since the previous measurement.
     pub(super) cpu_cores: Option<f64>,
     ticks: Option<(u64, Instant)>,
 }
 
-impl Process {
-    /// The next measurement.
+impl ProcessUsage {
+    /// Takes the next measurement.
     pub(super) fn measure(self) -> Self {
         let ticks = cpu_ticks();
-        Process {
+        ProcessUsage {
             memory_bytes: resident_bytes(),
             cpu_cores: ticks.zip(self.ticks).map(|(now, (before, at))| {
                 now.saturating_sub(before) as f64 / TICKS_PER_SECOND / at.elapsed().as_secs_f64()

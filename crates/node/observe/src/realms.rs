@@ -12,21 +12,21 @@ use holdfast_types::{Realm, RealmId};
 use holdfast_wire::convert::realm_life::usage_to_message;
 use holdfast_wire::v1::{AlarmKind, RealmOverview};
 
-/// The alarm is raised when this percentage of a quota is used.
-const NEARLY_PERCENT: i128 = 80;
+/// The alarm is raised when this percentage of a storage quota is used.
+const QUOTA_ALARM_PERCENT: i128 = 80;
 /// Smaller realms without a quota get no gauge, because a gauge cannot be removed, and test suites
 /// create many realms.
 const MEASURED_BYTES_MIN: i64 = 1024 * 1024;
 /// Reading many realms is slow, so one measurement is skipped for every this many of them.
 const REALMS_PER_SKIP: usize = 50;
-/// The most findings that an alarm names.
+/// The most realms or callers that an alarm names.
 const FINDINGS_MAX: usize = 5;
 /// The most realms in the overview.
-const LISTED_MAX: usize = 50;
+const OVERVIEW_REALMS_MAX: usize = 50;
 
 /// The results of the last measurement of the realms.
 #[derive(Default)]
-pub(super) struct Realms {
+pub(super) struct RealmMeasurements {
     measured: BTreeSet<RealmId>,
     nearly_full: Vec<String>,
     behind: Vec<String>,
@@ -36,18 +36,18 @@ pub(super) struct Realms {
     pub(super) count: u64,
 }
 
-impl Realms {
-    /// Sets the gauges, and returns what an operator should look at.
+impl RealmMeasurements {
+    /// Sets the gauges, and returns the alarm conditions of the realms.
     pub(super) fn conditions(&mut self, shard: &Shard) -> impl Iterator<Item = Condition> {
         if self.skips_left > 0 {
             self.skips_left -= 1;
-        } else if let Ok(found) = shard.look(Realms::read) {
+        } else if let Ok(found) = shard.read_applied(RealmMeasurements::read) {
             for gone in self.measured.difference(&found.measured) {
                 set_gauges(gone, f64::NAN, f64::NAN);
             }
             *self = found;
         }
-        let raise_share = "a full share refuses new data, so raise it with `holdfast realm share`";
+        let raise_share = "a full quota refuses new data, so raise it with `holdfast realm share`";
         let raise_limit =
             "see what is due with `holdfast retention check`, then correct the rule or raise the limit";
         [
@@ -60,9 +60,9 @@ impl Realms {
 
     fn read(view: &dyn View) -> Result<Self, EngineError> {
         let all: Vec<_> = schema::realm::all(view).collect::<Result<_, _>>()?;
-        let mut found = Realms {
+        let mut found = RealmMeasurements {
             skips_left: all.len() / REALMS_PER_SKIP,
-            ..Realms::default()
+            ..RealmMeasurements::default()
         };
         for realm in all.iter().filter(|realm| realm.value.deletion.is_none()) {
             found.add(view, &realm.value)?;
@@ -75,7 +75,7 @@ impl Realms {
                 .checked_div(realm.stored_bytes_max);
             Reverse((percent.unwrap_or(0), realm.stored_bytes))
         });
-        found.listed.truncate(LISTED_MAX);
+        found.listed.truncate(OVERVIEW_REALMS_MAX);
         Ok(found)
     }
 
@@ -104,12 +104,12 @@ impl Realms {
                 );
                 self.measured.insert(id.clone());
             }
-            self.check_share(format_args!("the realm {id}"), bytes, limit);
+            self.check_quota(format_args!("the realm {id}"), bytes, limit);
         }
         if !config.caller_shares.is_empty() {
             for (caller, usage) in usage::of_callers(view, *number)? {
                 let limit = config.share_of(&caller).stored_bytes_max;
-                self.check_share(format_args!("{caller:?} in the realm {id}"), usage.bytes(), limit);
+                self.check_quota(format_args!("{caller:?} in the realm {id}"), usage.bytes(), limit);
             }
         }
         if config.retention.has_rules() && retaining::read(view, *number)?.value.is_behind {
@@ -120,8 +120,8 @@ impl Realms {
         Ok(())
     }
 
-    fn check_share(&mut self, who: std::fmt::Arguments<'_>, bytes: i64, limit: u64) {
-        if limit > 0 && i128::from(bytes) * 100 >= i128::from(limit) * NEARLY_PERCENT {
+    fn check_quota(&mut self, who: std::fmt::Arguments<'_>, bytes: i64, limit: u64) {
+        if limit > 0 && i128::from(bytes) * 100 >= i128::from(limit) * QUOTA_ALARM_PERCENT {
             self.nearly_full
                 .push(format!("{who} stores {bytes} of {limit} bytes"));
         }

@@ -20,7 +20,7 @@ pub fn node_status(observer: &Observer) -> v1::NodeStatus {
     let usage = observer.shard.engine.usage().unwrap_or_default();
     let serving = match observer.node.lifecycle.phase() {
         Phase::Starting => v1::ServingState::Starting,
-        Phase::Serving if observer.shard.founded_again().is_some() => v1::ServingState::Starting,
+        Phase::Serving if observer.shard.later_bootstrap().is_some() => v1::ServingState::Starting,
         Phase::Serving if observer.shard.group.confirmed_leader().is_none() => v1::ServingState::NoQuorum,
         Phase::Serving if !health::has_caught_up(observer) => v1::ServingState::Starting,
         Phase::Serving => v1::ServingState::Serving,
@@ -53,7 +53,7 @@ pub fn node_status(observer: &Observer) -> v1::NodeStatus {
         }),
         alarms: observer.alarms.active(),
         watches: watches.map(watch_status).collect(),
-        log_level: observer.log_level.now(),
+        log_level: observer.log_level.current(),
         certificate_serial_number: own.map(|serial| serial.to_string()).unwrap_or_default(),
         log_archive_time: observer.backups.archived_until().map(time::timestamp),
         privacy: Some(observer.privacy.of_this_node()),

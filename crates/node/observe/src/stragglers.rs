@@ -19,23 +19,23 @@ use tokio::time::Instant;
 use crate::gauges;
 
 /// A member that lacks an entry of this age is far behind.
-pub(super) const BEHIND_MAX: Duration = Duration::from_secs(30);
+pub(super) const LAG_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// The members that may need attention, as the leader knows them.
+/// The leader's record of the members that may be lagging or unreachable.
 #[derive(Debug, Default)]
 pub(crate) struct Stragglers {
-    /// Each member's positions during the last [`BEHIND_MAX`], oldest first.
-    positions: BTreeMap<NodeId, VecDeque<Position>>,
+    /// Each member's positions during the last [`LAG_TIME_MAX`], oldest first.
+    positions: BTreeMap<NodeId, VecDeque<LagSample>>,
     /// The members that have never answered this leader, and since when it has been waiting.
     unheard: BTreeMap<NodeId, Instant>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Position {
+struct LagSample {
     at: Instant,
     /// The last log index that the member has.
     matched: u64,
-    /// The number of entries that it lacks.
+    /// The number of log entries that the member lacks.
     lacks: u64,
     /// The bytes and the fraction received of the member's snapshot, if it needs one.
     snapshot: Option<(u64, f64)>,
@@ -55,14 +55,14 @@ impl Stragglers {
         self.update(now, lags);
         let what = |member: &MemberStatus| {
             let id = member.id;
-            let patience = Duration::from_millis(gauges::patience_ms(node));
-            if gauges::is_silent(node, member) && !self.is_new(id, now, patience) {
+            let timeout = Duration::from_millis(gauges::timeout_ms(node));
+            if gauges::is_unresponsive(node, member) && !self.is_new(id, now, timeout) {
                 return Some(format!("node {id} at {} does not answer", member.addresses.peer));
             }
             let behind = status.lag_entries(member);
             self.is_stuck(id, now).then(|| {
                 format!(
-                    "node {id} at {} is {behind} log entries and more than {BEHIND_MAX:?} behind, and does not \
+                    "node {id} at {} is {behind} log entries and more than {LAG_TIME_MAX:?} behind, and does not \
                      catch up; check its disk and network",
                     member.addresses.peer
                 )
@@ -87,7 +87,7 @@ impl Stragglers {
                 self.unheard.insert(member.id, since);
             }
             let mut positions = before.positions.remove(&member.id).unwrap_or_default();
-            positions.push_back(Position {
+            positions.push_back(LagSample {
                 at: now,
                 matched: member.matched.unwrap_or(0),
                 lacks: entries,
@@ -95,7 +95,7 @@ impl Stragglers {
                     .snapshot
                     .map(|snapshot| (snapshot.sent_bytes, snapshot.share)),
             });
-            while positions.get(1).is_some_and(|next| now - next.at >= BEHIND_MAX) {
+            while positions.get(1).is_some_and(|next| now - next.at >= LAG_TIME_MAX) {
                 positions.pop_front();
             }
             self.positions.insert(member.id, positions);
@@ -109,15 +109,15 @@ impl Stragglers {
             .get(&id)
             .and_then(|all| all.front().zip(all.back()));
         ends.is_some_and(|(then, last)| {
-            let is_far_behind = now - then.at >= BEHIND_MAX && last.matched < then.matched + then.lacks;
+            let is_far_behind = now - then.at >= LAG_TIME_MAX && last.matched < then.matched + then.lacks;
             is_far_behind && last.lacks >= then.lacks && last.snapshot == then.snapshot
         })
     }
 
-    /// Whether the member has never answered this leader, but has had less time than `patience`.
-    fn is_new(&self, id: NodeId, now: Instant, patience: Duration) -> bool {
+    /// Whether the member has never answered this leader, but has had less time than `timeout`.
+    fn is_new(&self, id: NodeId, now: Instant, timeout: Duration) -> bool {
         let since = self.unheard.get(&id);
-        since.is_some_and(|since| now.duration_since(*since) < patience)
+        since.is_some_and(|since| now.duration_since(*since) < timeout)
     }
 }
 
@@ -128,16 +128,16 @@ mod tests {
     use super::*;
 
     /// The index of the leader's last log entry.
-    const LAST: u64 = 10_000_000;
+    const LAST_INDEX: u64 = 10_000_000;
 
-    /// Node 4 if it lacks this number of entries. `None`: it has never answered.
+    /// The status of node 4 if it lacks this number of entries. `None`: it has never answered.
     fn member(lag: Option<u64>, sent_bytes: Option<u64>) -> MemberStatus {
         MemberStatus {
             id: 4,
             role: MemberRole::Voter,
             location: Default::default(),
             addresses: PeerAddresses::default(),
-            matched: lag.map(|lag| LAST - lag),
+            matched: lag.map(|lag| LAST_INDEX - lag),
             last_heard_ms: lag.map(|_| 10),
             snapshot: sent_bytes.map(|sent_bytes| SnapshotStatus {
                 step: SnapshotStep::Sending,
@@ -157,7 +157,7 @@ mod tests {
         for (second, lag) in (0..).zip(lags) {
             now = began + Duration::from_secs(second);
             let member = member(lag, snapshot(second));
-            stragglers.update(now, [(&member, lag.unwrap_or(LAST))].into_iter());
+            stragglers.update(now, [(&member, lag.unwrap_or(LAST_INDEX))].into_iter());
         }
         stragglers.is_stuck(4, now)
     }
@@ -200,13 +200,13 @@ mod tests {
 
     #[test]
     fn a_member_has_some_time_for_its_first_answer() {
-        let patience = Duration::from_secs(8);
+        let timeout = Duration::from_secs(8);
         let began = Instant::now();
         let mut stragglers = Stragglers::default();
         let mut is_new = |lag: Option<u64>, second| {
             let now = began + Duration::from_secs(second);
-            stragglers.update(now, [(&member(lag, None), lag.unwrap_or(LAST))].into_iter());
-            stragglers.is_new(4, now, patience)
+            stragglers.update(now, [(&member(lag, None), lag.unwrap_or(LAST_INDEX))].into_iter());
+            stragglers.is_new(4, now, timeout)
         };
         assert!(is_new(None, 0) && is_new(None, 7));
         assert!(!is_new(None, 8));

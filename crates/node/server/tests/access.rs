@@ -21,32 +21,32 @@ use holdfast_wire::v1::credential_service_client::CredentialServiceClient;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use crate::common::secured::{Authority, PEER, Secured};
+use crate::common::secured::{Authority, PEER_NAME, TlsCluster};
 use crate::common::{create, eventually, import, import_one, reason, request_id};
 
-/// The callers. Each has a certificate with its name below `.example`.
+/// The names of the callers. Each has a certificate with its name below `.example`.
 const CALLERS: [&str; 7] = ["ops", "shop", "door", "lake", "desk", "crm", "stranger"];
 
 /// Three nodes with one account, and callers with certificates.
-struct World {
+struct AccessCluster {
     authority: Authority,
-    secured: Secured,
+    secured: TlsCluster,
     identities: BTreeMap<&'static str, (String, String)>,
     /// The name of the account.
     account: String,
 }
 
-impl World {
+impl AccessCluster {
     async fn new() -> Self {
-        World::configured(|_| {}).await
+        AccessCluster::with_config(|_| {}).await
     }
 
-    async fn configured(change: impl Fn(&mut Config)) -> Self {
+    async fn with_config(change: impl Fn(&mut Config)) -> Self {
         let authority = Authority::new();
-        let node = authority.sign(&[PEER, "localhost"]);
+        let node = authority.sign(&[PEER_NAME, "localhost"]);
         let identity = |caller| (caller, authority.sign(&[&format!("{caller}.example")]));
-        let mut world = World {
-            secured: Secured::started_with(&authority, &node, change).await,
+        let mut world = AccessCluster {
+            secured: TlsCluster::started_with(&authority, &node, change).await,
             identities: CALLERS.map(identity).into(),
             authority,
             account: String::new(),
@@ -101,7 +101,7 @@ impl World {
     }
 
     /// Sets the roles of callers.
-    async fn set(&self, caller: &str, rules: &[(&str, &[v1::Role])]) -> Result<v1::Access, Status> {
+    async fn set_roles(&self, caller: &str, rules: &[(&str, &[v1::Role])]) -> Result<v1::Access, Status> {
         let found = self
             .access(1, caller)
             .get_access(v1::GetAccessRequest::default())
@@ -113,21 +113,21 @@ impl World {
         let request = v1::UpdateAccessRequest {
             rules: rules.collect(),
             etag: found.into_inner().access.unwrap().etag,
-            context: because("as agreed"),
+            context: context_with("as agreed"),
             ..v1::UpdateAccessRequest::default()
         };
         let updated = self.access(2, caller).update_access(request).await?;
         Ok(updated.into_inner().access.unwrap())
     }
 
-    /// The usual rules. The stranger has none.
+    /// A cluster with the usual access rules. The caller `stranger` has no role.
     async fn with_rules() -> Self {
-        World::with_rules_and(|_| {}).await
+        AccessCluster::with_rules_and(|_| {}).await
     }
 
     /// Like `with_rules`, after `change` has edited each node's settings.
     async fn with_rules_and(change: fn(&mut Config)) -> Self {
-        let world = World::configured(change).await;
+        let world = AccessCluster::with_config(change).await;
         let rules: [(&str, &[v1::Role]); 6] = [
             ("desk", &[Support]),
             ("crm", &[Reader]),
@@ -136,7 +136,7 @@ impl World {
             ("door", &[Login]),
             ("lake", &[Pipeline]),
         ];
-        world.set("ops", &rules).await.unwrap();
+        world.set_roles("ops", &rules).await.unwrap();
         world
     }
 
@@ -159,7 +159,7 @@ impl World {
     }
 }
 
-fn because(reason: &str) -> Option<v1::RequestContext> {
+fn context_with(reason: &str) -> Option<v1::RequestContext> {
     Some(v1::RequestContext {
         actor: "ann".into(),
         reason: reason.into(),
@@ -179,7 +179,7 @@ fn missing_role(refusal: &Status) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn roles_decide_from_the_first_rule_on() {
-    let world = World::new().await;
+    let world = AccessCluster::new().await;
     let request = v1::GetCallerRequest::default();
     let caller = world.access(2, "shop").get_caller(request.clone()).await;
     let caller = caller.unwrap().into_inner();
@@ -195,12 +195,12 @@ async fn roles_decide_from_the_first_rule_on() {
 
     let rules: [(&str, &[v1::Role]); 2] = [("ops", &[Operator]), ("shop", &[Application])];
     // The first rule must make its caller an operator. So a mistyped name locks out no operator.
-    let refusal = world.set("shop", &rules).await.unwrap_err();
+    let refusal = world.set_roles("shop", &rules).await.unwrap_err();
     assert_eq!(
         (refusal.code(), reason(&refusal).as_str()),
         (Code::FailedPrecondition, "OPERATOR_NEEDED")
     );
-    world.set("ops", &rules).await.unwrap();
+    world.set_roles("ops", &rules).await.unwrap();
     // All nodes know the rules at once.
     for node in 1..=3 {
         world.get(node, "shop").await.unwrap();
@@ -220,7 +220,7 @@ async fn roles_decide_from_the_first_rule_on() {
         assert!(caller.enforced && caller.roles.is_empty());
     }
     // A new role applies immediately, also on nodes that have just refused the caller.
-    world.set("ops", &[("stranger", &[Reader])]).await.unwrap();
+    world.set_roles("ops", &[("stranger", &[Reader])]).await.unwrap();
     for node in 1..=3 {
         world.get(node, "stranger").await.unwrap();
     }
@@ -228,15 +228,15 @@ async fn roles_decide_from_the_first_rule_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_cannot_lock_out_the_last_one() {
-    let world = World::with_rules().await;
+    let world = AccessCluster::with_rules().await;
     for without in [&[][..], &[Reader]] {
-        let refusal = world.set("ops", &[("ops", without)]).await.unwrap_err();
+        let refusal = world.set_roles("ops", &[("ops", without)]).await.unwrap_err();
         assert_eq!(reason(&refusal), "OPERATOR_NEEDED");
     }
     // Another operator can remove the role.
-    world.set("ops", &[("door", &[Operator])]).await.unwrap();
-    world.set("door", &[("ops", &[])]).await.unwrap();
-    let refusal = world.set("ops", &[("ops", &[Operator])]).await.unwrap_err();
+    world.set_roles("ops", &[("door", &[Operator])]).await.unwrap();
+    world.set_roles("door", &[("ops", &[])]).await.unwrap();
+    let refusal = world.set_roles("ops", &[("ops", &[Operator])]).await.unwrap_err();
     assert_eq!(missing_role(&refusal), "operator");
 
     let stale = v1::UpdateAccessRequest {
@@ -255,7 +255,7 @@ async fn an_operator_cannot_lock_out_the_last_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_ends_when_its_caller_loses_the_role() {
-    let world = World::with_rules().await;
+    let world = AccessCluster::with_rules().await;
     let mut changes = ChangeServiceClient::new(world.client_port(2, "lake"));
     let request = v1::WatchAccountsRequest {
         parent: "realms/default".into(),
@@ -263,7 +263,7 @@ async fn a_stream_ends_when_its_caller_loses_the_role() {
     };
     let mut stream = changes.watch_accounts(request).await.unwrap().into_inner();
     assert!(stream.message().await.unwrap().is_some());
-    world.set("ops", &[("lake", &[Reader])]).await.unwrap();
+    world.set_roles("ops", &[("lake", &[Reader])]).await.unwrap();
     let ended = async {
         loop {
             match stream.message().await {
@@ -280,7 +280,7 @@ async fn a_stream_ends_when_its_caller_loses_the_role() {
 }
 
 /// The credentials of an account with a password.
-fn password() -> Vec<v1::Credential> {
+fn password_credentials() -> Vec<v1::Credential> {
     let hash = invented_hash("password");
     vec![v1::Credential {
         value: Some(v1::credential::Value::PasswordHash(v1::PasswordHash { hash })),
@@ -291,7 +291,7 @@ fn password() -> Vec<v1::Credential> {
 /// An application may import accounts, but not their passwords.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_needs_the_role_for_credentials_only_if_it_has_some() {
-    let world = World::with_rules().await;
+    let world = AccessCluster::with_rules().await;
     let import = |node, caller, credentials| {
         let item = v1::ImportItem {
             index: 1,
@@ -303,11 +303,11 @@ async fn an_import_needs_the_role_for_credentials_only_if_it_has_some() {
         import_one(accounts, request_id(), v1::ImportMode::Create, item)
     };
     for node in 1..=3 {
-        for (caller, credentials) in [("shop", Vec::new()), ("door", password())] {
+        for (caller, credentials) in [("shop", Vec::new()), ("door", password_credentials())] {
             let imported = import(node, caller, credentials).await.unwrap();
             assert_eq!(imported.action(), v1::ImportAction::Created, "{imported:?}");
         }
-        let refusal = import(node, "shop", password()).await.unwrap_err();
+        let refusal = import(node, "shop", password_credentials()).await.unwrap_err();
         assert_eq!(missing_role(&refusal), "login");
     }
     eventually("the refusals are in the audit log", || async {
@@ -322,7 +322,7 @@ async fn an_import_needs_the_role_for_credentials_only_if_it_has_some() {
 /// account may take effect.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_item_overtakes_one_whose_credentials_were_refused() {
-    let world = World::with_rules().await;
+    let world = AccessCluster::with_rules().await;
     let item = |index, credentials| v1::ImportItem {
         index,
         account_id: "cleo".into(),
@@ -330,7 +330,7 @@ async fn no_item_overtakes_one_whose_credentials_were_refused() {
         credentials,
         ..Default::default()
     };
-    let items = vec![item(1, password()), item(2, Vec::new())];
+    let items = vec![item(1, password_credentials()), item(2, Vec::new())];
     let accounts = world.accounts(2, "shop");
     let refusal = import(accounts, request_id(), v1::ImportMode::Upsert, items).await;
     assert_eq!(missing_role(&refusal.unwrap_err()), "login");
@@ -344,15 +344,15 @@ async fn no_item_overtakes_one_whose_credentials_were_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_audit_log_has_who_did_what_and_why() {
-    let world = World::with_rules().await;
+    let world = AccessCluster::with_rules().await;
     let flush = v1::TriggerSnapshotRequest {
-        context: because("before the upgrade"),
+        context: context_with("before the upgrade"),
     };
     let mut cluster = ClusterServiceClient::new(world.admin_port(3, "ops"));
     cluster.trigger_snapshot(flush).await.unwrap();
     let export = v1::ExportAccountsRequest {
         parent: "realms/default".into(),
-        context: because("monthly report"),
+        context: context_with("monthly report"),
         ..v1::ExportAccountsRequest::default()
     };
     world.accounts(2, "lake").export_accounts(export).await.unwrap();

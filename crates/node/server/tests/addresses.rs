@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::common::{Cluster, create, fresh_address};
 
 /// One node that listens at `real`, and advertises another address.
-async fn node(id: u128, real: &str, advertised: &str) -> Cluster {
+async fn start_node(id: u128, real: &str, advertised: &str) -> Cluster {
     let mut cluster = Cluster::new(1);
     let config = cluster.configs.get_mut(&1).unwrap();
     config.cluster.id = Uuid::from_u128(id);
@@ -43,7 +43,7 @@ async fn sign_up(client: &Client, name: &str, attempts: u32) -> Result<(), Clien
         .map(drop)
 }
 
-async fn accounts(address: &str) -> usize {
+async fn count_accounts(address: &str) -> usize {
     let request = v1::ListAccountsRequest {
         parent: "realms/default".into(),
         ..Default::default()
@@ -60,10 +60,10 @@ async fn accounts(address: &str) -> usize {
 async fn an_advertised_address_that_is_silent_or_of_another_cluster_costs_no_attempt() {
     let [silent, foreign] = [(); 2].map(|()| fresh_address().to_string());
     let _listener = TcpListener::bind(&silent).await.unwrap();
-    let _other = node(2, &foreign, &foreign).await;
+    let _other = start_node(2, &foreign, &foreign).await;
     for advertised in [&silent, &foreign] {
         let real = fresh_address().to_string();
-        let _own = node(1, &real, advertised).await;
+        let _own = start_node(1, &real, advertised).await;
         let clients = [client(&real), client(&real).gathering()];
         for number in 0..10 {
             sign_up(&clients[number % 2], &format!("a{number}"), 1)
@@ -71,7 +71,10 @@ async fn an_advertised_address_that_is_silent_or_of_another_cluster_costs_no_att
                 .unwrap();
             sleep(Duration::from_millis(600)).await;
         }
-        assert_eq!((accounts(&real).await, accounts(&foreign).await), (10, 0));
+        assert_eq!(
+            (count_accounts(&real).await, count_accounts(&foreign).await),
+            (10, 0)
+        );
     }
 }
 
@@ -96,12 +99,12 @@ async fn a_write_whose_handshake_never_ends_had_no_effect() {
 #[tokio::test(start_paused = true)]
 async fn another_cluster_at_a_known_address_gets_no_write() {
     let address = fresh_address().to_string();
-    let mut own = node(1, &address, &address).await;
+    let mut own = start_node(1, &address, &address).await;
     let clients = [client(&address), client(&address).gathering()];
     sign_up(&clients[0], "ann", 1).await.unwrap();
     sign_up(&clients[1], "bob", 1).await.unwrap();
     own.stop(1).await;
-    let _other = node(2, &address, &address).await;
+    let _other = start_node(2, &address, &address).await;
     for client in &clients {
         let error = sign_up(client, "cy", 5).await.unwrap_err();
         assert_eq!(
@@ -112,5 +115,5 @@ async fn another_cluster_at_a_known_address_gets_no_write() {
             assert!(error.message.contains(&id.to_string()), "{error}");
         }
     }
-    assert_eq!(accounts(&address).await, 0);
+    assert_eq!(count_accounts(&address).await, 0);
 }

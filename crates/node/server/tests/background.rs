@@ -13,16 +13,16 @@ use tonic::Code;
 use crate::common::imports::import_all;
 use crate::common::json::Api;
 use crate::common::time::TestClock;
-use crate::common::{Cluster, create, eventually, lookup, within};
+use crate::common::{Cluster, create, eventually, lookup, with_timeout};
 
 const REALM: &str = "realms/default";
 
-async fn listed(api: &Api, list: &str) -> Vec<Value> {
+async fn status_list(api: &Api, list: &str) -> Vec<Value> {
     let status = api.ok("GetStatus", json!({})).await;
     status["node"][list].as_array().cloned().unwrap_or_default()
 }
 
-async fn started(change: fn(&mut holdfast_node::Config)) -> (Cluster, Api) {
+async fn start_with_config(change: fn(&mut holdfast_node::Config)) -> (Cluster, Api) {
     let mut cluster = Cluster::new(1);
     change(cluster.configs.get_mut(&1).unwrap());
     cluster.start(1).await;
@@ -32,7 +32,7 @@ async fn started(change: fn(&mut holdfast_node::Config)) -> (Cluster, Api) {
 }
 
 /// Imports 256 accounts. Returns the log entries and the time that this took.
-async fn import(cluster: &Cluster, prefix: &str) -> (u64, Duration) {
+async fn timed_import(cluster: &Cluster, prefix: &str) -> (u64, Duration) {
     let item = |index| v1::ImportItem {
         index,
         account: create(&format!("{prefix}{index}@example.com")).account,
@@ -52,10 +52,10 @@ async fn import(cluster: &Cluster, prefix: &str) -> (u64, Duration) {
 
 #[tokio::test(start_paused = true)]
 async fn a_failure_of_each_duty_is_shown_and_raises_an_alarm_if_it_lasts() {
-    let (cluster, api) = started(|config| config.automation.scrub_interval_s = 1).await;
+    let (cluster, api) = start_with_config(|config| config.automation.scrub_interval_s = 1).await;
     cluster.nodes[&1].plant_failure_of_duties(true);
     sleep(Duration::from_secs(31)).await;
-    let duties = listed(&api, "duties").await;
+    let duties = status_list(&api, "duties").await;
     assert!(duties.len() > 20);
     for duty in duties {
         assert!(
@@ -70,7 +70,7 @@ async fn a_failure_of_each_duty_is_shown_and_raises_an_alarm_if_it_lasts() {
     cluster.nodes[&1].plant_failure_of_duties(false);
     sleep(Duration::from_secs(32)).await;
     assert!(!api.has_alarm("DUTY_STUCK").await);
-    for duty in listed(&api, "duties").await {
+    for duty in status_list(&api, "duties").await {
         assert!(
             duty["failing"].is_null() && duty["lastError"].is_string(),
             "{duty}"
@@ -80,10 +80,10 @@ async fn a_failure_of_each_duty_is_shown_and_raises_an_alarm_if_it_lasts() {
 
 #[tokio::test(start_paused = true)]
 async fn an_import_gives_way_to_requests_and_to_the_engine() {
-    let (cluster, api) = started(|_| {}).await;
+    let (cluster, api) = start_with_config(|_| {}).await;
     cluster.disks[&1].configure(|faults| faults.sync_delay = Duration::from_millis(5));
     sleep(Duration::from_secs(2)).await;
-    let (entries, idle) = import(&cluster, "idle").await;
+    let (entries, idle) = timed_import(&cluster, "idle").await;
     assert!(entries <= 4, "{entries}");
 
     cluster
@@ -92,21 +92,21 @@ async fn an_import_gives_way_to_requests_and_to_the_engine() {
         .await
         .unwrap();
     sleep(Duration::from_millis(400)).await;
-    let (entries, _) = import(&cluster, "beside").await;
+    let (entries, _) = timed_import(&cluster, "beside").await;
     assert!(entries >= 7, "{entries}");
 
     cluster.disks[&1].configure(|faults| faults.stall = Stall::Slow);
     sleep(Duration::from_secs(2)).await;
-    let (_, stalled) = import(&cluster, "stalled").await;
+    let (_, stalled) = timed_import(&cluster, "stalled").await;
     assert!(stalled > 10 * idle, "{stalled:?} {idle:?}");
     assert_eq!(api.usage(REALM).await[0], 3 * 256);
 }
 
 /// The distinct progress ratios that a background task reports during its next round.
-async fn ratios_of(api: &Api, name: &str) -> Vec<Option<f64>> {
+async fn progress_ratios(api: &Api, name: &str) -> Vec<Option<f64>> {
     let mut ratios = Vec::new();
     for _ in 0..5_000 {
-        let duties = listed(api, "duties").await;
+        let duties = status_list(api, "duties").await;
         let duty = duties.iter().find(|duty| duty["name"] == name).unwrap();
         if duty["steps"].as_str().is_some_and(|steps| steps != "0") {
             ratios.push(duty["ratio"].as_f64());
@@ -121,29 +121,29 @@ async fn ratios_of(api: &Api, name: &str) -> Vec<Option<f64>> {
 
 #[tokio::test(start_paused = true)]
 async fn the_progress_of_an_index_does_not_jump_back() {
-    let (cluster, api) = started(|_| {}).await;
+    let (cluster, api) = start_with_config(|_| {}).await;
     for prefix in ["first", "second", "third"] {
-        import(&cluster, prefix).await;
+        timed_import(&cluster, prefix).await;
     }
     cluster.disks[&1]
         .configure(|faults| (faults.stall, faults.sync_delay) = (Stall::Slow, Duration::from_millis(20)));
     sleep(Duration::from_secs(1)).await;
     api.set_rule(REALM, "searchIndexes", json!(["email"])).await;
-    let ratios = ratios_of(&api, "search_indexes").await;
+    let ratios = progress_ratios(&api, "search_indexes").await;
     assert!(ratios.len() > 5 && ratios.is_sorted(), "{ratios:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_duty_shows_its_progress_while_the_engine_slows_it_down() {
-    let (cluster, api) = started(|_| {}).await;
-    import(&cluster, "user").await;
+    let (cluster, api) = start_with_config(|_| {}).await;
+    timed_import(&cluster, "user").await;
     cluster.disks[&1]
         .configure(|faults| (faults.stall, faults.sync_delay) = (Stall::Slow, Duration::from_millis(20)));
     sleep(Duration::from_secs(1)).await;
     api.set_rule(REALM, "searchIndexes", json!(["email"])).await;
     sleep(Duration::from_secs(3)).await;
     let ratio = async || {
-        let duties = listed(&api, "duties").await;
+        let duties = status_list(&api, "duties").await;
         duties
             .iter()
             .find(|duty| duty["name"] == "search_indexes")
@@ -162,13 +162,13 @@ async fn a_duty_shows_its_progress_while_the_engine_slows_it_down() {
 
 #[tokio::test(start_paused = true)]
 async fn the_status_says_when_a_log_is_shorter_than_its_retention() {
-    let (mut cluster, api) = started(|config| config.history.change_entries = 1_000).await;
+    let (mut cluster, api) = start_with_config(|config| config.history.change_entries = 1_000).await;
     api.set_rule(REALM, "collections", json!({ "notes": {} })).await;
     for number in 0..1_050 {
         api.account(REALM, &format!("user{number}")).await;
     }
     let limited = async || {
-        let logs = listed(&api, "logs").await;
+        let logs = status_list(&api, "logs").await;
         json!(
             logs.iter()
                 .map(|log| [&log["log"], &log["limitedBySize"]])
@@ -184,7 +184,7 @@ async fn the_status_says_when_a_log_is_shorter_than_its_retention() {
     cluster.configs.get_mut(&1).unwrap().history.change_entries = 100_000;
     cluster.start(1).await;
     sleep(Duration::from_secs(6)).await;
-    let log = &listed(&Api::of(&cluster, 1), "logs").await[0];
+    let log = &status_list(&Api::of(&cluster, 1), "logs").await[0];
     assert!(log["log"] == "changes" && log["limitedBySize"].is_null(), "{log}");
 }
 
@@ -192,7 +192,7 @@ async fn the_status_says_when_a_log_is_shorter_than_its_retention() {
 async fn a_new_cluster_shows_no_error() {
     let cluster = Cluster::started(3).await;
     for id in 1..=3 {
-        for duty in listed(&Api::of(&cluster, id), "duties").await {
+        for duty in status_list(&Api::of(&cluster, id), "duties").await {
             assert!(duty["lastError"].is_null(), "{duty}");
         }
     }
@@ -200,7 +200,7 @@ async fn a_new_cluster_shows_no_error() {
 
 #[tokio::test(start_paused = true)]
 async fn an_import_gives_way_to_requests_that_fail() {
-    let (mut cluster, api) = started(|_| {}).await;
+    let (mut cluster, api) = start_with_config(|_| {}).await;
     api.account(REALM, "ann").await;
     cluster.stop(1).await;
     cluster.start(1).await;
@@ -219,32 +219,32 @@ async fn an_import_gives_way_to_requests_that_fail() {
                 .await
                 .unwrap_err(),
             "read" => accounts
-                .lookup_account(within(time, lookup("ann@example.com")))
+                .lookup_account(with_timeout(time, lookup("ann@example.com")))
                 .await
                 .unwrap_err(),
             _ => accounts
-                .create_account(within(time, create("ann@example.com")))
+                .create_account(with_timeout(time, create("ann@example.com")))
                 .await
                 .unwrap_err(),
         };
         assert_eq!(status.code(), expected, "{case}");
         cluster.disks[&1].configure(|faults| faults.cold_percent = 0);
         sleep(Duration::from_millis(400)).await;
-        let (entries, _) = import(&cluster, case).await;
+        let (entries, _) = timed_import(&cluster, case).await;
         assert!(entries >= 7, "{case}: {entries}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn each_item_of_a_large_import_batch_counts_against_the_share() {
-    let (cluster, api) = started(|_| {}).await;
+    let (cluster, api) = start_with_config(|_| {}).await;
     api.set_rule(REALM, "share", json!({ "requestsPerSecondMax": 100 }))
         .await;
     let other_call = async {
         sleep(Duration::from_millis(500)).await;
         api.account(REALM, "ann").await;
     };
-    let ((_, took), ()) = tokio::join!(import(&cluster, "user"), other_call);
+    let ((_, took), ()) = tokio::join!(timed_import(&cluster, "user"), other_call);
     assert!(took >= Duration::from_millis(2_560), "{took:?}");
 }
 
@@ -259,7 +259,7 @@ impl Clock for TwoDaysLater {
 
 #[tokio::test(start_paused = true)]
 async fn one_round_deletes_all_audit_records_that_are_too_old() {
-    let (mut cluster, api) = started(|config| config.audit.act_days = 1).await;
+    let (mut cluster, api) = start_with_config(|config| config.audit.act_days = 1).await;
     for number in 1..=1_100 {
         api.set_rule(REALM, "loginFailuresMax", json!(1 + number % 2))
             .await;

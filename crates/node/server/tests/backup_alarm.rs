@@ -1,4 +1,4 @@
-//! The alarm about the log archive goes by the age of the newest archived entry.
+//! The alarm about the log archive depends on the age of the newest archived entry.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use crate::common::Cluster;
 
 /// Starts nodes with the default interval of a minute, and waits for the first archived file.
-async fn archiving(count: u64, folder: &Path) -> Cluster {
+async fn start_archiving(count: u64, folder: &Path) -> Cluster {
     let mut cluster = Cluster::new(count);
     for id in 1..=count {
         cluster.configs.get_mut(&id).unwrap().backup = Some(BackupSection {
@@ -35,7 +35,8 @@ async fn archiving(count: u64, folder: &Path) -> Cluster {
     cluster
 }
 
-/// Files are written in real time, while simulated time races ahead. So the limit is a real one.
+/// Polls `check` until it is true. The timeout is in real time, because files are written in real
+/// time while simulated time races ahead.
 async fn wait_until(what: &str, check: impl AsyncFn() -> bool) {
     let began = std::time::Instant::now();
     while !check().await {
@@ -47,7 +48,7 @@ async fn wait_until(what: &str, check: impl AsyncFn() -> bool) {
     }
 }
 
-async fn is_late(cluster: &Cluster) -> bool {
+async fn is_archive_late(cluster: &Cluster) -> bool {
     let alarm = cluster.alarm(1, AlarmKind::BackupFails).await;
     alarm.is_some_and(|text| text.contains("the log is archived only until"))
 }
@@ -57,23 +58,23 @@ async fn an_archive_that_is_a_minute_late_raises_the_alarm_until_it_has_caught_u
     let parent = tempfile::tempdir().unwrap();
     let [folder, moved] = ["backups", "moved"].map(|name| parent.path().join(name));
     fs::create_dir(&folder).unwrap();
-    let cluster = archiving(1, &folder).await;
+    let cluster = start_archiving(1, &folder).await;
     fs::rename(&folder, &moved).unwrap();
     fs::write(&folder, "").unwrap();
     sleep(Duration::from_secs(125)).await;
-    assert!(is_late(&cluster).await);
+    assert!(is_archive_late(&cluster).await);
 
     fs::remove_file(&folder).unwrap();
     fs::rename(&moved, &folder).unwrap();
-    wait_until("the alarm ends", async || !is_late(&cluster).await).await;
+    wait_until("the alarm ends", async || !is_archive_late(&cluster).await).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_with_nothing_to_archive_raises_no_alarm() {
     let folder = tempfile::tempdir().unwrap();
-    let mut cluster = archiving(2, folder.path()).await;
+    let mut cluster = start_archiving(2, folder.path()).await;
     // Without a quorum, not even the log clock adds entries.
     cluster.stop(2).await;
     sleep(Duration::from_secs(400)).await;
-    wait_until("there is no alarm", async || !is_late(&cluster).await).await;
+    wait_until("there is no alarm", async || !is_archive_late(&cluster).await).await;
 }

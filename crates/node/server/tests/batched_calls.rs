@@ -20,7 +20,7 @@ use crate::items::item;
 
 const REALM: &str = "realms/default";
 
-pub(crate) fn call<M: Rpc>(request: &M) -> v1::BatchedCall {
+pub(crate) fn batched_call<M: Rpc>(request: &M) -> v1::BatchedCall {
     v1::BatchedCall {
         method: M::METHOD.name.into(),
         request: request.encode_to_vec().into(),
@@ -29,7 +29,7 @@ pub(crate) fn call<M: Rpc>(request: &M) -> v1::BatchedCall {
 }
 
 /// The answers in the order of the calls, each with the time until it arrived.
-pub(crate) async fn send(
+pub(crate) async fn send_batch(
     api: &Channel,
     calls: Vec<v1::BatchedCall>,
 ) -> Result<Vec<(v1::BatchedAnswer, Duration)>, Status> {
@@ -72,7 +72,7 @@ pub(crate) fn outcome((answer, _): &(v1::BatchedAnswer, Duration)) -> String {
     }
 }
 
-fn gathering(cluster: &Cluster, node: u64) -> Client {
+fn batching_client(cluster: &Cluster, node: u64) -> Client {
     let endpoints = vec![cluster.addresses(node).client];
     Client::connect(ClientConfig {
         endpoints,
@@ -86,9 +86,9 @@ fn gathering(cluster: &Cluster, node: u64) -> Client {
 async fn a_wrong_batch_is_refused_before_any_call_begins() {
     let cluster = Cluster::started(1).await;
     let api = Api::of(&cluster, 1);
-    let good = call(&create("ann@example.com"));
+    let good = batched_call(&create("ann@example.com"));
     let refused = async |calls| {
-        let status = send(&api.client, calls).await.unwrap_err();
+        let status = send_batch(&api.client, calls).await.unwrap_err();
         ErrorView::of(&status).unwrap().violations[0].field.clone()
     };
     assert_eq!(refused(vec![]).await, "calls");
@@ -110,7 +110,7 @@ async fn a_wrong_batch_is_refused_before_any_call_begins() {
         );
     }
     assert_eq!(
-        reason(&send(&api.admin, vec![good]).await.unwrap_err()),
+        reason(&send_batch(&api.admin, vec![good]).await.unwrap_err()),
         "UNIMPLEMENTED"
     );
     assert_eq!(api.usage(REALM).await[0], 0);
@@ -122,25 +122,28 @@ async fn a_bad_or_slow_call_harms_no_other() {
     let api = Api::of(&cluster, 1);
     let ann = api.account(REALM, "ann").await;
     cluster.disks[&1].configure(|faults| faults.sync_delay = Duration::from_millis(200));
-    let (read, write) = (call(&lookup("ann@example.com")), call(&create("ben@example.com")));
+    let (read, write) = (
+        batched_call(&lookup("ann@example.com")),
+        batched_call(&create("ben@example.com")),
+    );
     let calls = vec![
         write.clone(),
         v1::BatchedCall {
             timeout_ms: 50,
-            ..call(&create("cy@example.com"))
+            ..batched_call(&create("cy@example.com"))
         },
         v1::BatchedCall {
             request: vec![0xff; 9].into(),
             ..read.clone()
         },
-        call(&lookup("zoe@example.com")),
+        batched_call(&lookup("zoe@example.com")),
         v1::BatchedCall {
             traceparent: "no\ntrace".into(),
             ..read
         },
         write,
     ];
-    let answers = send(&api.client, calls).await.unwrap();
+    let answers = send_batch(&api.client, calls).await.unwrap();
     let outcomes: Vec<_> = answers.iter().map(outcome).collect();
     assert_eq!(
         outcomes,
@@ -160,7 +163,7 @@ async fn a_bad_or_slow_call_harms_no_other() {
     assert_eq!(are_slow, [true, false, false, false, false, true]);
     let found = v1::LookupAccountResponse::decode(&answers[4].0.response[..]).unwrap();
     assert_eq!(found.account.unwrap().name, ann);
-    // The same request id has one effect.
+    // Two calls with the same request ID have one effect.
     let [first, second] =
         [0, 5].map(|at| v1::CreateAccountResponse::decode(&answers[at].0.response[..]).unwrap());
     assert_eq!(first.account, second.account);
@@ -174,15 +177,19 @@ async fn each_call_takes_its_own_permit_and_share() {
     cluster.wait_ready().await;
     let api = Api::of(&cluster, 1);
     let count = async |calls, wanted: &str| {
-        let answers = send(&api.client, calls).await.unwrap();
+        let answers = send_batch(&api.client, calls).await.unwrap();
         answers.iter().filter(|answer| outcome(answer) == wanted).count()
     };
     cluster.disks[&1].configure(|faults| faults.sync_delay = Duration::from_millis(10));
-    let creates = (0..10).map(|number| call(&create(&format!("user{number}@example.com"))));
+    let creates = (0..10).map(|number| batched_call(&create(&format!("user{number}@example.com"))));
     assert_eq!(count(creates.collect(), "OVERLOADED").await, 7);
     api.set_rule(REALM, "share", json!({ "requestsPerSecondMax": 10 }))
         .await;
-    let refused = count(vec![call(&lookup("user0@example.com")); 100], "RATE_SHARE_USED").await;
+    let refused = count(
+        vec![batched_call(&lookup("user0@example.com")); 100],
+        "RATE_SHARE_USED",
+    )
+    .await;
     assert!((80..100).contains(&refused), "{refused}");
 }
 
@@ -209,8 +216,8 @@ async fn large_responses_are_limited_and_the_client_fetches_the_rest_alone() {
         name,
         ..Default::default()
     };
-    let mut calls = vec![call(&get); 99];
-    calls.push(call(&lookup("ann@example.com")));
+    let mut calls = vec![batched_call(&get); 99];
+    calls.push(batched_call(&lookup("ann@example.com")));
     let pause = tokio::time::sleep(Duration::from_millis(500));
     let outcomes: Vec<_> = send_and_read_after(&api.client, calls, pause)
         .await
@@ -223,7 +230,7 @@ async fn large_responses_are_limited_and_the_client_fetches_the_rest_alone() {
     assert!((1..=83).contains(&refused), "{refused}");
     assert_eq!(outcomes[99], "OK");
 
-    let (client, options) = (gathering(&cluster, 1), CallOptions::default());
+    let (client, options) = (batching_client(&cluster, 1), CallOptions::default());
     for got in join_all((0..100).map(|_| client.get_item(get.clone(), &options))).await {
         assert!(got.unwrap().encoded_len() > 250_000);
     }
@@ -232,7 +239,10 @@ async fn large_responses_are_limited_and_the_client_fetches_the_rest_alone() {
 #[tokio::test(start_paused = true)]
 async fn each_gathered_call_gets_its_own_answer() {
     let cluster = Cluster::started(3).await;
-    let (client, options) = (gathering(&cluster, cluster.follower()), CallOptions::default());
+    let (client, options) = (
+        batching_client(&cluster, cluster.follower()),
+        CallOptions::default(),
+    );
     let email = |number: usize| format!("user{}@example.com", number / 2);
     let answers =
         join_all((0..250).map(|number| client.create_account(create(&email(number)), &options))).await;
@@ -252,12 +262,12 @@ async fn each_gathered_call_gets_its_own_answer() {
     assert_eq!(created, 125);
 }
 
-/// It finds nothing without an error, ignores the request id of its options, and keeps the errors
-/// of its calls apart.
+/// `gather` finds nothing without an error, ignores the request ID of its options, and keeps the
+/// errors of its calls apart.
 #[tokio::test(start_paused = true)]
 async fn gather_is_a_short_form_for_one_realm() {
     let cluster = Cluster::started(1).await;
-    let (api, client) = (Api::of(&cluster, 1), gathering(&cluster, 1));
+    let (api, client) = (Api::of(&cluster, 1), batching_client(&cluster, 1));
     api.set_rule(REALM, "collections", json!({ "notes": {} })).await;
     let uuid = "019cb1f4-6a0e-7c31-9d52-3f1b8a7e2c10";
     for id in ["ann", "merged", "purged", uuid] {
@@ -330,14 +340,14 @@ async fn the_reads_of_a_batch_wait_with_one_permit_and_each_for_its_own_time() {
     let follower = cluster.follower();
     let api = Api::of(&cluster, follower);
     api.account(REALM, "ann").await;
-    let read = call(&lookup("ann@example.com"));
-    let answers = send(&api.client, vec![read.clone(); 100]).await.unwrap();
+    let read = batched_call(&lookup("ann@example.com"));
+    let answers = send_batch(&api.client, vec![read.clone(); 100]).await.unwrap();
     assert!(answers.iter().all(|answer| outcome(answer) == "OK"));
 
     for id in (1..=3).filter(|id| *id != follower) {
         cluster.stop(id).await;
     }
-    let stale = call(&v1::LookupAccountRequest {
+    let stale = batched_call(&v1::LookupAccountRequest {
         consistency: Some(v1::Consistency {
             mode: Some(v1::consistency::Mode::Stale(Default::default())),
             ..Default::default()
@@ -348,7 +358,7 @@ async fn the_reads_of_a_batch_wait_with_one_permit_and_each_for_its_own_time() {
         timeout_ms,
         ..read.clone()
     };
-    let answers = send(&api.client, vec![stale, within(1_050), within(3_050)])
+    let answers = send_batch(&api.client, vec![stale, within(1_050), within(3_050)])
         .await
         .unwrap();
     let ends: Vec<_> = answers

@@ -10,17 +10,13 @@ use serde_json::json;
 use tonic::{Code, Status};
 
 use crate::common::http::call;
-use crate::common::stored::during_an_upgrade;
-use crate::common::{Cluster, create, lookup, reason, request_id};
+use crate::common::stored::upgrading_cluster;
+use crate::common::{Cluster, account_name, create, lookup, reason, request_id};
 
 const REALM: &str = "realms/default";
 
-fn name(id: &str) -> String {
-    format!("{REALM}/accounts/{id}")
-}
-
 /// Creates accounts with these ids, and an email address `ID@example.com` each.
-async fn with_accounts(cluster: &Cluster, ids: &[&str]) {
+async fn create_accounts(cluster: &Cluster, ids: &[&str]) {
     for id in ids {
         let request = v1::CreateAccountRequest {
             account_id: (*id).into(),
@@ -38,7 +34,7 @@ fn email(value: &str) -> v1::IdentifierReference {
     }
 }
 
-fn look_up(emails: &[&str]) -> v1::BatchLookupAccountsRequest {
+fn batch_lookup(emails: &[&str]) -> v1::BatchLookupAccountsRequest {
     v1::BatchLookupAccountsRequest {
         parent: REALM.into(),
         identifiers: emails.iter().map(|value| email(value)).collect(),
@@ -62,8 +58,8 @@ fn reasons<'a>(errors: impl IntoIterator<Item = &'a Option<v1::BatchError>>) -> 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_identifier_of_a_batch_has_its_result_in_order() {
     let cluster = Cluster::started(3).await;
-    with_accounts(&cluster, &["ann", "ben"]).await;
-    let request = look_up(&[
+    create_accounts(&cluster, &["ann", "ben"]).await;
+    let request = batch_lookup(&[
         "BEN@example.com",
         "nobody@example.com",
         "ann@example.com",
@@ -101,7 +97,10 @@ async fn each_identifier_of_a_batch_has_its_result_in_order() {
     )
     .await;
     let found = answer.json()["results"][0]["account"].clone();
-    assert_eq!(found, json!({ "name": name("ann"), "displayName": "Ann" }));
+    assert_eq!(
+        found,
+        json!({ "name": account_name("ann"), "displayName": "Ann" })
+    );
 }
 
 /// Each account has 250 KiB, and a response holds about 3 MiB.
@@ -126,7 +125,7 @@ async fn accounts_that_do_not_fit_into_a_response_are_named() {
         let answer = cluster.accounts(1).batch_lookup_accounts(request).await;
         answer.unwrap().into_inner().results
     };
-    let found = results(look_up(&emails)).await;
+    let found = results(batch_lookup(&emails)).await;
     let errors = reasons(found.iter().map(|result| &result.error));
     assert_eq!(errors[..12], [""; 12]);
     assert_eq!(errors[12..], ["LIMIT_EXCEEDED"; 2]);
@@ -134,7 +133,7 @@ async fn accounts_that_do_not_fit_into_a_response_are_named() {
     assert_eq!(error.metadata["what"], "response_bytes");
     let small = v1::BatchLookupAccountsRequest {
         read_mask: mask(&["account_id"]),
-        ..look_up(&emails)
+        ..batch_lookup(&emails)
     };
     let found = results(small).await;
     assert!(found.iter().all(|result| result.account.is_some()));
@@ -144,7 +143,7 @@ async fn accounts_that_do_not_fit_into_a_response_are_named() {
 fn set_locale(id: &str, locale: &str, etag: &str) -> Change {
     Change::Update(v1::UpdateAccountRequest {
         account: Some(v1::Account {
-            name: name(id),
+            name: account_name(id),
             locale: locale.into(),
             ..v1::Account::default()
         }),
@@ -155,7 +154,7 @@ fn set_locale(id: &str, locale: &str, etag: &str) -> Change {
     })
 }
 
-fn batch(changes: Vec<Change>) -> v1::BatchChangeAccountsRequest {
+fn batch_change(changes: Vec<Change>) -> v1::BatchChangeAccountsRequest {
     let changes = changes
         .into_iter()
         .map(|change| v1::BatchedChange { change: Some(change) });
@@ -165,15 +164,15 @@ fn batch(changes: Vec<Change>) -> v1::BatchChangeAccountsRequest {
     }
 }
 
-/// The batch is sent to each node. It takes effect once, although an account has changed since.
+/// Sends the same batch to each node. It takes effect once, although an account has changed since.
 async fn each_change_succeeds_or_fails_by_itself_and_once(cluster: &Cluster) {
-    with_accounts(cluster, &["ann", "ben", "cid"]).await;
+    create_accounts(cluster, &["ann", "ben", "cid"]).await;
     let delete = v1::DeleteAccountRequest {
-        name: name("nobody"),
+        name: account_name("nobody"),
         request_id: request_id(),
         ..v1::DeleteAccountRequest::default()
     };
-    let changes = batch(vec![
+    let changes = batch_change(vec![
         set_locale("ann", "de", "1"),
         Change::Delete(delete),
         set_locale("ben", "de", "7"),
@@ -206,7 +205,7 @@ async fn each_change_succeeds_or_fails_by_itself_and_once(cluster: &Cluster) {
         let wrong = &results[3].error.as_ref().unwrap().violations;
         assert_eq!(wrong[0].field, "account.locale");
         if round == 1 {
-            let other = batch(vec![set_locale("ann", "it", "2")]);
+            let other = batch_change(vec![set_locale("ann", "it", "2")]);
             let answer = accounts.batch_change_accounts(other).await.unwrap();
             assert_eq!(answer.into_inner().results[0].revision, 3);
         }
@@ -222,7 +221,7 @@ async fn changes_of_a_batch_are_independent() {
 /// Until the upgrade is final, each change has a log entry of its own.
 #[tokio::test(start_paused = true)]
 async fn changes_of_a_batch_are_independent_during_an_upgrade() {
-    let cluster = during_an_upgrade().await;
+    let cluster = upgrading_cluster().await;
     each_change_succeeds_or_fails_by_itself_and_once(&cluster).await;
 }
 
@@ -241,10 +240,12 @@ async fn a_batch_with_too_many_items_is_refused_with_the_limit() {
     let cluster = Cluster::started(1).await;
     let mut accounts = cluster.accounts(1);
     let lookups = accounts
-        .batch_lookup_accounts(look_up(&["a@example.com"; 101]))
+        .batch_lookup_accounts(batch_lookup(&["a@example.com"; 101]))
         .await;
     let changes = (0..101).map(|at| set_locale(&at.to_string(), "de", ""));
-    let changes = accounts.batch_change_accounts(batch(changes.collect())).await;
+    let changes = accounts
+        .batch_change_accounts(batch_change(changes.collect()))
+        .await;
     for (field, status) in [
         ("identifiers", lookups.unwrap_err()),
         ("changes", changes.unwrap_err()),
@@ -258,23 +259,23 @@ async fn a_batch_with_too_many_items_is_refused_with_the_limit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_read_returns_only_the_fields_in_its_mask() {
     let cluster = Cluster::started(1).await;
-    with_accounts(&cluster, &["ann"]).await;
+    create_accounts(&cluster, &["ann"]).await;
     let mut accounts = cluster.accounts(1);
     let expected = v1::Account {
-        name: name("ann"),
+        name: account_name("ann"),
         etag: "1".into(),
         ..v1::Account::default()
     };
     for paths in [&["etag"][..], &["etag", "fax"]] {
         let read_mask = mask(paths);
         let get = v1::GetAccountRequest {
-            name: name("ann"),
+            name: account_name("ann"),
             read_mask: read_mask.clone(),
             ..v1::GetAccountRequest::default()
         };
         let batch = v1::BatchGetAccountsRequest {
             parent: REALM.into(),
-            names: vec![name("ann")],
+            names: vec![account_name("ann")],
             read_mask: read_mask.clone(),
             ..v1::BatchGetAccountsRequest::default()
         };
@@ -309,7 +310,7 @@ async fn every_read_returns_only_the_fields_in_its_mask() {
                 .list_accounts(list)
                 .await
                 .map(|answer| answer.into_inner().accounts),
-            exported(&cluster, export).await,
+            export_accounts(&cluster, export).await,
         ];
         for (at, answer) in answers.into_iter().enumerate() {
             match answer {
@@ -324,7 +325,10 @@ async fn every_read_returns_only_the_fields_in_its_mask() {
     }
 }
 
-async fn exported(cluster: &Cluster, request: v1::ExportAccountsRequest) -> Result<Vec<v1::Account>, Status> {
+async fn export_accounts(
+    cluster: &Cluster,
+    request: v1::ExportAccountsRequest,
+) -> Result<Vec<v1::Account>, Status> {
     use v1::export_accounts_response::Payload;
     let mut answers = cluster.accounts(1).export_accounts(request).await?.into_inner();
     let mut accounts = Vec::new();
@@ -341,7 +345,7 @@ async fn a_patching_import_changes_only_what_its_items_have() {
     use v1::import_accounts_request::Payload as Asked;
     use v1::import_accounts_response::Payload as Answer;
     let cluster = Cluster::started(1).await;
-    with_accounts(&cluster, &["ann"]).await;
+    create_accounts(&cluster, &["ann"]).await;
     let tier = v1::Attribute {
         value: Some(v1::attribute::Value::StringValue("gold".into())),
         ..v1::Attribute::default()

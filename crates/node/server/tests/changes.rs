@@ -16,11 +16,11 @@ use tokio::time::{Instant, timeout};
 use tonic::{Code, Status, Streaming};
 
 use crate::common::time::TestClock;
-use crate::common::{Cluster, create, eventually, reason, request_id};
+use crate::common::{Cluster, account_name, create, eventually, reason, request_id, update_realm};
 
 const REALM: &str = "realms/default";
 
-fn from(start: Start) -> v1::WatchAccountsRequest {
+fn watch_from(start: Start) -> v1::WatchAccountsRequest {
     v1::WatchAccountsRequest {
         parent: REALM.into(),
         start: Some(start),
@@ -29,8 +29,8 @@ fn from(start: Start) -> v1::WatchAccountsRequest {
     }
 }
 
-fn snapshot() -> v1::WatchAccountsRequest {
-    from(Start::Snapshot(v1::SnapshotStart {}))
+fn watch_snapshot() -> v1::WatchAccountsRequest {
+    watch_from(Start::Snapshot(v1::SnapshotStart {}))
 }
 
 /// A stream, and what it has delivered.
@@ -69,7 +69,7 @@ impl Watch {
         assert_eq!(self.changes.len(), count, "{:?}", self.changes);
     }
 
-    /// Ids, kinds and revisions.
+    /// The ID, the kind and the revision of each delivered change.
     fn summary(&self) -> Vec<(String, v1::ChangeKind, u64)> {
         let summary = |change: &v1::AccountChange| (id_of(change), change.kind(), change.revision);
         self.changes.iter().map(summary).collect()
@@ -78,10 +78,6 @@ impl Watch {
 
 fn id_of(change: &v1::AccountChange) -> String {
     change.name.rsplit('/').next().unwrap().to_owned()
-}
-
-fn name(id: &str) -> String {
-    format!("{REALM}/accounts/{id}")
 }
 
 async fn create_account(cluster: &Cluster, id: &str) -> v1::CreateAccountResponse {
@@ -96,7 +92,7 @@ async fn create_account(cluster: &Cluster, id: &str) -> v1::CreateAccountRespons
 async fn rename(cluster: &Cluster, id: &str, display_name: &str) {
     let request = v1::UpdateAccountRequest {
         account: Some(v1::Account {
-            name: name(id),
+            name: account_name(id),
             display_name: display_name.into(),
             ..v1::Account::default()
         }),
@@ -116,31 +112,20 @@ async fn rename(cluster: &Cluster, id: &str, display_name: &str) {
 
 /// Deletes an account and waits until it is purged.
 async fn purge(cluster: &Cluster, id: &str) {
-    let mut realms = cluster.realms(1);
-    let get = v1::GetRealmRequest {
-        name: REALM.into(),
-        consistency: None,
+    let config = v1::RealmConfig {
+        deletion_grace: Some(duration_ms(0)),
+        ..v1::RealmConfig::default()
     };
-    let mut realm = realms.get_realm(get).await.unwrap().into_inner().realm.unwrap();
-    realm.config.as_mut().unwrap().deletion_grace = Some(duration_ms(0));
-    let update = v1::UpdateRealmRequest {
-        etag: realm.etag.clone(),
-        realm: Some(realm),
-        update_mask: Some(prost_types::FieldMask {
-            paths: vec!["config.deletion_grace".into()],
-        }),
-        ..v1::UpdateRealmRequest::default()
-    };
-    realms.update_realm(update).await.unwrap();
+    update_realm(cluster, "deletion_grace", config).await;
     let delete = v1::DeleteAccountRequest {
-        name: name(id),
+        name: account_name(id),
         request_id: request_id(),
         ..v1::DeleteAccountRequest::default()
     };
     cluster.accounts(1).delete_account(delete).await.unwrap();
     eventually("the account is purged", || async {
         let get = v1::GetAccountRequest {
-            name: name(id),
+            name: account_name(id),
             ..v1::GetAccountRequest::default()
         };
         let read = cluster.accounts(1).get_account(get).await;
@@ -158,7 +143,7 @@ async fn a_snapshot_and_the_changes_after_it_make_an_equal_copy() {
         create_account(&cluster, &format!("user-{number}")).await;
     }
     let mut copy: BTreeMap<String, v1::Account> = BTreeMap::new();
-    let mut request = snapshot();
+    let mut request = watch_snapshot();
     let mut changed = 0;
     for round in 0..30_u64 {
         rename(
@@ -242,11 +227,11 @@ async fn a_stream_begins_where_it_is_asked_to() {
 
     let renamed = ("ann".to_owned(), Updated, 2);
     for start in [Start::ConsistencyToken(token), Start::StartTime(timestamp(time))] {
-        let mut watch = Watch::open(&cluster, 1, from(start)).await.unwrap();
+        let mut watch = Watch::open(&cluster, 1, watch_from(start)).await.unwrap();
         watch.read_changes(1).await;
         assert_eq!(watch.summary(), std::slice::from_ref(&renamed));
     }
-    let mut all = Watch::open(&cluster, 1, from(Start::StartTime(timestamp(Millis(0)))))
+    let mut all = Watch::open(&cluster, 1, watch_from(Start::StartTime(timestamp(Millis(0)))))
         .await
         .unwrap();
     all.read_changes(3).await;
@@ -262,11 +247,11 @@ async fn a_stream_begins_where_it_is_asked_to() {
 async fn a_stream_that_begins_in_the_future_has_no_earlier_changes() {
     let cluster = Cluster::started(1).await;
     let begin = TestClock.now().plus(4_000);
-    let start = from(Start::StartTime(timestamp(begin)));
+    let start = watch_from(Start::StartTime(timestamp(begin)));
     let mut watch = Watch::open(&cluster, 1, start).await.unwrap();
     watch.read().await;
     // The cursor contains the time, because the stream may be resumed before it.
-    let cursor = from(Start::Cursor(watch.last.cursor.clone()));
+    let cursor = watch_from(Start::Cursor(watch.last.cursor.clone()));
     let mut resumed = Watch::open(&cluster, 1, cursor).await.unwrap();
     create_account(&cluster, "early").await;
     let wait = begin.0.saturating_sub(TestClock.now().0);
@@ -286,7 +271,7 @@ async fn a_filter_by_state_reports_accounts_that_leave_it() {
     }
     let suspend = v1::UpdateAccountRequest {
         account: Some(v1::Account {
-            name: name("bob"),
+            name: account_name("bob"),
             restrictions: vec![v1::Restriction {
                 code: "fraud".into(),
                 ..v1::Restriction::default()
@@ -302,7 +287,7 @@ async fn a_filter_by_state_reports_accounts_that_leave_it() {
     let request = v1::WatchAccountsRequest {
         states: vec![v1::AccountState::Active.into()],
         consumer: "crm".into(),
-        ..snapshot()
+        ..watch_snapshot()
     };
     let mut watch = Watch::open(&cluster, 1, request.clone()).await.unwrap();
     watch.read_changes(2).await;
@@ -335,7 +320,7 @@ async fn a_history_is_complete_and_has_no_reasons_after_a_purge() {
     }
     let page = async |page_size: i32, page_token: String| {
         let request = v1::ListAccountChangesRequest {
-            name: name("ann"),
+            name: account_name("ann"),
             page_size,
             page_token,
             consistency: None,
@@ -377,7 +362,7 @@ async fn a_history_is_complete_and_has_no_reasons_after_a_purge() {
     assert_eq!(kinds, expected);
     assert!(reasons(&all)[1..].iter().all(String::is_empty), "{all:?}");
     assert_eq!(all[2].context.as_ref().unwrap().actor, "clerk-7");
-    let start = from(Start::StartTime(timestamp(Millis(0))));
+    let start = watch_from(Start::StartTime(timestamp(Millis(0))));
     let mut replay = Watch::open(&cluster, 1, start).await.unwrap();
     replay.read_changes(13).await;
     let text = format!("{:?}", replay.changes);
@@ -387,7 +372,7 @@ async fn a_history_is_complete_and_has_no_reasons_after_a_purge() {
     );
 
     let request = v1::ListAccountChangesRequest {
-        name: name("nobody"),
+        name: account_name("nobody"),
         ..v1::ListAccountChangesRequest::default()
     };
     let error = cluster
@@ -404,7 +389,7 @@ async fn a_cursor_that_cannot_continue_is_refused_with_the_reason() {
     for number in 0..20 {
         create_account(&cluster, &format!("user-{number}")).await;
     }
-    let mut watch = Watch::open(&cluster, 1, from(Start::StartTime(timestamp(Millis(0)))))
+    let mut watch = Watch::open(&cluster, 1, watch_from(Start::StartTime(timestamp(Millis(0)))))
         .await
         .unwrap();
     watch.read().await;
@@ -419,15 +404,15 @@ async fn a_cursor_that_cannot_continue_is_refused_with_the_reason() {
     };
     let other_filter = v1::WatchAccountsRequest {
         fields: vec!["labels".into()],
-        ..from(Start::Cursor(cursor.clone()))
+        ..watch_from(Start::Cursor(cursor.clone()))
     };
     assert!(refused(&cluster, other_filter).await.contains("another filter"));
-    let damaged = from(Start::Cursor(cursor.slice(1..)));
+    let damaged = watch_from(Start::Cursor(cursor.slice(1..)));
     assert!(refused(&cluster, damaged).await.contains("not a valid cursor"));
 
     // This cluster has the same id and a shorter log, as if it were restored from an older copy.
     let restored = Cluster::started(1).await;
-    let ahead = from(Start::Cursor(cursor.clone()));
+    let ahead = watch_from(Start::Cursor(cursor.clone()));
     assert!(
         refused(&restored, ahead)
             .await
@@ -437,7 +422,7 @@ async fn a_cursor_that_cannot_continue_is_refused_with_the_reason() {
     other.configs.get_mut(&1).unwrap().cluster.id = uuid::Uuid::now_v7();
     other.start(1).await;
     other.wait_ready().await;
-    let foreign = from(Start::Cursor(cursor));
+    let foreign = watch_from(Start::Cursor(cursor));
     assert!(refused(&other, foreign).await.contains("another cluster"));
 }
 
@@ -445,7 +430,7 @@ async fn a_cursor_that_cannot_continue_is_refused_with_the_reason() {
 async fn a_stream_whose_next_changes_are_deleted_is_refused() {
     let cluster = Cluster::started(1).await;
     create_account(&cluster, "ann").await;
-    let mut watch = Watch::open(&cluster, 1, snapshot()).await.unwrap();
+    let mut watch = Watch::open(&cluster, 1, watch_snapshot()).await.unwrap();
     watch.read_changes(1).await;
     let old = watch.last.cursor.clone();
     drop(watch);
@@ -453,8 +438,8 @@ async fn a_stream_whose_next_changes_are_deleted_is_refused() {
     tokio::time::sleep(Duration::from_millis(20)).await;
     create_account(&cluster, "cid").await;
 
-    // The leader does this, too, once changes are older than the retention time. It keeps the
-    // newest.
+    // The leader trims the log like this, too, once changes are older than the retention time. It
+    // keeps the newest.
     let group = cluster.nodes[&1].group();
     let (view, applied) = group.view_at().unwrap();
     let log = ChangeLog::open(&*view, ShardId(0), applied).unwrap();
@@ -471,7 +456,7 @@ async fn a_stream_whose_next_changes_are_deleted_is_refused() {
     group.propose(trim, term, deadline).await.unwrap();
 
     for start in [Start::Cursor(old), Start::StartTime(timestamp(Millis(5)))] {
-        let error = Watch::open(&cluster, 1, from(start))
+        let error = Watch::open(&cluster, 1, watch_from(start))
             .await
             .err()
             .expect("it is refused");
@@ -480,11 +465,11 @@ async fn a_stream_whose_next_changes_are_deleted_is_refused() {
             (Code::OutOfRange, "CURSOR_EXPIRED")
         );
         let oldest = ErrorView::of(&error).unwrap().metadata["oldest_time_ms"].parse();
-        let start = from(Start::StartTime(timestamp(Millis(oldest.unwrap()))));
+        let start = watch_from(Start::StartTime(timestamp(Millis(oldest.unwrap()))));
         Watch::open(&cluster, 1, start).await.unwrap();
     }
     let request = v1::ListAccountChangesRequest {
-        name: name("ann"),
+        name: account_name("ann"),
         ..v1::ListAccountChangesRequest::default()
     };
     let history = cluster.changes(1).list_account_changes(request).await;

@@ -14,29 +14,30 @@ use uuid::{NoContext, Timestamp, Uuid};
 use crate::common::json::Api;
 use crate::common::time::TestClock;
 use crate::common::{Cluster, eventually, request_id, stored};
-use crate::items::{item, rows};
+use crate::items::{count_rows, item};
 
 const REALM: &str = "realms/default";
 const ANN: &str = "realms/default/accounts/ann";
 const BOB: &str = "realms/default/accounts/bob";
-const HOUR: i64 = 3_600_000;
-const DAY: i64 = 24 * HOUR;
+const HOUR_MS: i64 = 3_600_000;
+const DAY_MS: i64 = 24 * HOUR_MS;
 
-/// `ann` has a session of five minutes. `bob` is deleted, and has four hours left.
-struct World {
+/// A cluster in which `ann` has a session of five minutes, and `bob` is deleted, with four hours of
+/// grace left.
+struct ClockFixture {
     cluster: Cluster,
     /// An increment request that has succeeded.
     increment: Value,
 }
 
-impl World {
+impl ClockFixture {
     async fn new(nodes: u64) -> Self {
-        Self::on(Cluster::started(nodes).await).await
+        Self::with_cluster(Cluster::started(nodes).await).await
     }
 
-    async fn on(cluster: Cluster) -> Self {
+    async fn with_cluster(cluster: Cluster) -> Self {
         let increment = json!({ "name": item(ANN, "notes/count"), "delta": 1, "requestId": request_id() });
-        let world = World { cluster, increment };
+        let world = ClockFixture { cluster, increment };
         let collections = json!({ "notes": {}, "sessions": { "defaultTtl": "300s", "itemsMax": 3 } });
         world.api().set_rule(REALM, "collections", collections).await;
         world
@@ -46,8 +47,8 @@ impl World {
         world.api().account(REALM, "ann").await;
         world.api().account(REALM, "bob").await;
         world.api().ok("DeleteAccount", json!({ "name": BOB })).await;
-        world.put("old", "300s").await;
-        world.retry().await;
+        world.put_session("old", "300s").await;
+        world.retry_increment().await;
         sleep(Duration::from_secs(3)).await;
         world
     }
@@ -78,14 +79,14 @@ impl World {
         self.set_clocks(error_ms).await;
     }
 
-    async fn put(&self, key: &str, ttl: &str) {
+    async fn put_session(&self, key: &str, ttl: &str) {
         let name = item(ANN, &format!("sessions/{key}"));
         self.api()
             .ok("PutItem", json!({ "name": name, "json": "1", "ttl": ttl }))
             .await;
     }
 
-    async fn has(&self, key: &str) -> bool {
+    async fn has_session(&self, key: &str) -> bool {
         let name = item(ANN, &format!("sessions/{key}"));
         match self.api().call("GetItem", json!({ "name": name })).await {
             Ok(_) => true,
@@ -94,7 +95,7 @@ impl World {
         }
     }
 
-    async fn retry(&self) {
+    async fn retry_increment(&self) {
         assert_eq!(
             self.api().ok("IncrementItem", self.increment.clone()).await["value"],
             "1"
@@ -118,100 +119,103 @@ impl World {
             .unwrap_or_default()
     }
 
-    /// A request id from a client whose clock is like that of the nodes.
-    fn id_by_their_clock(&self) -> String {
+    /// A request ID from a client whose clock has the same error as the nodes' clocks.
+    fn skewed_request_id(&self) -> String {
         let now = self.cluster.clocks[&1].now();
         Uuid::new_v7(Timestamp::from_unix(NoContext, now.0 / 1_000, 0)).to_string()
     }
 
     async fn assert_ttl_is_kept(&self) {
-        self.put("short", "3s").await;
+        self.put_session("short", "3s").await;
         sleep(Duration::from_secs(2)).await;
-        assert!(self.has("short").await);
+        assert!(self.has_session("short").await);
         sleep(Duration::from_millis(2_100)).await;
-        assert!(!self.has("short").await);
+        assert!(!self.has_session("short").await);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_leap_of_running_clocks_changes_nothing() {
-    let world = World::new(3).await;
+    let world = ClockFixture::new(3).await;
     for (error_ms, size) in [
-        (HOUR / 6, "10 minutes"),
-        (40 * DAY, "40 days"),
-        (-40 * DAY, "40 days"),
+        (HOUR_MS / 6, "10 minutes"),
+        (40 * DAY_MS, "40 days"),
+        (-40 * DAY_MS, "40 days"),
     ] {
         world.set_clocks(error_ms).await;
         let alarm = world.alarm().await;
         assert!(alarm.contains(size) && alarm.contains("confirm-time"), "{alarm}");
         let request =
-            json!({ "name": item(ANN, "notes/x"), "json": "1", "requestId": world.id_by_their_clock() });
+            json!({ "name": item(ANN, "notes/x"), "json": "1", "requestId": world.skewed_request_id() });
         world.api().ok("PutItem", request).await;
         world.assert_ttl_is_kept().await;
         world.set_clocks(0).await;
         assert_eq!(world.alarm().await, "");
-        assert!(world.has("old").await && !world.is_bob_purged().await);
-        world.retry().await;
+        assert!(world.has_session("old").await && !world.is_bob_purged().await);
+        world.retry_increment().await;
     }
     assert_eq!(world.cluster.nodes[&1].group().state().stamp.era().number(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_leap_that_lasts_is_followed_but_destroys_nothing() {
-    let world = World::new(1).await;
-    world.put("long", "3600s").await;
-    world.set_clocks(5 * HOUR).await;
-    assert!(world.has("long").await);
+    let world = ClockFixture::new(1).await;
+    world.put_session("long", "3600s").await;
+    world.set_clocks(5 * HOUR_MS).await;
+    assert!(world.has_session("long").await);
     sleep(Duration::from_secs(300)).await;
-    assert!(!world.has("long").await, "the machine may have been paused");
+    assert!(
+        !world.has_session("long").await,
+        "the machine may have been paused"
+    );
     let alarm = world.alarm().await;
     assert!(
         alarm.contains("5 hours") && !alarm.contains("wait until"),
         "{alarm}"
     );
     world.set_clocks(0).await;
-    assert!(world.has("long").await && !world.is_bob_purged().await);
+    assert!(world.has_session("long").await && !world.is_bob_purged().await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_cluster_comes_back_with_its_clocks() {
-    let mut world = World::new(3).await;
-    world.put("ended", "300s").await;
+    let mut world = ClockFixture::new(3).await;
+    world.put_session("ended", "300s").await;
     let create = json!({ "parent": REALM, "accountId": "cem", "account": {}, "requestId": request_id() });
     world.api().ok("CreateAccount", create.clone()).await;
-    world.restart_with(40 * DAY).await;
+    world.restart_with(40 * DAY_MS).await;
     assert!(world.alarm().await.contains("40 days"));
-    assert!(!world.has("old").await && !world.is_bob_purged().await);
-    world.retry().await;
+    assert!(!world.has_session("old").await && !world.is_bob_purged().await);
+    world.retry_increment().await;
     world.api().ok("CreateAccount", create).await;
     world
         .api()
         .ok("DeleteItem", json!({ "name": item(ANN, "sessions/ended") }))
         .await;
-    world.put("new", "20s").await;
+    world.put_session("new", "20s").await;
 
     world.set_clocks(0).await;
     assert_eq!(world.alarm().await, "");
-    assert!(world.has("old").await && world.has("new").await && !world.is_bob_purged().await);
+    assert!(world.has_session("old").await && world.has_session("new").await && !world.is_bob_purged().await);
     assert!(
-        !world.has("ended").await,
+        !world.has_session("ended").await,
         "a logout ends a session that was only hidden"
     );
-    world.retry().await;
+    world.retry_increment().await;
     sleep(Duration::from_secs(10)).await;
-    assert!(!world.has("new").await);
+    assert!(!world.has_session("new").await);
     world.assert_ttl_is_kept().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn after_an_outage_of_a_week_only_what_cannot_be_undone_waits_for_an_operator() {
-    let mut world = World::new(1).await;
-    world.put("second", "300s").await;
-    world.put("third", "300s").await;
-    world.restart_with(7 * DAY).await;
-    assert!(!world.has("old").await);
+    let mut world = ClockFixture::new(1).await;
+    world.put_session("second", "300s").await;
+    world.put_session("third", "300s").await;
+    world.restart_with(7 * DAY_MS).await;
+    assert!(!world.has_session("old").await);
     let request =
-        json!({ "name": item(ANN, "sessions/new"), "json": "1", "requestId": world.id_by_their_clock() });
+        json!({ "name": item(ANN, "sessions/new"), "json": "1", "requestId": world.skewed_request_id() });
     world.api().ok("PutItem", request).await;
     assert!(!world.is_bob_purged().await);
 
@@ -227,13 +231,13 @@ async fn after_an_outage_of_a_week_only_what_cannot_be_undone_waits_for_an_opera
         world.api().usage(REALM).await[1] == 2
     })
     .await;
-    assert!(world.has("new").await && world.alarm().await.is_empty());
+    assert!(world.has_session("new").await && world.alarm().await.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_outage_of_hours_confirms_itself() {
-    let mut world = World::new(1).await;
-    world.restart_with(5 * HOUR).await;
+    let mut world = ClockFixture::new(1).await;
+    world.restart_with(5 * HOUR_MS).await;
     assert!(world.alarm().await.contains("or wait until"));
     sleep(Duration::from_secs(870)).await;
     assert!(!world.is_bob_purged().await);
@@ -243,32 +247,32 @@ async fn an_outage_of_hours_confirms_itself() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leap_is_held_back_before_the_upgrade_is_final() {
-    let mut cluster = stored::of_level(4).await;
+    let mut cluster = stored::stopped_at_level(4).await;
     for id in 1..=3 {
         cluster.start(id).await;
     }
     cluster.wait_ready().await;
-    let mut world = World::on(cluster).await;
-    world.restart_with(40 * DAY).await;
+    let mut world = ClockFixture::with_cluster(cluster).await;
+    world.restart_with(40 * DAY_MS).await;
     world.set_clocks(0).await;
     assert!(world.alarm().await.contains("finish the upgrade"));
-    world.retry().await;
+    world.retry_increment().await;
     world.assert_ttl_is_kept().await;
     world.api().ok("FinalizeUpgrade", json!({})).await;
     eventually("the alarm ends", async || world.alarm().await.is_empty()).await;
-    assert!(world.has("old").await && !world.is_bob_purged().await);
+    assert!(world.has_session("old").await && !world.is_bob_purged().await);
 }
 
 /// A wrong time that was confirmed leaves the state that release 0.4.0 left after any clock error.
 #[tokio::test(start_paused = true)]
 async fn an_operator_brings_back_a_cluster_that_has_believed_its_clocks() {
-    let mut world = World::new(1).await;
-    world.restart_with(40 * DAY).await;
+    let mut world = ClockFixture::new(1).await;
+    world.restart_with(40 * DAY_MS).await;
     world.api().confirm_time(&*world.cluster.clocks[&1]).await;
     for (key, ttl) in [("brief", "200s"), ("long", "3600s"), ("third", "200s")] {
         let name = item(ANN, &format!("sessions/{key}"));
         let request =
-            json!({ "name": name, "json": "1", "ttl": ttl, "requestId": world.id_by_their_clock() });
+            json!({ "name": name, "json": "1", "ttl": ttl, "requestId": world.skewed_request_id() });
         world.api().ok("PutItem", request).await;
         sleep(Duration::from_secs(10)).await;
     }
@@ -283,9 +287,9 @@ async fn an_operator_brings_back_a_cluster_that_has_believed_its_clocks() {
     let done = world.api().confirm_time(&TestClock).await;
     assert!(done["oldestBirthTime"].is_string(), "{done}");
     sleep(Duration::from_secs(302)).await;
-    assert!(!world.has("brief").await && world.has("long").await);
+    assert!(!world.has_session("brief").await && world.has_session("long").await);
     world.api().ok("PutItem", put()).await;
-    // The collection is full of them, and their removal is set for the wrong time.
+    // The collection is full of sessions, whose removal is scheduled for the wrong time.
     world.assert_ttl_is_kept().await;
     assert_eq!(
         world.api().fails("IncrementItem", world.increment.clone()).await,
@@ -296,20 +300,20 @@ async fn an_operator_brings_back_a_cluster_that_has_believed_its_clocks() {
 
 #[tokio::test(start_paused = true)]
 async fn the_realms_items_are_removed_by_the_true_time() {
-    let (mut world, own) = (World::new(1).await, "realms/default/accounts/-");
+    let (mut world, own) = (ClockFixture::new(1).await, "realms/default/accounts/-");
     let limits = json!({ "owner": "COLLECTION_OWNER_REALM", "defaultTtl": "120s" });
     world
         .api()
         .set_rule(REALM, "collections", json!({ "limits": limits }))
         .await;
     world.api().put(own, "limits/old", 1).await;
-    world.restart_with(40 * DAY).await;
+    world.restart_with(40 * DAY_MS).await;
     world.api().put(own, "limits/new", 2).await;
     world.set_clocks(0).await;
     assert_eq!(world.api().get(own, "limits/old").await, "1");
     assert_eq!(world.api().get(own, "limits/new").await, "2");
     sleep(Duration::from_secs(130)).await;
-    assert_eq!(rows(&world.cluster, RowKind::Expiry), 0);
+    assert_eq!(count_rows(&world.cluster, RowKind::Expiry), 0);
     assert_eq!(world.api().usage(REALM).await[1], 2, "only those of ann are left");
 }
 
@@ -322,7 +326,7 @@ async fn the_backup_after_an_outage_is_named_after_its_own_day() {
     });
     cluster.start(1).await;
     cluster.wait_ready().await;
-    let mut world = World::on(cluster).await;
+    let mut world = ClockFixture::with_cluster(cluster).await;
     let backups = async || {
         sleep(Duration::from_secs(900)).await;
         let names = std::fs::read_dir(folder.path())
@@ -332,7 +336,7 @@ async fn the_backup_after_an_outage_is_named_after_its_own_day() {
         BTreeSet::from_iter(names.filter(|name| name.starts_with(SCHEDULED)))
     };
     let before = backups().await;
-    world.restart_with(5 * DAY).await;
+    world.restart_with(5 * DAY_MS).await;
     let today = scheduled_name(Millis(world.cluster.clocks[&1].now().0 / 1_000 * 1_000));
     assert_eq!(backups().await, before);
     world.api().confirm_time(&*world.cluster.clocks[&1]).await;

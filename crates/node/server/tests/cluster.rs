@@ -8,10 +8,10 @@ use holdfast_wire::status::{ErrorView, OutcomeView};
 use holdfast_wire::v1;
 use tonic::Code;
 
-use crate::common::{Cluster, create, eventually, lookup, reason, request_id, within};
+use crate::common::{Cluster, create, eventually, lookup, reason, request_id, with_timeout};
 
 /// The deadline of calls that cannot succeed. The node's own error must arrive before it.
-const SOON: Duration = Duration::from_secs(2);
+const SHORT_DEADLINE: Duration = Duration::from_secs(2);
 
 /// The leader executes a create that was sent to a follower. Then every node can read the account:
 /// by name, by identifier, and with the consistency token even without asking another node.
@@ -242,7 +242,7 @@ async fn a_recorded_answer_is_returned_only_with_a_quorum() {
     let mut cluster = Cluster::started(3).await;
     let leader = cluster.leader().unwrap();
     let request = create("ann@example.com");
-    let soon = |message| within(SOON, message);
+    let soon = |message| with_timeout(SHORT_DEADLINE, message);
     let mut client = cluster.accounts(leader);
     client.create_account(soon(request.clone())).await.unwrap();
     let again = client.create_account(soon(request.clone())).await.unwrap();
@@ -324,13 +324,13 @@ async fn refuses_calls_when_alone(mut cluster: Cluster, last: u64) {
     })
     .await;
     let mut client = cluster.accounts(last);
-    let request = within(SOON, create("lost@example.com"));
+    let request = with_timeout(SHORT_DEADLINE, create("lost@example.com"));
     let error = client.create_account(request).await.unwrap_err();
     assert_eq!(error.code(), Code::Unavailable, "{error:?}");
     let view = ErrorView::of(&error).unwrap();
     assert!(view.retry_after.is_some() && !view.this_call_may_have_applied());
 
-    let request = within(SOON, lookup("lost@example.com"));
+    let request = with_timeout(SHORT_DEADLINE, lookup("lost@example.com"));
     let error = client.lookup_account(request).await.unwrap_err();
     assert_eq!(error.code(), Code::Unavailable, "{error:?}");
     assert_eq!(ErrorView::of(&error).unwrap().outcome, OutcomeView::NotApplied);

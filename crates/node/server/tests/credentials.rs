@@ -13,15 +13,15 @@ use tonic::Code;
 
 use crate::common::{Cluster, create, import_one, reason, request_id};
 
-/// Three nodes and an account. Returns the account's name.
+/// Starts three nodes and creates an account. Also returns the account's name.
 async fn with_an_account() -> (Cluster, String) {
     let cluster = Cluster::started(3).await;
-    let name = account_in(&cluster).await;
+    let name = create_ann(&cluster).await;
     (cluster, name)
 }
 
 /// Creates an account and returns its name.
-async fn account_in(cluster: &Cluster) -> String {
+async fn create_ann(cluster: &Cluster) -> String {
     let created = cluster
         .accounts(1)
         .create_account(create("ann@example.com"))
@@ -36,7 +36,7 @@ pub(crate) fn password(word: &str) -> Value {
     })
 }
 
-pub(crate) fn add(name: &str, value: Value) -> v1::AddCredentialRequest {
+pub(crate) fn add_credential(name: &str, value: Value) -> v1::AddCredentialRequest {
     v1::AddCredentialRequest {
         name: name.into(),
         credential: Some(v1::Credential {
@@ -51,7 +51,7 @@ pub(crate) fn add(name: &str, value: Value) -> v1::AddCredentialRequest {
     }
 }
 
-fn login(name: &str, result: v1::LoginResult) -> v1::RecordLoginRequest {
+fn record_login(name: &str, result: v1::LoginResult) -> v1::RecordLoginRequest {
     v1::RecordLoginRequest {
         name: name.into(),
         result: result.into(),
@@ -61,7 +61,7 @@ fn login(name: &str, result: v1::LoginResult) -> v1::RecordLoginRequest {
     }
 }
 
-pub(crate) fn typed(identifier: &str) -> v1::GetLoginRecordRequest {
+pub(crate) fn login_record_for(identifier: &str) -> v1::GetLoginRecordRequest {
     v1::GetLoginRecordRequest {
         parent: "realms/default".into(),
         identifier: identifier.into(),
@@ -82,7 +82,7 @@ fn hash_of(record: &v1::GetLoginRecordResponse) -> &str {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_login_reads_all_it_needs_at_once() {
     let (cluster, name) = with_an_account().await;
-    let request = add(&name, password("old"));
+    let request = add_credential(&name, password("old"));
     let added = cluster
         .credentials(cluster.follower())
         .add_credential(request.clone())
@@ -102,7 +102,7 @@ async fn a_login_reads_all_it_needs_at_once() {
     for node in 1..=3 {
         let record = cluster
             .credentials(node)
-            .get_login_record(typed("ANN@example.com"))
+            .get_login_record(login_record_for("ANN@example.com"))
             .await;
         let record = record.unwrap().into_inner();
         assert_eq!(record.name, name);
@@ -112,11 +112,14 @@ async fn a_login_reads_all_it_needs_at_once() {
     }
     let other_kinds = v1::GetLoginRecordRequest {
         credential_kinds: vec![v1::CredentialKind::Passkey.into()],
-        ..typed("ann@example.com")
+        ..login_record_for("ann@example.com")
     };
     let record = cluster.credentials(1).get_login_record(other_kinds).await;
     assert!(record.unwrap().into_inner().credentials.is_empty());
-    let unknown = cluster.credentials(1).get_login_record(typed("bob")).await;
+    let unknown = cluster
+        .credentials(1)
+        .get_login_record(login_record_for("bob"))
+        .await;
     assert_eq!(reason(&unknown.unwrap_err()), "IDENTIFIER_NOT_FOUND");
 }
 
@@ -126,7 +129,7 @@ async fn a_login_record_can_be_read_by_the_name_of_the_account() {
     let (cluster, name) = with_an_account().await;
     let mut credentials = cluster.credentials(2);
     credentials
-        .add_credential(add(&name, password("old")))
+        .add_credential(add_credential(&name, password("old")))
         .await
         .unwrap();
     let named = |name: &str| v1::GetLoginRecordRequest {
@@ -165,11 +168,16 @@ async fn an_old_hash_does_not_replace_a_new_password() {
     let secret = Value::PasswordHash(v1::PasswordHash {
         hash: "hunter2".into(),
     });
-    let pasted = credentials.add_credential(add(&name, secret)).await.unwrap_err();
+    let pasted = credentials
+        .add_credential(add_credential(&name, secret))
+        .await
+        .unwrap_err();
     assert_eq!(reason(&pasted), "INVALID_FIELD");
     assert!(!format!("{pasted:?}").contains("hunter2"));
 
-    let added = credentials.add_credential(add(&name, password("old"))).await;
+    let added = credentials
+        .add_credential(add_credential(&name, password("old")))
+        .await;
     let credential = added.unwrap().into_inner().credential.unwrap();
     let replace = |word: &str| v1::ReplaceCredentialRequest {
         name: name.clone(),
@@ -191,7 +199,9 @@ async fn an_old_hash_does_not_replace_a_new_password() {
         (late.code(), reason(&late).as_str()),
         (Code::Aborted, "ETAG_MISMATCH")
     );
-    let record = credentials.get_login_record(typed("ann@example.com")).await;
+    let record = credentials
+        .get_login_record(login_record_for("ann@example.com"))
+        .await;
     assert_eq!(hash_of(record.unwrap().get_ref()), invented_hash("new"));
 }
 
@@ -201,13 +211,13 @@ async fn every_failed_login_counts_and_none_changes_the_account() {
     let (cluster, name) = with_an_account().await;
     let failures = (0..50_u64).map(|number| {
         let mut credentials = cluster.credentials(number % 3 + 1);
-        let request = login(&name, v1::LoginResult::Failure);
+        let request = record_login(&name, v1::LoginResult::Failure);
         async move { credentials.record_login(request).await.unwrap() }
     });
     join_all(failures).await;
     let record = cluster
         .credentials(1)
-        .get_login_record(typed("ann@example.com"))
+        .get_login_record(login_record_for("ann@example.com"))
         .await;
     let activity = record.unwrap().into_inner().activity.unwrap();
     assert_eq!(activity.failures_since_success, 50);
@@ -215,7 +225,7 @@ async fn every_failed_login_counts_and_none_changes_the_account() {
 
     let succeeded = cluster
         .credentials(2)
-        .record_login(login(&name, v1::LoginResult::Success))
+        .record_login(record_login(&name, v1::LoginResult::Success))
         .await;
     let activity = succeeded.unwrap().into_inner().activity.unwrap();
     assert_eq!(activity.failures_since_success, 0);
@@ -243,7 +253,10 @@ async fn a_recovery_code_lets_one_login_in() {
         use_time: None,
     };
     let codes = Value::RecoveryCodes(v1::RecoveryCodes { codes: vec![code] });
-    let added = cluster.credentials(1).add_credential(add(&name, codes)).await;
+    let added = cluster
+        .credentials(1)
+        .add_credential(add_credential(&name, codes))
+        .await;
     let credential_id = added.unwrap().into_inner().credential.unwrap().credential_id;
     let logins = (1..=3).map(|node| {
         let mut credentials = cluster.credentials(node);
@@ -253,7 +266,7 @@ async fn a_recovery_code_lets_one_login_in() {
                 index: 0,
                 ..Default::default()
             })),
-            ..login(&name, v1::LoginResult::Success)
+            ..record_login(&name, v1::LoginResult::Success)
         };
         async move { credentials.record_login(request).await }
     });
@@ -331,7 +344,7 @@ async fn an_account_is_imported_with_its_password() {
             (action, revision),
             "{result:?}"
         );
-        let login = typed("ann@example.com");
+        let login = login_record_for("ann@example.com");
         let record = cluster.credentials(node).get_login_record(login).await;
         assert_eq!(hash_of(record.unwrap().get_ref()), invented_hash(stored));
     }

@@ -16,20 +16,16 @@ use tonic::{Code, Status};
 
 use crate::common::imports::import_all;
 use crate::common::json::Api;
-use crate::common::secured::{Authority, PEER, Secured};
-use crate::common::{code_for_a_password, create, eventually, reason, request_id};
+use crate::common::secured::{Authority, PEER_NAME, TlsCluster};
+use crate::common::{account_name, code_for_a_password, create, eventually, reason, request_id};
 
 /// Three nodes with the accounts `ann` and `bob`. Each role has a caller that is named after it.
-struct World {
+struct RoleCluster {
     authority: Authority,
-    secured: Secured,
+    secured: TlsCluster,
 }
 
-fn name(id: &str) -> String {
-    format!("realms/default/accounts/{id}")
-}
-
-fn because(reason: &str) -> Option<v1::RequestContext> {
+fn context_with(reason: &str) -> Option<v1::RequestContext> {
     Some(v1::RequestContext {
         actor: "operator".into(),
         reason: reason.into(),
@@ -38,23 +34,23 @@ fn because(reason: &str) -> Option<v1::RequestContext> {
 }
 
 /// The role that the caller lacks.
-fn missing<T: std::fmt::Debug>(answer: Result<T, Status>) -> String {
+fn missing_role<T: std::fmt::Debug>(answer: Result<T, Status>) -> String {
     let status = answer.unwrap_err();
     assert_eq!(status.code(), Code::PermissionDenied, "{status:?}");
     ErrorView::of(&status).unwrap().metadata["missing_role"].clone()
 }
 
-impl World {
+impl RoleCluster {
     async fn new() -> Self {
         let authority = Authority::new();
-        let secured = Secured::started(&authority, &authority.sign(&[PEER, "localhost"])).await;
-        let world = World { authority, secured };
+        let secured = TlsCluster::started(&authority, &authority.sign(&[PEER_NAME, "localhost"])).await;
+        let world = RoleCluster { authority, secured };
         for id in ["ann", "bob"] {
             let request = v1::CreateAccountRequest {
                 account_id: id.into(),
                 ..create(&format!("{id}@example.com"))
             };
-            let accounts = AccountServiceClient::new(world.of("operator"));
+            let accounts = AccountServiceClient::new(world.channel_of("operator"));
             eventually("the cluster serves", async || {
                 accounts.clone().create_account(request.clone()).await.is_ok()
             })
@@ -84,7 +80,7 @@ impl World {
     }
 
     /// A connection of this caller to a follower, which forwards its changes.
-    fn of(&self, caller: &str) -> Channel {
+    fn channel_of(&self, caller: &str) -> Channel {
         let cluster = &self.secured.cluster;
         let node = if cluster.leader() == Some(1) { 2 } else { 1 };
         let identity = self.authority.sign(&[caller]);
@@ -93,16 +89,16 @@ impl World {
     }
 
     fn lifecycle(&self, caller: &str) -> LifecycleServiceClient<Channel> {
-        LifecycleServiceClient::new(self.of(caller))
+        LifecycleServiceClient::new(self.channel_of(caller))
     }
 
     /// Merges `bob` into `ann`.
     async fn merge(&self, caller: &str) -> Result<(), Status> {
         let request = v1::MergeAccountsRequest {
-            name: name("ann"),
-            merged_account: name("bob"),
+            name: account_name("ann"),
+            merged_account: account_name("bob"),
             request_id: request_id(),
-            context: because("Bob Lee called"),
+            context: context_with("Bob Lee called"),
             read_mask: None,
         };
         self.lifecycle(caller).merge_accounts(request).await.map(drop)
@@ -110,7 +106,7 @@ impl World {
 
     async fn hold_ann(&self) {
         let request = v1::PlaceLegalHoldRequest {
-            name: name("ann"),
+            name: account_name("ann"),
             case_reference: "1".into(),
             request_id: request_id(),
             context: None,
@@ -124,9 +120,9 @@ impl World {
 
     async fn purge(&self, id: &str) -> Result<(), Status> {
         let request = v1::PurgeAccountRequest {
-            name: name(id),
+            name: account_name(id),
             request_id: request_id(),
-            context: because("request 17"),
+            context: context_with("request 17"),
             ..v1::PurgeAccountRequest::default()
         };
         self.lifecycle("operator").purge_account(request).await.map(drop)
@@ -142,7 +138,7 @@ impl World {
             ..Default::default()
         };
         import_all(
-            AccountServiceClient::new(self.of("application")),
+            AccountServiceClient::new(self.channel_of("application")),
             options,
             vec![item],
         )
@@ -151,10 +147,10 @@ impl World {
 
     async fn last_change(&self, id: &str) -> v1::AccountChange {
         let request = v1::ListAccountChangesRequest {
-            name: name(id),
+            name: account_name(id),
             ..v1::ListAccountChangesRequest::default()
         };
-        let history = ChangeServiceClient::new(self.of("support"))
+        let history = ChangeServiceClient::new(self.channel_of("support"))
             .list_account_changes(request)
             .await;
         history.unwrap().into_inner().changes.remove(0)
@@ -163,12 +159,12 @@ impl World {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_login_service_opens_a_way_into_an_account() {
-    let world = World::new().await;
+    let world = RoleCluster::new().await;
     let password = v1::credential::Value::PasswordHash(v1::PasswordHash {
         hash: invented_hash("known"),
     });
     let add = v1::AddCredentialRequest {
-        name: name("bob"),
+        name: account_name("bob"),
         credential: Some(v1::Credential {
             value: Some(password),
             ..v1::Credential::default()
@@ -179,16 +175,16 @@ async fn only_a_login_service_opens_a_way_into_an_account() {
         kept_session: None,
         end_sessions: false,
     };
-    CredentialServiceClient::new(world.of("login"))
+    CredentialServiceClient::new(world.channel_of("login"))
         .add_credential(add)
         .await
         .unwrap();
     for caller in ["support", "application"] {
-        assert_eq!(missing(world.merge(caller).await), "login");
-        let created = IdentifierServiceClient::new(world.of(caller))
-            .create_verification_code(code_for_a_password(&name("ann")))
+        assert_eq!(missing_role(world.merge(caller).await), "login");
+        let created = IdentifierServiceClient::new(world.channel_of(caller))
+            .create_verification_code(code_for_a_password(&account_name("ann")))
             .await;
-        assert_eq!(missing(created), "login");
+        assert_eq!(missing_role(created), "login");
     }
     assert_eq!(world.last_change("ann").await.revision, 1, "nothing has changed");
     world.merge("login").await.unwrap();
@@ -196,7 +192,7 @@ async fn only_a_login_service_opens_a_way_into_an_account() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_operator_makes_a_hold() {
-    let world = World::new().await;
+    let world = RoleCluster::new().await;
     let held = v1::Account {
         state: v1::AccountState::Active.into(),
         legal_holds: vec![v1::LegalHold {
@@ -211,24 +207,27 @@ async fn only_an_operator_makes_a_hold() {
         mode: v1::ImportMode::Create.into(),
         ..v1::ImportOptions::default()
     };
-    assert_eq!(missing(world.import(restore, "carrier", held).await), "operator");
+    assert_eq!(
+        missing_role(world.import(restore, "carrier", held).await),
+        "operator"
+    );
     world.hold_ann().await;
     world.merge("support").await.unwrap();
     let undo = v1::UndoMergeRequest {
-        name: name("bob"),
+        name: account_name("bob"),
         request_id: request_id(),
         context: None,
         read_mask: None,
     };
     assert_eq!(
-        missing(world.lifecycle("support").undo_merge(undo).await),
+        missing_role(world.lifecycle("support").undo_merge(undo).await),
         "operator"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hold_keeps_the_values_for_operators() {
-    let world = World::new().await;
+    let world = RoleCluster::new().await;
     world.hold_ann().await;
     let upsert = v1::ImportOptions {
         mode: v1::ImportMode::Upsert.into(),
@@ -240,7 +239,7 @@ async fn a_hold_keeps_the_values_for_operators() {
         ["display_name", "identifiers"]
     );
     let held = |case: &str| v1::GetHeldAccountRequest {
-        name: name("ann"),
+        name: account_name("ann"),
         case_reference: case.into(),
         ..v1::GetHeldAccountRequest::default()
     };
@@ -250,7 +249,7 @@ async fn a_hold_keeps_the_values_for_operators() {
         "ann@example.com"
     );
     assert_eq!(
-        missing(world.lifecycle("support").get_held_account(held("1")).await),
+        missing_role(world.lifecycle("support").get_held_account(held("1")).await),
         "operator"
     );
     let other = world.lifecycle("operator").get_held_account(held("2")).await;
@@ -259,7 +258,7 @@ async fn a_hold_keeps_the_values_for_operators() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_history_has_the_caller_and_loses_the_reason_with_the_survivor() {
-    let world = World::new().await;
+    let world = RoleCluster::new().await;
     world.merge("support").await.unwrap();
     let merged = world.last_change("bob").await;
     assert_eq!(
@@ -313,18 +312,18 @@ async fn a_proof_for_one_mailbox_does_not_verify_another() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_application_extends_and_ends_sessions_but_swaps_no_key_for_its_own() {
-    let world = World::new().await;
+    let world = RoleCluster::new().await;
     let admin = world.secured.cluster.configs[&1].listen_admin();
     let [operator, login, application] = ["operator", "login", "application"].map(|caller| Api {
-        client: world.of(caller),
+        client: world.channel_of(caller),
         admin: world
             .authority
             .channel(admin, Some(&world.authority.sign(&[caller]))),
     });
     let sessions = json!({ "web": { "sessions": true, "defaultTtl": "600s" } });
     operator.set_rule("realms/default", "collections", sessions).await;
-    let (ann, item) = (name("ann"), |key| {
-        format!("{}/collections/web/items/{key}", name("ann"))
+    let (ann, item) = (account_name("ann"), |key| {
+        format!("{}/collections/web/items/{key}", account_name("ann"))
     });
     let stamp = login.ok("GetLoginRecord", json!({ "name": ann })).await["sessionStamp"].take();
     let put = json!({ "name": item("a"), "json": "1", "sessionStamp": stamp });
@@ -348,16 +347,16 @@ async fn an_application_extends_and_ends_sessions_but_swaps_no_key_for_its_own()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_that_only_reads_sessions_can_slide_them_and_nothing_else() {
-    let world = World::new().await;
+    let world = RoleCluster::new().await;
     let admin = world.secured.cluster.configs[&1].listen_admin();
     let [operator, login, application, support] =
         ["operator", "login", "application", "support"].map(|caller| Api {
-            client: world.of(caller),
+            client: world.channel_of(caller),
             admin: world
                 .authority
                 .channel(admin, Some(&world.authority.sign(&[caller]))),
         });
-    let (realm, ann) = ("realms/default", name("ann"));
+    let (realm, ann) = ("realms/default", account_name("ann"));
     let web = json!({ "sessions": true, "defaultTtl": "600s", "writeRoles": ["ROLE_LOGIN"] });
     operator
         .set_rule(realm, "collections", json!({ "web": web }))

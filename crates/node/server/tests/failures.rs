@@ -8,8 +8,8 @@ use holdfast_wire::v1;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use crate::common::stored::during_an_upgrade;
-use crate::common::{Cluster, create, eventually, lookup, reason, request_id, within};
+use crate::common::stored::upgrading_cluster;
+use crate::common::{Cluster, create, eventually, lookup, reason, request_id, update_realm, with_timeout};
 
 /// While the disk stalls, admitted requests are answered before their deadline with an unknown
 /// outcome, and others are refused immediately. Afterwards, the same request ids have one effect
@@ -26,7 +26,7 @@ async fn no_request_hangs_on_a_stalled_disk() {
     let deadline = Duration::from_secs(2);
     let began = Instant::now();
     let errors = join_all(requests.iter().map(|request| {
-        let (mut client, request) = (cluster.accounts(1), within(deadline, request.clone()));
+        let (mut client, request) = (cluster.accounts(1), with_timeout(deadline, request.clone()));
         async move { (client.create_account(request).await.unwrap_err(), began.elapsed()) }
     }))
     .await;
@@ -180,7 +180,7 @@ async fn changes_after_one_without_a_quorum_are_refused() {
         disk.configure(|faults| faults.fail_next_sync = true);
     }
     let create_within = async |seconds, email| {
-        let request = within(Duration::from_secs(seconds), create(email));
+        let request = with_timeout(Duration::from_secs(seconds), create(email));
         cluster
             .accounts(leader)
             .create_account(request)
@@ -206,7 +206,7 @@ async fn changes_after_one_without_a_quorum_are_refused() {
 /// through every node.
 #[tokio::test(flavor = "multi_thread")]
 async fn updates_of_one_account_do_not_starve_each_other() {
-    let cluster = during_an_upgrade().await;
+    let cluster = upgrading_cluster().await;
     let account = cluster
         .accounts(1)
         .create_account(create("ann@example.com"))
@@ -247,34 +247,11 @@ async fn updates_of_one_account_do_not_starve_each_other() {
 #[tokio::test(start_paused = true)]
 async fn a_purge_needs_no_other_requests() {
     let cluster = Cluster::started(1).await;
-    let mut realms = cluster.realms(1);
-    let request = v1::GetRealmRequest {
-        name: "realms/default".into(),
-        consistency: None,
+    let config = v1::RealmConfig {
+        deletion_grace: Some(prost_types::Duration { seconds: 1, nanos: 0 }),
+        ..v1::RealmConfig::default()
     };
-    let realm = realms
-        .get_realm(request)
-        .await
-        .unwrap()
-        .into_inner()
-        .realm
-        .unwrap();
-    let request = v1::UpdateRealmRequest {
-        realm: Some(v1::Realm {
-            name: realm.name,
-            config: Some(v1::RealmConfig {
-                deletion_grace: Some(prost_types::Duration { seconds: 1, nanos: 0 }),
-                ..v1::RealmConfig::default()
-            }),
-            ..v1::Realm::default()
-        }),
-        update_mask: Some(prost_types::FieldMask {
-            paths: vec!["config.deletion_grace".into()],
-        }),
-        etag: realm.etag,
-        ..v1::UpdateRealmRequest::default()
-    };
-    realms.update_realm(request).await.unwrap();
+    update_realm(&cluster, "deletion_grace", config).await;
     let mut client = cluster.accounts(1);
     let account = client
         .create_account(create("ann@example.com"))

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use holdfast_consensus::{NewCluster, PeerAddresses, found_from_survivor};
+use holdfast_consensus::{NewCluster, PeerAddresses, bootstrap_from_survivor};
 use holdfast_node::StartError;
 use holdfast_node::config::{BackupSection, Found};
-use holdfast_storage::faulty::FaultyDisk;
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::{ClusterId, ShardId};
 use holdfast_wire::v1::{self, AlarmKind};
 use serde_json::json;
@@ -13,9 +13,9 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use crate::common::json::Api;
-use crate::common::{Cluster, create, eventually, lookup, new_uuid, reason, within};
+use crate::common::{Cluster, create, eventually, lookup, new_uuid, reason, with_timeout};
 
-async fn init(cluster: &Cluster, id: u64) -> Result<bool, Status> {
+async fn init_cluster(cluster: &Cluster, id: u64) -> Result<bool, Status> {
     let answer = cluster
         .cluster(id)
         .init_cluster(v1::InitClusterRequest::default())
@@ -23,19 +23,10 @@ async fn init(cluster: &Cluster, id: u64) -> Result<bool, Status> {
     Ok(answer.into_inner().created)
 }
 
-async fn alarm(cluster: &Cluster, id: u64, kind: AlarmKind) -> Option<String> {
-    let status = cluster
-        .cluster(id)
-        .get_status(v1::GetStatusRequest {})
-        .await
-        .unwrap();
-    let mut alarms = status.into_inner().node.unwrap().alarms.into_iter();
-    Some(alarms.find(|alarm| alarm.kind() == kind)?.message)
-}
-
 async fn expect_alarm(cluster: &Cluster, id: u64, kind: AlarmKind, text: &str) {
     eventually(text, || async {
-        alarm(cluster, id, kind)
+        cluster
+            .alarm(id, kind)
             .await
             .is_some_and(|message| message.contains(text))
     })
@@ -43,13 +34,13 @@ async fn expect_alarm(cluster: &Cluster, id: u64, kind: AlarmKind, text: &str) {
 }
 
 /// Stops a node, and gives it an empty disk. Returns the disk that it had.
-async fn unmount(cluster: &mut Cluster, id: u64) -> FaultyDisk {
+async fn swap_in_empty_disk(cluster: &mut Cluster, id: u64) -> FaultyDisk {
     cluster.stop(id).await;
     cluster.disks.insert(id, FaultyDisk::new(id + 100)).unwrap()
 }
 
 /// Node 1 bootstraps a cluster alone, which then grows to three voters.
-async fn grown() -> Cluster {
+async fn grown_cluster() -> Cluster {
     let mut cluster = Cluster::new(3);
     let first = cluster.addresses(1).peer;
     for id in 1..=3 {
@@ -95,14 +86,14 @@ async fn nodes_that_wait_for_the_command_found_nothing_without_their_volumes() {
     }
     cluster.start(1).await;
     cluster.start(2).await;
-    let early = init(&cluster, 1).await.unwrap_err();
+    let early = init_cluster(&cluster, 1).await.unwrap_err();
     assert!(early.message().contains("Node 3 does not answer"), "{early}");
     cluster.start(3).await;
     expect_alarm(&cluster, 2, AlarmKind::NotFounded, "holdfast cluster init").await;
-    assert!(init(&cluster, 2).await.unwrap());
+    assert!(init_cluster(&cluster, 2).await.unwrap());
     cluster.wait_ready().await;
     for id in 1..=3 {
-        assert!(!init(&cluster, id).await.unwrap(), "it exists");
+        assert!(!init_cluster(&cluster, id).await.unwrap(), "it exists");
     }
     cluster
         .accounts(1)
@@ -112,7 +103,7 @@ async fn nodes_that_wait_for_the_command_found_nothing_without_their_volumes() {
 
     let mut volumes = Vec::new();
     for id in 1..=3 {
-        volumes.push((id, unmount(&mut cluster, id).await));
+        volumes.push((id, swap_in_empty_disk(&mut cluster, id).await));
     }
     for id in 1..=3 {
         cluster.start(id).await;
@@ -142,7 +133,7 @@ async fn volumes_come_back_one_by_one_beside_a_second_founding() {
         .unwrap();
     let mut volumes = Vec::new();
     for id in 1..=3 {
-        volumes.push((id, unmount(&mut cluster, id).await));
+        volumes.push((id, swap_in_empty_disk(&mut cluster, id).await));
     }
     // No process has ended, so the stopped leader still finishes its last round of calls.
     sleep(Duration::from_secs(3)).await;
@@ -173,7 +164,7 @@ async fn volumes_come_back_one_by_one_beside_a_second_founding() {
             .lookup_account(lookup("ann@example.com"))
             .await
             .unwrap();
-        assert_eq!(alarm(&cluster, id, AlarmKind::TwoClusters).await, None);
+        assert_eq!(cluster.alarm(id, AlarmKind::TwoClusters).await, None);
     }
 }
 
@@ -208,13 +199,13 @@ async fn empty_voters_do_not_outvote_the_last_copy() {
     })
     .await;
     cluster.stop(2).await;
-    unmount(&mut cluster, 1).await;
+    swap_in_empty_disk(&mut cluster, 1).await;
     cluster.start(1).await;
     cluster.wait_ready().await;
     sleep(Duration::from_secs(10)).await;
 
     cluster.start(2).await;
-    let write = within(Duration::from_secs(5), create("bob@example.com"));
+    let write = with_timeout(Duration::from_secs(5), create("bob@example.com"));
     cluster.accounts(2).create_account(write).await.unwrap_err();
     for id in 1..=2 {
         expect_alarm(
@@ -227,8 +218,9 @@ async fn empty_voters_do_not_outvote_the_last_copy() {
         assert!(!cluster.nodes[&id].group().is_suspect());
     }
 
-    // The empty cluster stays closed without the replica, until an operator chooses it.
-    let name = cluster.nodes[&1].group().founding().unwrap().name;
+    // The empty cluster refuses clients even without the replica, until an operator chooses to keep
+    // it.
+    let name = cluster.nodes[&1].group().bootstrap_id().unwrap().name;
     cluster.stop(2).await;
     for kept in [None, Some(name ^ 1), Some(name)] {
         cluster.stop(1).await;
@@ -245,14 +237,14 @@ async fn empty_voters_do_not_outvote_the_last_copy() {
 
 #[tokio::test(start_paused = true)]
 async fn an_emptied_founder_waits_for_the_nodes_that_it_would_join() {
-    let mut cluster = grown().await;
+    let mut cluster = grown_cluster().await;
     cluster.stop(2).await;
     cluster.stop(3).await;
-    unmount(&mut cluster, 1).await;
+    swap_in_empty_disk(&mut cluster, 1).await;
     cluster.configs.get_mut(&1).unwrap().cluster.join = vec![cluster.addresses(2).peer];
     cluster.start(1).await;
     expect_alarm(&cluster, 1, AlarmKind::NotFounded, "in cluster.join").await;
-    let refused = init(&cluster, 1).await.unwrap_err();
+    let refused = init_cluster(&cluster, 1).await.unwrap_err();
     assert!(
         refused.message().contains(&cluster.addresses(2).peer),
         "{refused}"
@@ -269,8 +261,8 @@ async fn an_emptied_founder_waits_for_the_nodes_that_it_would_join() {
 
 #[tokio::test(start_paused = true)]
 async fn an_emptied_founder_that_knows_no_other_node_says_what_it_needs() {
-    let mut cluster = grown().await;
-    unmount(&mut cluster, 1).await;
+    let mut cluster = grown_cluster().await;
+    swap_in_empty_disk(&mut cluster, 1).await;
     cluster.configs.get_mut(&1).unwrap().automation.rebuild_empty = true;
     let refused = cluster.try_start(1).await.unwrap_err();
     assert!(
@@ -295,7 +287,7 @@ async fn the_ids_of_lost_nodes_are_free_from_the_first_moment_of_a_recovered_clu
     let mut cluster = Cluster::started(3).await;
     sleep(Duration::from_secs(5)).await;
     for id in [1, 3] {
-        unmount(&mut cluster, id).await;
+        swap_in_empty_disk(&mut cluster, id).await;
     }
     cluster.stop(2).await;
     let (id, at) = (new_uuid(), cluster.addresses(2));
@@ -313,7 +305,7 @@ async fn the_ids_of_lost_nodes_are_free_from_the_first_moment_of_a_recovered_clu
         },
     };
     let disk = cluster.disks[&2].clone();
-    found_from_survivor(&disk.open().unwrap(), ShardId(0), &new)
+    bootstrap_from_survivor(&disk.open().unwrap(), ShardId(0), &new)
         .await
         .unwrap();
 
@@ -328,7 +320,7 @@ async fn the_ids_of_lost_nodes_are_free_from_the_first_moment_of_a_recovered_clu
 
 #[tokio::test]
 async fn a_folder_is_no_guard_against_a_second_founding() {
-    let (mut cluster, folder) = (grown().await, tempfile::tempdir().unwrap());
+    let (mut cluster, folder) = (grown_cluster().await, tempfile::tempdir().unwrap());
     cluster.stop(1).await;
     cluster.configs.get_mut(&1).unwrap().erasure.ledger_place = Some(folder.path().display().to_string());
     cluster.start(1).await;
@@ -347,7 +339,7 @@ async fn an_empty_node_that_nobody_adds_asks_for_its_volume() {
         .clear();
     cluster.start(1).await;
     sleep(Duration::from_secs(300)).await;
-    assert_eq!(alarm(&cluster, 1, AlarmKind::NotFounded).await, None);
+    assert_eq!(cluster.alarm(1, AlarmKind::NotFounded).await, None);
     sleep(Duration::from_secs(310)).await;
     expect_alarm(&cluster, 1, AlarmKind::NotFounded, "check its volume").await;
 }
@@ -364,7 +356,7 @@ async fn a_place_that_was_reserved_during_the_wait_for_the_ledger_is_left_alone(
     });
     let [ledger, reserved] =
         ["erasures", "founding"].map(|kind| folder.path().join(format!("{kind}-{}", config.cluster.id)));
-    // No ledger can be written, so the archiver waits for five seconds.
+    // No erasure ledger can be written, so the archiver waits for five seconds.
     std::fs::write(ledger, "").unwrap();
     cluster.start(1).await;
     sleep(Duration::from_secs(2)).await;

@@ -94,7 +94,7 @@ async fn a_new_cluster_is_ready_only_once_it_has_its_features() {
     }
     for _ in 0..60_000 {
         if let Some(node) = cluster.nodes.values().find(|node| node.is_ready()) {
-            let level = holdfast_storage::schema::founding::read(&*node.group().view());
+            let level = holdfast_storage::schema::bootstrap::read(&*node.group().view());
             return assert_eq!(level.unwrap(), holdfast_types::FEATURE_LEVEL);
         }
         tokio::time::sleep(std::time::Duration::from_millis(1)).await;

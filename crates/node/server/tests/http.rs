@@ -9,18 +9,18 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::common::http::{Answer, ask, call};
+use crate::common::http::{HttpResponse, call, send_request};
 use crate::common::{Cluster, create, lookup, reason, request_id};
 
-const JSON: &str = "content-type: application/json";
-const GET: &str = "POST /holdfast.v1.AccountService/GetAccount";
-const CREATE: &str = "POST /holdfast.v1.AccountService/CreateAccount";
+const JSON_HEADER: &str = "content-type: application/json";
+const GET_ACCOUNT: &str = "POST /holdfast.v1.AccountService/GetAccount";
+const CREATE_ACCOUNT: &str = "POST /holdfast.v1.AccountService/CreateAccount";
 
-async fn send(address: SocketAddr, line: &str, headers: &[&str], body: &[u8]) -> Answer {
-    ask(TcpStream::connect(address).await.unwrap(), line, headers, body).await
+async fn send(address: SocketAddr, line: &str, headers: &[&str], body: &[u8]) -> HttpResponse {
+    send_request(TcpStream::connect(address).await.unwrap(), line, headers, body).await
 }
 
-fn creation(email: &str) -> Value {
+fn new_user(email: &str) -> Value {
     json!({
         "parent": "realms/default",
         "account": {
@@ -36,7 +36,7 @@ fn creation(email: &str) -> Value {
 async fn json_and_grpc_clients_share_accounts_errors_and_the_port() {
     let cluster = Cluster::started(1).await;
     let port = cluster.configs[&1].listen_client();
-    let created = call(port, "AccountService/CreateAccount", &creation("Ann@Example.com")).await;
+    let created = call(port, "AccountService/CreateAccount", &new_user("Ann@Example.com")).await;
     assert_eq!(created.status, 200, "{created:?}");
     let created = created.json();
     assert_eq!(created["revision"], "1", "64-bit integers are strings");
@@ -56,7 +56,7 @@ async fn json_and_grpc_clients_share_accounts_errors_and_the_port() {
         .create_account(create("ann@example.com"))
         .await;
     let status = refused.unwrap_err();
-    let answer = call(port, "AccountService/CreateAccount", &creation("ann@example.com")).await;
+    let answer = call(port, "AccountService/CreateAccount", &new_user("ann@example.com")).await;
     let error = answer.json();
     assert_eq!((answer.status, &error["code"]), (409, &json!("already_exists")));
     assert_eq!(error["message"], status.message());
@@ -72,13 +72,13 @@ async fn messages_may_be_protobuf() {
     let mut creation = create("ann@example.com");
     creation.account_id = "ann".into();
     let headers = ["content-type: application/proto", "connect-protocol-version: 1"];
-    let created = send(port, CREATE, &headers, &creation.encode_to_vec()).await;
+    let created = send(port, CREATE_ACCOUNT, &headers, &creation.encode_to_vec()).await;
     assert_eq!(created.status, 200, "{created:?}");
     assert!(created.headers.contains("content-type: application/proto"));
     let created = v1::CreateAccountResponse::decode(created.body.as_slice()).unwrap();
     assert_eq!(created.account.unwrap().name, "realms/default/accounts/ann");
     // Errors are always JSON.
-    let missing = send(port, GET, &headers, &[]).await;
+    let missing = send(port, GET_ACCOUNT, &headers, &[]).await;
     assert_eq!(
         (missing.status, &missing.json()["code"]),
         (400, &json!("invalid_argument"))
@@ -130,7 +130,7 @@ async fn every_unary_method_can_be_called_with_json() {
 }
 
 /// What is wrong with a request, the request, and its error: HTTP status, code and field.
-type Case = (
+type RefusalCase = (
     &'static str,
     &'static str,
     &'static [&'static str],
@@ -141,31 +141,31 @@ type Case = (
 );
 
 #[rustfmt::skip]
-const REFUSED: &[Case] = &[
+const REFUSAL_CASES: &[RefusalCase] = &[
     ("a browser", "GET /", &[], "", 404, "unimplemented", ""),
-    ("a wrong path", "POST /accounts/ann", &[JSON], "{}", 404, "unimplemented", ""),
+    ("a wrong path", "POST /accounts/ann", &[JSON_HEADER], "{}", 404, "unimplemented", ""),
     ("GET", "GET /holdfast.v1.AccountService/GetAccount", &[], "", 405, "unimplemented", ""),
-    ("the wrong port", "POST /holdfast.v1.ClusterService/GetStatus", &[JSON], "{}", 501, "unimplemented", ""),
-    ("a form", GET, &["content-type: application/x-www-form-urlencoded"], "name=ann", 415, "invalid_argument", "content-type"),
-    ("no content type", GET, &[], "{}", 415, "invalid_argument", "content-type"),
-    ("gRPC over HTTP/1.1", GET, &["content-type: application/grpc"], "", 505, "unimplemented", ""),
-    ("a later protocol", GET, &[JSON, "connect-protocol-version: 2"], "{}", 400, "invalid_argument", "connect-protocol-version"),
-    ("a time limit in words", GET, &[JSON, "connect-timeout-ms: soon"], "{}", 400, "invalid_argument", "connect-timeout-ms"),
-    ("no time", GET, &[JSON, "connect-timeout-ms: 0"], "{\"name\": \"realms/default/accounts/ann\"}", 504, "deadline_exceeded", ""),
-    ("compression", GET, &[JSON, "content-encoding: gzip"], "x", 501, "unimplemented", ""),
-    ("no JSON", GET, &[JSON], "name=ann", 400, "invalid_argument", "message"),
-    ("half of it", GET, &[JSON], "{\"name\": ", 400, "invalid_argument", "message"),
-    ("an unknown field", CREATE, &[JSON], "{\"account\": {\"nickname\": \"A\"}}", 400, "invalid_argument", "account.nickname"),
-    ("a wrong type", CREATE, &[JSON], "{\"account\": {\"identifiers\": [{\"kind\": \"EMAIL\"}]}}", 400, "invalid_argument", "account.identifiers[0].kind"),
-    ("a missing field", GET, &[JSON], "{}", 400, "invalid_argument", "name"),
-    ("the same after a byte order mark", GET, &[JSON], "\u{feff}{}", 400, "invalid_argument", "name"),
+    ("the wrong port", "POST /holdfast.v1.ClusterService/GetStatus", &[JSON_HEADER], "{}", 501, "unimplemented", ""),
+    ("a form", GET_ACCOUNT, &["content-type: application/x-www-form-urlencoded"], "name=ann", 415, "invalid_argument", "content-type"),
+    ("no content type", GET_ACCOUNT, &[], "{}", 415, "invalid_argument", "content-type"),
+    ("gRPC over HTTP/1.1", GET_ACCOUNT, &["content-type: application/grpc"], "", 505, "unimplemented", ""),
+    ("a later protocol", GET_ACCOUNT, &[JSON_HEADER, "connect-protocol-version: 2"], "{}", 400, "invalid_argument", "connect-protocol-version"),
+    ("a time limit in words", GET_ACCOUNT, &[JSON_HEADER, "connect-timeout-ms: soon"], "{}", 400, "invalid_argument", "connect-timeout-ms"),
+    ("no time", GET_ACCOUNT, &[JSON_HEADER, "connect-timeout-ms: 0"], "{\"name\": \"realms/default/accounts/ann\"}", 504, "deadline_exceeded", ""),
+    ("compression", GET_ACCOUNT, &[JSON_HEADER, "content-encoding: gzip"], "x", 501, "unimplemented", ""),
+    ("no JSON", GET_ACCOUNT, &[JSON_HEADER], "name=ann", 400, "invalid_argument", "message"),
+    ("half of it", GET_ACCOUNT, &[JSON_HEADER], "{\"name\": ", 400, "invalid_argument", "message"),
+    ("an unknown field", CREATE_ACCOUNT, &[JSON_HEADER], "{\"account\": {\"nickname\": \"A\"}}", 400, "invalid_argument", "account.nickname"),
+    ("a wrong type", CREATE_ACCOUNT, &[JSON_HEADER], "{\"account\": {\"identifiers\": [{\"kind\": \"EMAIL\"}]}}", 400, "invalid_argument", "account.identifiers[0].kind"),
+    ("a missing field", GET_ACCOUNT, &[JSON_HEADER], "{}", 400, "invalid_argument", "name"),
+    ("the same after a byte order mark", GET_ACCOUNT, &[JSON_HEADER], "\u{feff}{}", 400, "invalid_argument", "name"),
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_request_gets_a_sentence_and_a_fitting_status() {
     let cluster = Cluster::started(1).await;
     let port = cluster.configs[&1].listen_client();
-    for (what, line, headers, body, status, code, field) in REFUSED {
+    for (what, line, headers, body, status, code, field) in REFUSAL_CASES {
         let answer = send(port, line, headers, body.as_bytes()).await;
         let error = answer.json();
         assert_eq!(
@@ -188,14 +188,14 @@ async fn requests_that_are_too_large_or_too_deep_are_refused() {
     let cluster = Cluster::started(1).await;
     let port = cluster.configs[&1].listen_client();
     let large = format!("{{\"name\": \"{}\"}}", "x".repeat(5 * 1024 * 1024));
-    let answer = send(port, GET, &[JSON], large.as_bytes()).await;
+    let answer = send(port, GET_ACCOUNT, &[JSON_HEADER], large.as_bytes()).await;
     assert_eq!(answer.status, 400, "{answer:?}");
     let info = answer.detail("google.rpc.ErrorInfo");
     assert_eq!(info["reason"], "LIMIT_EXCEEDED");
     assert_eq!(info["metadata"]["limit"], (4 * 1024 * 1024).to_string());
 
     let deep = "[".repeat(1_000_000);
-    let answer = send(port, GET, &[JSON], deep.as_bytes()).await;
+    let answer = send(port, GET_ACCOUNT, &[JSON_HEADER], deep.as_bytes()).await;
     assert_eq!(answer.status, 400, "{answer:?}");
 }
 
@@ -203,8 +203,8 @@ async fn requests_that_are_too_large_or_too_deep_are_refused() {
 async fn a_time_limit_holds_while_the_request_is_still_arriving() {
     let cluster = Cluster::started(1).await;
     let port = cluster.configs[&1].listen_client();
-    let headers = [JSON, "connect-timeout-ms: 300", "content-length: 9"];
-    let answer = send(port, GET, &headers, b"{").await;
+    let headers = [JSON_HEADER, "connect-timeout-ms: 300", "content-length: 9"];
+    let answer = send(port, GET_ACCOUNT, &headers, b"{").await;
     assert_eq!(
         (answer.status, &answer.json()["code"]),
         (504, &json!("deadline_exceeded"))
@@ -216,7 +216,7 @@ async fn a_request_that_breaks_off_is_not_the_nodes_error() {
     let cluster = Cluster::started(1).await;
     let port = cluster.configs[&1].listen_client();
     let mut connection = TcpStream::connect(port).await.unwrap();
-    let head = format!("{GET} HTTP/1.1\r\nhost: node\r\nconnection: close\r\n{JSON}\r\n");
+    let head = format!("{GET_ACCOUNT} HTTP/1.1\r\nhost: node\r\nconnection: close\r\n{JSON_HEADER}\r\n");
     let request = format!("{head}content-length: 9\r\n\r\n{{");
     connection.write_all(request.as_bytes()).await.unwrap();
     connection.shutdown().await.unwrap();

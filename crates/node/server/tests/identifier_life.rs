@@ -8,11 +8,7 @@ use holdfast_wire::v1::IdentifierAvailability::{Free, Quarantined, Taken};
 use holdfast_wire::v1::identifier_change::Change;
 use tonic::{Code, Status};
 
-use crate::common::{Cluster, create, lookup, reason, request_id};
-
-fn name(id: &str) -> String {
-    format!("realms/default/accounts/{id}")
-}
+use crate::common::{Cluster, account_name, create, lookup, reason, request_id, update_realm};
 
 fn email(value: &str) -> Option<v1::IdentifierReference> {
     lookup(value).identifier
@@ -31,9 +27,9 @@ async fn with_accounts(ids: &[&str]) -> Cluster {
     cluster
 }
 
-async fn change(cluster: &Cluster, id: &str, change: Change) -> Result<v1::Account, Status> {
+async fn change_identifier(cluster: &Cluster, id: &str, change: Change) -> Result<v1::Account, Status> {
     let request = v1::ChangeIdentifiersRequest {
-        name: name(id),
+        name: account_name(id),
         changes: vec![v1::IdentifierChange { change: Some(change) }],
         request_id: request_id(),
         ..v1::ChangeIdentifiersRequest::default()
@@ -46,7 +42,7 @@ async fn change(cluster: &Cluster, id: &str, change: Change) -> Result<v1::Accou
 /// The kinds of an account's changes, newest first, with their reasons.
 async fn history(cluster: &Cluster, id: &str) -> Vec<(ChangeKind, String)> {
     let request = v1::ListAccountChangesRequest {
-        name: name(id),
+        name: account_name(id),
         ..v1::ListAccountChangesRequest::default()
     };
     let page = cluster.changes(1).list_account_changes(request).await.unwrap();
@@ -59,7 +55,7 @@ async fn history(cluster: &Cluster, id: &str) -> Vec<(ChangeKind, String)> {
         .collect()
 }
 
-async fn check(cluster: &Cluster, value: &str) -> v1::CheckIdentifierResponse {
+async fn check_identifier(cluster: &Cluster, value: &str) -> v1::CheckIdentifierResponse {
     let request = v1::CheckIdentifierRequest {
         parent: "realms/default".into(),
         identifier: email(value),
@@ -75,10 +71,10 @@ async fn an_identifier_moves_in_one_step() {
     let moved = |from: &str| {
         Change::Move(v1::IdentifierMove {
             identifier: email("BOB@example.com"),
-            from_account: name(from),
+            from_account: account_name(from),
         })
     };
-    let ann = change(&cluster, "ann", moved("bob")).await.unwrap();
+    let ann = change_identifier(&cluster, "ann", moved("bob")).await.unwrap();
     let values: Vec<&str> = ann.identifiers.iter().map(|one| one.value.as_str()).collect();
     assert_eq!(
         (ann.revision, &values[..]),
@@ -102,29 +98,36 @@ async fn an_identifier_moves_in_one_step() {
         );
     }
 
-    let again = change(&cluster, "ann", moved("bob")).await.unwrap_err();
+    let again = change_identifier(&cluster, "ann", moved("bob"))
+        .await
+        .unwrap_err();
     assert_eq!(
         (again.code(), reason(&again).as_str()),
         (Code::NotFound, "IDENTIFIER_NOT_FOUND")
     );
     assert!(again.message().contains("the other account"), "{again:?}");
-    let itself = change(&cluster, "ann", moved("ann")).await.unwrap_err();
+    let itself = change_identifier(&cluster, "ann", moved("ann"))
+        .await
+        .unwrap_err();
     assert_eq!(reason(&itself), "INVALID_FIELD");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_released_identifier_is_free_at_once() {
     let cluster = with_accounts(&["ann", "bob"]).await;
-    let taken = check(&cluster, "ANN@example.com").await;
-    assert_eq!((taken.availability(), taken.name), (Taken, name("ann")));
+    let taken = check_identifier(&cluster, "ANN@example.com").await;
+    assert_eq!((taken.availability(), taken.name), (Taken, account_name("ann")));
     let remove = Change::Remove(email("ann@example.com").unwrap());
-    change(&cluster, "ann", remove).await.unwrap();
-    let resting = check(&cluster, "ann@example.com").await;
-    assert_eq!((resting.availability(), resting.name), (Quarantined, name("ann")));
+    change_identifier(&cluster, "ann", remove).await.unwrap();
+    let resting = check_identifier(&cluster, "ann@example.com").await;
+    assert_eq!(
+        (resting.availability(), resting.name),
+        (Quarantined, account_name("ann"))
+    );
     assert!(resting.quarantine_end_time.is_some());
 
     let release = |reason: &str| v1::ReleaseIdentifierRequest {
-        name: name("ann"),
+        name: account_name("ann"),
         identifier: email("ann@example.com"),
         request_id: request_id(),
         context: Some(v1::RequestContext {
@@ -143,7 +146,10 @@ async fn a_released_identifier_is_free_at_once() {
         let released = identifiers.release_identifier(request.clone()).await;
         assert_eq!(released.unwrap().into_inner().revision, 3);
     }
-    assert_eq!(check(&cluster, "ann@example.com").await.availability(), Free);
+    assert_eq!(
+        check_identifier(&cluster, "ann@example.com").await.availability(),
+        Free
+    );
     let entry = (ChangeKind::IdentifierReleased, "ticket 7".to_owned());
     assert_eq!(history(&cluster, "ann").await[0], entry);
 
@@ -152,7 +158,9 @@ async fn a_released_identifier_is_free_at_once() {
         value: "ann@example.com".into(),
         ..v1::Identifier::default()
     };
-    change(&cluster, "bob", Change::Add(add)).await.unwrap();
+    change_identifier(&cluster, "bob", Change::Add(add))
+        .await
+        .unwrap();
     let late = identifiers
         .release_identifier(release("ticket 7"))
         .await
@@ -166,7 +174,7 @@ async fn a_released_identifier_is_free_at_once() {
 async fn a_code_verifies_an_identifier_once() {
     let cluster = with_accounts(&["ann"]).await;
     let request = v1::CreateVerificationCodeRequest {
-        name: name("ann"),
+        name: account_name("ann"),
         identifier: email("Ann@example.com"),
         method: "email_link".into(),
         ttl: None,
@@ -187,7 +195,7 @@ async fn a_code_verifies_an_identifier_once() {
         "{created:?}"
     );
     let redeem = |code: &str| v1::RedeemVerificationCodeRequest {
-        name: name("ann"),
+        name: account_name("ann"),
         code: code.into(),
         request_id: request_id(),
         context: None,
@@ -241,38 +249,18 @@ async fn a_verified_identifier_displaces_an_unverified_one() {
         }),
         ..v1::Identifier::default()
     });
-    let taken = change(&cluster, "ann", verified.clone()).await.unwrap_err();
+    let taken = change_identifier(&cluster, "ann", verified.clone())
+        .await
+        .unwrap_err();
     assert_eq!(reason(&taken), "IDENTIFIER_UNAVAILABLE");
 
-    let mut realms = cluster.realms(1);
-    let request = v1::GetRealmRequest {
-        name: "realms/default".into(),
-        consistency: None,
+    let config = v1::RealmConfig {
+        displace_unverified: true,
+        ..v1::RealmConfig::default()
     };
-    let realm = realms
-        .get_realm(request)
-        .await
-        .unwrap()
-        .into_inner()
-        .realm
-        .unwrap();
-    let request = v1::UpdateRealmRequest {
-        etag: realm.etag.clone(),
-        realm: Some(v1::Realm {
-            config: Some(v1::RealmConfig {
-                displace_unverified: true,
-                ..v1::RealmConfig::default()
-            }),
-            ..realm
-        }),
-        update_mask: Some(prost_types::FieldMask {
-            paths: vec!["config.displace_unverified".into()],
-        }),
-        ..v1::UpdateRealmRequest::default()
-    };
-    realms.update_realm(request).await.unwrap();
+    update_realm(&cluster, "displace_unverified", config).await;
 
-    let ann = change(&cluster, "ann", verified).await.unwrap();
+    let ann = change_identifier(&cluster, "ann", verified).await.unwrap();
     assert_eq!(ann.identifiers.len(), 2);
     let entry = (ChangeKind::IdentifierDisplaced, String::new());
     assert_eq!(history(&cluster, "bob").await[0], entry);

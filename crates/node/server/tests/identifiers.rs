@@ -56,7 +56,7 @@ async fn a_login_finds_only_identifiers_with_login_enabled() {
 
 #[tokio::test(start_paused = true)]
 async fn a_uuid_finds_its_account_in_upper_and_lower_case() {
-    const UPPER: &str = "E621E1F8-C36C-495A-93FC-0C247A3E6E5F";
+    const UUID: &str = "E621E1F8-C36C-495A-93FC-0C247A3E6E5F";
     let cluster = Cluster::started(1).await;
     let mut client = cluster.accounts(1);
     let named = |id: &str| v1::CreateAccountRequest {
@@ -64,15 +64,15 @@ async fn a_uuid_finds_its_account_in_upper_and_lower_case() {
         request_id: request_id(),
         ..create(&format!("{id}@example.com"))
     };
-    let created = client.create_account(named(UPPER)).await.unwrap().into_inner();
+    let created = client.create_account(named(UUID)).await.unwrap().into_inner();
     let account = created.account.unwrap();
-    assert_eq!(account.account_id, UPPER, "as it was sent");
+    assert_eq!(account.account_id, UUID, "as it was sent");
 
-    let lower = UPPER.to_lowercase();
+    let lower = UUID.to_lowercase();
     let error = client.create_account(named(&lower)).await.unwrap_err();
     assert_eq!(reason(&error), "ACCOUNT_EXISTS");
     let name = |id: &str| format!("realms/default/accounts/{id}");
-    for id in [UPPER, &lower] {
+    for id in [UUID, &lower] {
         let request = v1::GetAccountRequest {
             name: name(id),
             ..v1::GetAccountRequest::default()
@@ -82,7 +82,7 @@ async fn a_uuid_finds_its_account_in_upper_and_lower_case() {
     }
     let request = v1::BatchGetAccountsRequest {
         parent: "realms/default".into(),
-        names: vec![name(&lower), name("nobody"), name(UPPER)],
+        names: vec![name(&lower), name("nobody"), name(UUID)],
         ..v1::BatchGetAccountsRequest::default()
     };
     let batch = client.batch_get_accounts(request).await.unwrap().into_inner();
@@ -91,7 +91,7 @@ async fn a_uuid_finds_its_account_in_upper_and_lower_case() {
         .iter()
         .map(|account| account.name.as_str())
         .collect();
-    assert_eq!(found, [name(&lower), name(UPPER)], "as they were asked for");
+    assert_eq!(found, [name(&lower), name(UUID)], "as they were asked for");
     assert_eq!(batch.not_found_names, [name("nobody")]);
 }
 

@@ -24,8 +24,8 @@ const REALM: &str = "realms/default";
 const ANN: &str = "realms/default/accounts/ann";
 const BOB: &str = "realms/default/accounts/bob";
 
-/// Nodes with the accounts `ann` and `bob`, and a collection of each sort.
-async fn world(nodes: u64) -> (Cluster, Api) {
+/// Starts nodes with the accounts `ann` and `bob`, and a collection of each kind.
+async fn start_cluster(nodes: u64) -> (Cluster, Api) {
     let cluster = Cluster::started(nodes).await;
     let api = Api::of(&cluster, if nodes > 1 { cluster.follower() } else { 1 });
     let collections = json!({
@@ -97,8 +97,8 @@ impl Api {
         }
     }
 
-    /// Puts the keys 0 to `count`, a multiple of 100.
-    async fn fill(&self, account: &str, collection: &str, count: u64) {
+    /// Puts `count` items with the keys 0, 1 and so on. `count` must be a multiple of 100.
+    async fn put_many(&self, account: &str, collection: &str, count: u64) {
         for first in (0..count).step_by(100) {
             let writes = (first..first + 100)
                 .map(|key| json!({ "collection": collection, "key": key.to_string(), "json": "0" }));
@@ -112,7 +112,7 @@ impl Api {
 }
 
 /// The number of stored rows of a kind.
-pub(crate) fn rows(cluster: &Cluster, kind: RowKind) -> usize {
+pub(crate) fn count_rows(cluster: &Cluster, kind: RowKind) -> usize {
     let view = cluster.nodes[&1].group().view();
     let all = view.scan(kind.family(), Unbounded, Unbounded, Direction::Forward);
     all.filter(|row| kind.has_key(&row.as_ref().unwrap().0)).count()
@@ -120,7 +120,7 @@ pub(crate) fn rows(cluster: &Cluster, kind: RowKind) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn conditions_decide_and_no_etag_comes_again() {
-    let (_cluster, api) = world(3).await;
+    let (_cluster, api) = start_cluster(3).await;
     let name = item(ANN, "notes/a");
     let first = api.put(ANN, "notes/a", 1).await["etag"].clone();
     assert_eq!(
@@ -165,7 +165,7 @@ async fn conditions_decide_and_no_etag_comes_again() {
 
 #[tokio::test(start_paused = true)]
 async fn keys_and_values_come_back_as_they_were_and_in_order() {
-    let (_cluster, api) = world(1).await;
+    let (_cluster, api) = start_cluster(1).await;
     let keys = [
         "%2F",
         "..",
@@ -201,7 +201,7 @@ async fn keys_and_values_come_back_as_they_were_and_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn a_take_and_an_addition_happen_once_and_their_retries_get_the_same_answer() {
-    let (cluster, api) = world(3).await;
+    let (cluster, api) = start_cluster(3).await;
     api.put(ANN, "tokens/t", 7).await;
     let take = json!({ "name": item(ANN, "tokens/t"), "requestId": request_id() });
     let taken = api.ok("TakeItem", take.clone()).await["item"].clone();
@@ -232,12 +232,15 @@ async fn a_take_and_an_addition_happen_once_and_their_retries_get_the_same_answe
     )
     .await;
     assert_eq!(api.fails("TakeItem", take).await, "REQUEST_ID_EXPIRED");
-    eventually("no row is left", async || rows(&cluster, RowKind::Item) == 0).await;
+    eventually("no row is left", async || {
+        count_rows(&cluster, RowKind::Item) == 0
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_transaction_changes_items_and_account_or_nothing() {
-    let (_cluster, api) = world(3).await;
+    let (_cluster, api) = start_cluster(3).await;
     let etag = api.put(ANN, "notes/old", 1).await["etag"].clone();
     let with = |email: &str, is_there: bool| {
         json!({
@@ -304,7 +307,7 @@ async fn a_transaction_changes_items_and_account_or_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn an_expired_item_is_absent_at_once_and_its_row_goes_later() {
-    let (cluster, api) = world(3).await;
+    let (cluster, api) = start_cluster(3).await;
     let empty = api.usage(REALM).await;
     for (key, ttl) in [("short", "3s"), ("longer", "20s")] {
         api.ok(
@@ -322,15 +325,18 @@ async fn an_expired_item_is_absent_at_once_and_its_row_goes_later() {
         "ITEM_NOT_FOUND"
     );
     assert_eq!(api.list(ANN, "notes", "").await, ["longer=1"]);
-    eventually("one row is left", async || rows(&cluster, RowKind::Item) == 1).await;
+    eventually("one row is left", async || {
+        count_rows(&cluster, RowKind::Item) == 1
+    })
+    .await;
     sleep(Duration::from_secs(45)).await;
     assert_eq!(api.usage(REALM).await, empty);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_collection_is_deleted_at_once_and_later_items_stay() {
-    let (cluster, api) = world(1).await;
-    api.fill(ANN, "notes", 300).await;
+    let (cluster, api) = start_cluster(1).await;
+    api.put_many(ANN, "notes", 300).await;
     api.put(ANN, "few/a", 1).await;
     api.ok(
         "DeleteCollection",
@@ -343,7 +349,10 @@ async fn a_collection_is_deleted_at_once_and_later_items_stay() {
     )
     .await;
     assert_eq!(api.list(ANN, "-", "").await, ["a=1", "7=2"]);
-    eventually("two rows are left", async || rows(&cluster, RowKind::Item) == 2).await;
+    eventually("two rows are left", async || {
+        count_rows(&cluster, RowKind::Item) == 2
+    })
+    .await;
     assert_eq!(
         api.list(&format!("{REALM}/accounts/-"), "-", "").await,
         ["a=1", "7=2"]
@@ -353,7 +362,7 @@ async fn a_collection_is_deleted_at_once_and_later_items_stay() {
 
 #[tokio::test(start_paused = true)]
 async fn bad_input_names_its_field_and_changes_nothing() {
-    let (_cluster, api) = world(1).await;
+    let (_cluster, api) = start_cluster(1).await;
     api.put(ANN, "few/a", 1).await;
     api.put(ANN, "few/b", 1).await;
     let usage = api.usage(REALM).await;
@@ -429,7 +438,7 @@ async fn bad_input_names_its_field_and_changes_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_list_tells_nothing_through_its_token_or_its_prefix() {
     use base64::Engine;
-    let (_cluster, api) = world(1).await;
+    let (_cluster, api) = start_cluster(1).await;
     api.put(ANN, "few/secret-a", 1).await;
     api.put(ANN, "few/secret-b", 1).await;
     let few = format!("{ANN}/collections/few");
@@ -452,7 +461,7 @@ async fn a_list_tells_nothing_through_its_token_or_its_prefix() {
 
 #[tokio::test(start_paused = true)]
 async fn the_answer_of_a_change_has_only_what_its_mask_names() {
-    let (_cluster, api) = world(1).await;
+    let (_cluster, api) = start_cluster(1).await;
     let update = json!({ "account": { "name": ANN }, "setAttributes": { "line_1": { "boolValue": true } }, "readMask": "etag" });
     assert_eq!(
         api.ok("UpdateAccount", update).await["account"],

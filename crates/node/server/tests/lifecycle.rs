@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 
 use crate::common::{Cluster, create, eventually, lookup, reason, request_id};
 
-/// Nodes and an account. Returns the account's name.
+/// Starts nodes and creates an account. Also returns the account's name.
 async fn with_an_account(nodes: u64) -> (Cluster, String) {
     let cluster = Cluster::started(nodes).await;
     let created = cluster
@@ -20,7 +20,7 @@ async fn with_an_account(nodes: u64) -> (Cluster, String) {
     (cluster, name)
 }
 
-fn why(reason: &str) -> Option<v1::RequestContext> {
+fn context_with(reason: &str) -> Option<v1::RequestContext> {
     Some(v1::RequestContext {
         actor: "clerk-7".into(),
         reason: reason.into(),
@@ -28,7 +28,7 @@ fn why(reason: &str) -> Option<v1::RequestContext> {
     })
 }
 
-async fn read(cluster: &Cluster, name: &str) -> Result<v1::Account, Status> {
+async fn get_account(cluster: &Cluster, name: &str) -> Result<v1::Account, Status> {
     let get = v1::GetAccountRequest {
         name: name.into(),
         ..v1::GetAccountRequest::default()
@@ -75,7 +75,7 @@ async fn a_restriction_ends_by_itself() {
         end: Some(End::Duration(seconds(1))),
         case_reference: "4711".into(),
         request_id: request_id(),
-        context: why("asked by the bank"),
+        context: context_with("asked by the bank"),
         read_mask: None,
         etag: String::new(),
     };
@@ -95,7 +95,7 @@ async fn a_restriction_ends_by_itself() {
     assert!(restriction.expire_time.is_some());
 
     eventually("the restriction ends", || async {
-        read(&cluster, &name).await.unwrap().state() == v1::AccountState::Active
+        get_account(&cluster, &name).await.unwrap().state() == v1::AccountState::Active
     })
     .await;
     let history = v1::ListAccountChangesRequest {
@@ -151,11 +151,11 @@ async fn failed_logins_restrict_an_account_for_a_while() {
     }
     use v1::AccountState::{Active, Suspended};
     assert_eq!(states, [Active, Active, Suspended]);
-    let account = read(&cluster, &name).await.unwrap();
+    let account = get_account(&cluster, &name).await.unwrap();
     assert_eq!(account.restrictions[0].code, "login_failures");
     assert_eq!(account.revision, 2, "only the restriction is a change");
     eventually("the account can be used again", || async {
-        read(&cluster, &name).await.unwrap().state() == Active
+        get_account(&cluster, &name).await.unwrap().state() == Active
     })
     .await;
 }
@@ -174,7 +174,7 @@ async fn a_legal_hold_blocks_purges_until_it_is_lifted() {
         name: name.clone(),
         case_reference: "4711".into(),
         request_id: request_id(),
-        context: why("litigation"),
+        context: context_with("litigation"),
         read_mask: None,
     };
     cluster.lifecycle(1).place_legal_hold(hold).await.unwrap();
@@ -187,7 +187,7 @@ async fn a_legal_hold_blocks_purges_until_it_is_lifted() {
     let purge = v1::PurgeAccountRequest {
         name: name.clone(),
         request_id: request_id(),
-        context: why("asked in writing"),
+        context: context_with("asked in writing"),
         ..v1::PurgeAccountRequest::default()
     };
     let refusal = cluster.lifecycle(1).purge_account(purge).await.unwrap_err();
@@ -197,7 +197,7 @@ async fn a_legal_hold_blocks_purges_until_it_is_lifted() {
     );
     // Due purges are made every five seconds.
     sleep(Duration::from_secs(7)).await;
-    let account = read(&cluster, &name).await.unwrap();
+    let account = get_account(&cluster, &name).await.unwrap();
     assert_eq!(account.state(), v1::AccountState::PendingDeletion);
     assert_eq!(account.legal_holds[0].case_reference, "4711");
 
@@ -210,7 +210,7 @@ async fn a_legal_hold_blocks_purges_until_it_is_lifted() {
     };
     cluster.lifecycle(1).lift_legal_hold(lift).await.unwrap();
     eventually("the account is purged", || async {
-        let read = read(&cluster, &name).await;
+        let read = get_account(&cluster, &name).await;
         read.is_err_and(|error| reason(&error) == "ACCOUNT_PURGED")
     })
     .await;
@@ -228,7 +228,7 @@ async fn an_account_is_purged_at_once_and_only_once() {
     };
     let silent = cluster.lifecycle(1).purge_account(purge(None)).await.unwrap_err();
     assert_eq!(reason(&silent), "INVALID_FIELD");
-    let request = purge(why("asked in writing"));
+    let request = purge(context_with("asked in writing"));
     for node in 1..=3 {
         let purged = cluster.lifecycle(node).purge_account(request.clone()).await;
         let purged = purged.unwrap().into_inner();
@@ -236,14 +236,14 @@ async fn an_account_is_purged_at_once_and_only_once() {
         assert_eq!((purged.revision, account.state()), (2, v1::AccountState::Deleted));
         assert!(account.display_name.is_empty() && account.identifiers.is_empty());
     }
-    let read = read(&cluster, &name).await.unwrap_err();
+    let read = get_account(&cluster, &name).await.unwrap_err();
     assert_eq!(reason(&read), "ACCOUNT_PURGED");
     let found = cluster
         .accounts(2)
         .lookup_account(lookup("ann@example.com"))
         .await;
     assert_eq!(reason(&found.unwrap_err()), "IDENTIFIER_NOT_FOUND");
-    let later = purge(why("again"));
+    let later = purge(context_with("again"));
     let later = cluster.lifecycle(1).purge_account(later).await.unwrap_err();
     assert_eq!(reason(&later), "ACCOUNT_PURGED");
 }
@@ -262,7 +262,7 @@ async fn two_accounts_are_merged_and_separated_again() {
         name: name.into(),
         merged_account: merged_account.into(),
         request_id: request_id(),
-        context: why("one person"),
+        context: context_with("one person"),
         read_mask: None,
     };
     let itself = cluster.lifecycle(1).merge_accounts(merge(&ann, &ann)).await;
@@ -280,7 +280,7 @@ async fn two_accounts_are_merged_and_separated_again() {
         .lookup_account(lookup("bob@example.com"))
         .await;
     assert_eq!(found.unwrap().into_inner().account.unwrap().name, ann);
-    let left = read(&cluster, &bob).await.unwrap();
+    let left = get_account(&cluster, &bob).await.unwrap();
     assert_eq!(
         (left.state(), &left.merged_into),
         (v1::AccountState::Merged, &ann)

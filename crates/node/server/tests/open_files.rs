@@ -10,8 +10,8 @@ use tokio::net::TcpStream;
 
 use crate::common::{Cluster, create};
 
-/// Set for the process that has the limit.
-const LIMITED: &str = "HOLDFAST_TEST_LIMITED_FILES";
+/// The environment variable that is set for the child process with the file limit.
+const LIMITED_ENV: &str = "HOLDFAST_TEST_LIMITED_FILES";
 
 /// While no file descriptor is free, the node serves connected clients. It accepts new ones later,
 /// and does not stop.
@@ -21,7 +21,7 @@ const LIMITED: &str = "HOLDFAST_TEST_LIMITED_FILES";
 fn a_node_without_file_descriptors_waits_until_some_are_free() {
     let output = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "open_files::with_a_limit", "--nocapture"])
-        .env(LIMITED, "yes")
+        .env(LIMITED_ENV, "yes")
         .output()
         .unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
@@ -35,7 +35,7 @@ fn a_node_without_file_descriptors_waits_until_some_are_free() {
 /// The part of the test above that runs in its own process. Elsewhere it does nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_a_limit() {
-    if std::env::var_os(LIMITED).is_none() {
+    if std::env::var_os(LIMITED_ENV).is_none() {
         return;
     }
     let cluster = Cluster::started(1).await;

@@ -13,7 +13,7 @@ use tonic::{Code, Request};
 use crate::common::{Cluster, create, eventually, lookup, reason};
 
 /// Three members, and node 4, which waits to be added.
-async fn with_a_newcomer() -> Cluster {
+async fn with_unadded_node() -> Cluster {
     let mut cluster = Cluster::new(4);
     for config in cluster.configs.values_mut() {
         config.cluster.initial_members.truncate(3);
@@ -34,7 +34,7 @@ async fn with_a_newcomer() -> Cluster {
 
 /// Three members, and node 4 as their learner.
 async fn with_a_learner() -> Cluster {
-    let cluster = with_a_newcomer().await;
+    let cluster = with_unadded_node().await;
     let leader = cluster.leader().unwrap();
     let add = v1::AddLearnerRequest {
         node_id: 4,
@@ -46,7 +46,7 @@ async fn with_a_learner() -> Cluster {
 }
 
 /// A request to replace a member by node 4.
-fn replace(cluster: &Cluster, old: u64) -> Request<v1::ReplaceMemberRequest> {
+fn replace_request(cluster: &Cluster, old: u64) -> Request<v1::ReplaceMemberRequest> {
     let mut request = Request::new(v1::ReplaceMemberRequest {
         old_node_id: old,
         new_node_id: 4,
@@ -65,7 +65,7 @@ fn voters(replaced: v1::ReplaceMemberResponse) -> Vec<u64> {
 }
 
 /// The initial members without `lost`, and node 4.
-fn all_but(lost: u64) -> Vec<u64> {
+fn members_except(lost: u64) -> Vec<u64> {
     (1..=4).filter(|id| *id != lost).collect()
 }
 
@@ -73,7 +73,7 @@ fn all_but(lost: u64) -> Vec<u64> {
 /// and then the vote. The lost node is removed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_node_is_replaced_by_a_new_one() {
-    let mut cluster = with_a_newcomer().await;
+    let mut cluster = with_unadded_node().await;
     cluster
         .accounts(1)
         .create_account(create("ann@example.com"))
@@ -86,7 +86,7 @@ async fn a_lost_node_is_replaced_by_a_new_one() {
     let status = admin.get_status(v1::GetStatusRequest {}).await.unwrap();
     let membership = status.into_inner().shards[0].membership.clone().unwrap();
     let guarded = |expected: &str, validate_only| {
-        let mut request = replace(&cluster, lost);
+        let mut request = replace_request(&cluster, lost);
         request.get_mut().expected_membership_id = expected.to_owned();
         request.get_mut().validate_only = validate_only;
         request
@@ -99,12 +99,12 @@ async fn a_lost_node_is_replaced_by_a_new_one() {
         .await;
     let expected = checked.unwrap().into_inner().membership.unwrap();
     let ids: Vec<_> = expected.members.iter().map(|member| member.node_id).collect();
-    assert_eq!((ids, expected.membership_id.as_str()), (all_but(lost), ""));
+    assert_eq!((ids, expected.membership_id.as_str()), (members_except(lost), ""));
 
     let replaced = admin
         .replace_member(guarded(&membership.membership_id, false))
         .await;
-    assert_eq!(voters(replaced.unwrap().into_inner()), all_but(lost));
+    assert_eq!(voters(replaced.unwrap().into_inner()), members_except(lost));
     eventually("the new node serves", || async {
         cluster
             .accounts(4)
@@ -135,7 +135,10 @@ async fn a_replacement_becomes_a_voter_even_if_the_old_node_was_removed_meanwhil
     let leader = cluster.leader().unwrap();
     let old = leader % 3 + 1;
     let mut admin = cluster.cluster(leader);
-    let error = admin.replace_member(replace(&cluster, 77)).await.unwrap_err();
+    let error = admin
+        .replace_member(replace_request(&cluster, 77))
+        .await
+        .unwrap_err();
     assert_eq!(reason(&error), "MEMBER_NOT_FOUND", "no node ever had this id");
 
     let remove = v1::RemoveMemberRequest {
@@ -145,8 +148,8 @@ async fn a_replacement_becomes_a_voter_even_if_the_old_node_was_removed_meanwhil
     admin.remove_member(remove).await.unwrap();
     // The second request has nothing left to do.
     for _ in 0..2 {
-        let replaced = admin.replace_member(replace(&cluster, old)).await;
-        assert_eq!(voters(replaced.unwrap().into_inner()), all_but(old));
+        let replaced = admin.replace_member(replace_request(&cluster, old)).await;
+        assert_eq!(voters(replaced.unwrap().into_inner()), members_except(old));
     }
 }
 
@@ -159,7 +162,10 @@ async fn a_replacement_that_has_begun_is_not_reported_as_without_effect() {
     let old = leader % 3 + 1;
     let mut admin = cluster.cluster(leader);
     cluster.stop(4).await;
-    let error = admin.replace_member(replace(&cluster, old)).await.unwrap_err();
+    let error = admin
+        .replace_member(replace_request(&cluster, old))
+        .await
+        .unwrap_err();
     let outcome = ErrorView::of(&error).unwrap().outcome;
     assert_eq!(
         (reason(&error).as_str(), outcome),
@@ -170,7 +176,7 @@ async fn a_replacement_that_has_begun_is_not_reported_as_without_effect() {
 
     cluster.start(4).await;
     eventually("the same request completes the replacement", || async {
-        let request = replace(&cluster, old);
+        let request = replace_request(&cluster, old);
         let replaced = cluster.cluster(leader).replace_member(request).await;
         replaced.is_ok_and(|replaced| {
             let members = replaced.into_inner().membership.unwrap().members;
@@ -231,7 +237,7 @@ async fn the_address_of_a_new_member_is_checked() {
 /// With swapped addresses, clients and operators would not find the node.
 #[tokio::test(start_paused = true)]
 async fn a_new_member_is_not_added_with_swapped_addresses() {
-    let cluster = with_a_newcomer().await;
+    let cluster = with_unadded_node().await;
     let right = cluster.addresses(4);
     let swapped = v1::MemberAddresses {
         client: right.admin.clone(),
@@ -339,7 +345,7 @@ async fn clients_leave_a_drained_node_but_are_still_answered() {
         .unwrap()
         .into_inner();
     assert_eq!(answer.node.unwrap().serving(), v1::ServingState::Draining);
-    assert_eq!(http(&cluster, drained, "/readyz").1, "draining\n");
+    assert_eq!(http_get(&cluster, drained, "/readyz").1, "draining\n");
     cluster
         .accounts(drained)
         .create_account(create("a@example.com"))
@@ -439,7 +445,7 @@ async fn a_drained_node_does_not_become_leader() {
     .await;
 }
 
-/// If it could be drained, no node would be left for clients.
+/// If the last serving node could be drained, no node would be left for clients.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_node_that_is_not_draining_cannot_be_drained() {
     let cluster = Cluster::started(3).await;
@@ -456,7 +462,7 @@ async fn the_last_node_that_is_not_draining_cannot_be_drained() {
         (error.code(), reason(&error).as_str()),
         (Code::FailedPrecondition, "MEMBER_DRAINING")
     );
-    assert_ne!(http(&cluster, last, "/readyz").1, "draining\n");
+    assert_ne!(http_get(&cluster, last, "/readyz").1, "draining\n");
     drain(first, true).await.unwrap();
     drain(last, false).await.unwrap();
 }
@@ -660,11 +666,11 @@ async fn readiness_and_metrics_are_served_over_http() {
         .await
         .unwrap();
     eventually("the leader is ready", || async {
-        let (status, body) = http(&cluster, leader, "/readyz");
+        let (status, body) = http_get(&cluster, leader, "/readyz");
         (status.as_str(), body.as_str()) == ("200", "ready\n")
     })
     .await;
-    let (status, metrics) = http(&cluster, leader, "/metrics");
+    let (status, metrics) = http_get(&cluster, leader, "/metrics");
     assert_eq!(status, "200");
     for series in [
         "holdfast_rpc_requests_total",
@@ -696,7 +702,7 @@ async fn durations_are_histograms_in_seconds() {
     cluster.accounts(1).create_account(account).await.unwrap();
     // Another test in this process may have called the method before.
     let total = || {
-        let (_, metrics) = http(&cluster, 1, "/metrics");
+        let (_, metrics) = http_get(&cluster, 1, "/metrics");
         let sum = "holdfast_rpc_duration_seconds_sum{method=\"holdfast.v1.ClusterService/GetOverview\"} ";
         let sum = metrics.lines().find_map(|line| line.strip_prefix(sum));
         sum.map_or(0.0, |sum| sum.parse::<f64>().unwrap())
@@ -709,7 +715,7 @@ async fn durations_are_histograms_in_seconds() {
     let sum = total() - before;
     assert!(0.0 < sum && sum <= took, "{sum} of {took} s");
 
-    let (_, metrics) = http(&cluster, 1, "/metrics");
+    let (_, metrics) = http_get(&cluster, 1, "/metrics");
     for name in [
         "holdfast_apply_seconds",
         "holdfast_barrier_round_readers",
@@ -752,7 +758,7 @@ async fn the_log_is_trimmed_to_its_configured_length() {
 }
 
 /// A GET request without a client library.
-fn http(cluster: &Cluster, id: u64, path: &str) -> (String, String) {
+fn http_get(cluster: &Cluster, id: u64, path: &str) -> (String, String) {
     let mut socket = TcpStream::connect(cluster.configs[&id].listen_metrics()).unwrap();
     write!(
         socket,
@@ -783,7 +789,7 @@ async fn a_wiped_node_cannot_restart_with_its_old_id() {
     cluster.stop(wiped).await;
     cluster
         .disks
-        .insert(wiped, holdfast_storage::faulty::FaultyDisk::new(99));
+        .insert(wiped, holdfast_storage_testing::faulty::FaultyDisk::new(99));
     let error = cluster.try_start(wiped).await.unwrap_err();
     assert!(error.to_string().contains("new node id"), "{error}");
     cluster

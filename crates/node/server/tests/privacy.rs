@@ -29,26 +29,26 @@ use crate::common::{Cluster, eventually};
 const REALM: &str = "realms/default";
 const ANN: &str = "realms/default/accounts/ann";
 const BOB: &str = "realms/default/accounts/bob";
-/// All texts that a test looks for on the disks begin with this.
-const MARK: &str = "zq9";
+/// The prefix of all texts that a test searches for on the disks.
+const TEXT_MARKER: &str = "zq9";
 
 /// Nodes with the accounts `ann` and `bob`, the purposes `ads` and `mail`, and the collection
 /// `notes`.
-struct World {
+struct PrivacyCluster {
     cluster: Cluster,
     api: Api,
-    /// Contains `root.key`.
+    /// The directory that contains `root.key`.
     folder: TempDir,
 }
 
-impl World {
+impl PrivacyCluster {
     async fn new(nodes: u64, has_root_key: bool) -> Self {
         let (mut cluster, folder) = (Cluster::new(nodes), tempfile::tempdir().unwrap());
         let file = folder.path().join("root.key");
         holdfast_keys::key_file::create(&file).unwrap();
         for id in 1..=nodes {
             cluster.configs.get_mut(&id).unwrap().root_key = has_root_key.then(|| from_file(&file));
-            cluster.disks[&id].keep_remnants_with(MARK.as_bytes());
+            cluster.disks[&id].keep_remnants_with(TEXT_MARKER.as_bytes());
             cluster.start(id).await;
         }
         cluster.wait_ready().await;
@@ -59,11 +59,11 @@ impl World {
             .await;
         api.account(REALM, "ann").await;
         api.account(REALM, "bob").await;
-        World { cluster, api, folder }
+        PrivacyCluster { cluster, api, folder }
     }
 
     /// The nodes whose disks have this text.
-    fn having(&self, text: &str) -> Vec<u64> {
+    fn disks_with(&self, text: &str) -> Vec<u64> {
         let disks = self.cluster.disks.iter();
         let having = disks.filter(|(_, disk)| disk.find(text.as_bytes()).is_some());
         having.map(|(id, _)| *id).collect()
@@ -72,15 +72,15 @@ impl World {
 
 /// A clock that is this many hours ahead.
 #[derive(Debug)]
-struct Ahead(u64);
+struct HoursAhead(u64);
 
-impl Clock for Ahead {
+impl Clock for HoursAhead {
     fn now(&self) -> Millis {
         TestClock.now().plus(self.0 * 3_600_000)
     }
 }
 
-impl World {
+impl PrivacyCluster {
     /// Restarts the node this many hours later. Also returns a view from before the start, which
     /// keeps any erasure compaction from finishing.
     async fn restart_after(&mut self, hours: u64) -> (Api, Box<dyn View>) {
@@ -88,10 +88,10 @@ impl World {
         cluster.stop(1).await;
         let engine = Arc::new(cluster.disks[&1].open().unwrap());
         let view = engine.view();
-        let node = holdfast_node::start(cluster.configs[&1].clone(), engine, Arc::new(Ahead(hours)));
+        let node = holdfast_node::start(cluster.configs[&1].clone(), engine, Arc::new(HoursAhead(hours)));
         cluster.nodes.insert(1, node.await.unwrap());
         cluster.wait_ready().await;
-        Api::of(cluster, 1).confirm_time(&Ahead(hours)).await;
+        Api::of(cluster, 1).confirm_time(&HoursAhead(hours)).await;
         (Api::of(cluster, 1), view)
     }
 }
@@ -105,7 +105,7 @@ fn from_file(file: &Path) -> RootKeySource {
 }
 
 /// A 64-bit number in protobuf's JSON.
-fn number(value: &Value) -> u64 {
+fn parse_u64(value: &Value) -> u64 {
     value.as_str().map_or(0, |text| text.parse().unwrap())
 }
 
@@ -115,10 +115,10 @@ impl Api {
     }
 
     /// Requests an erasure compaction, and waits until all members have finished it.
-    async fn forget(&self) {
-        let asked = number(&self.ok("Forget", json!({})).await["number"]);
+    async fn compact_erasures(&self) {
+        let asked = parse_u64(&self.ok("Forget", json!({})).await["number"]);
         eventually("the erasures are clean", async || {
-            number(&self.privacy().await["erasures"]["cleanNumber"]) >= asked
+            parse_u64(&self.privacy().await["erasures"]["cleanNumber"]) >= asked
         })
         .await;
     }
@@ -128,13 +128,13 @@ impl Api {
         self.ok("PurgeAccount", request).await;
     }
 
-    async fn decide(&self, account: &str, purpose: &str, decision: &str) {
-        self.ok("RecordConsent", decided(account, purpose, decision))
+    async fn record_consent(&self, account: &str, purpose: &str, decision: &str) {
+        self.ok("RecordConsent", consent_request(account, purpose, decision))
             .await;
     }
 }
 
-fn decided(account: &str, purpose: &str, decision: &str) -> Value {
+fn consent_request(account: &str, purpose: &str, decision: &str) -> Value {
     let decision = format!("CONSENT_DECISION_{decision}");
     json!({ "name": account, "purpose": purpose, "decision": decision, "textVersion": "v1" })
 }

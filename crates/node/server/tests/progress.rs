@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_proxy::Proxy;
-use holdfast_storage::faulty::FaultyDisk;
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_wire::v1;
 use serde_json::json;
 use tokio::net::TcpStream;
@@ -19,17 +19,17 @@ use crate::items::item;
 const REALM: &str = "realms/default";
 const ANN: &str = "realms/default/accounts/ann";
 const REPLICA: u64 = 4;
-/// In bytes per second.
+/// Four Mbit/s, in bytes per second.
 const FOUR_MBIT: u32 = 500_000;
 
 /// Three voters with the account `ann`, and a read replica that has not started.
-struct World {
+struct ProxiedCluster {
     cluster: Cluster,
     /// A proxy in front of each peer port. A node's outgoing connections do not pass its own proxy.
     links: BTreeMap<u64, Proxy>,
 }
 
-impl World {
+impl ProxiedCluster {
     async fn new() -> Self {
         let (mut cluster, mut links) = (Cluster::new(4), BTreeMap::new());
         for id in 1..=4 {
@@ -47,11 +47,11 @@ impl World {
         let api = Api::of(&cluster, 1);
         api.set_rule(REALM, "collections", json!({ "notes": {} })).await;
         api.account(REALM, "ann").await;
-        World { cluster, links }
+        ProxiedCluster { cluster, links }
     }
 
     async fn with_replica() -> Self {
-        let mut world = World::new().await;
+        let mut world = ProxiedCluster::new().await;
         world.add_learner().await;
         world.wait_until_ready(REPLICA).await;
         world
@@ -75,7 +75,7 @@ impl World {
     }
 
     /// Adds 60 kB to the log, this many times. Returns the last log index.
-    async fn write(&self, times: u32) -> u64 {
+    async fn grow_log(&self, times: u32) -> u64 {
         // With debug assertions, an entry has each row twice.
         let value = json!("x".repeat(if cfg!(debug_assertions) { 30_000 } else { 60_000 }));
         let (api, put) = (
@@ -94,7 +94,7 @@ impl World {
 
     async fn readiness(&self, id: u64) -> String {
         let connection = TcpStream::connect(self.cluster.configs[&id].listen_metrics()).await;
-        let answer = http::ask(connection.unwrap(), "GET /readyz", &[], &[]).await;
+        let answer = http::send_request(connection.unwrap(), "GET /readyz", &[], &[]).await;
         String::from_utf8(answer.body).unwrap().trim().to_owned()
     }
 
@@ -131,13 +131,13 @@ impl World {
         self.cluster.start(id).await;
     }
 
-    fn votes(&self, id: u64) -> bool {
+    fn is_voter(&self, id: u64) -> bool {
         let status = self.cluster.nodes[&id].group().status();
         matches!(&status.voter_sets[..], [voters] if voters.contains(&status.node_id))
     }
 
     /// Starts the replica behind a slow link. It must apply `index` within `seconds`.
-    async fn catches_up(&mut self, index: u64, rate: u32, seconds: u64) {
+    async fn assert_catches_up(&mut self, index: u64, rate: u32, seconds: u64) {
         self.links[&REPLICA].limit(rate);
         self.cluster.start(REPLICA).await;
         let (began, group) = (Instant::now(), self.cluster.nodes[&REPLICA].group());
@@ -155,29 +155,29 @@ impl World {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_link_takes_at_most_twice_the_time_of_the_bytes() {
-    let mut world = World::with_replica().await;
+    let mut world = ProxiedCluster::with_replica().await;
     for (times, rate, seconds) in [(50, FOUR_MBIT, 12), (15, FOUR_MBIT / 4, 14)] {
         world.cluster.stop(REPLICA).await;
-        let index = world.write(times).await;
-        world.catches_up(index, rate, seconds).await;
+        let index = world.grow_log(times).await;
+        world.assert_catches_up(index, rate, seconds).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_sends_only_the_entries_that_a_member_lacks() {
-    let mut world = World::with_replica().await;
-    let held = world.write(60).await;
+    let mut world = ProxiedCluster::with_replica().await;
+    let held = world.grow_log(60).await;
     eventually("it is replicated", || async { world.applied(REPLICA) >= held }).await;
     world.cluster.stop(REPLICA).await;
-    let index = world.write(17).await;
+    let index = world.grow_log(17).await;
     world.api().ok("TransferLeadership", json!({})).await;
-    world.catches_up(index, FOUR_MBIT, 4).await;
+    world.assert_catches_up(index, FOUR_MBIT, 4).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_replica_is_ready_only_with_its_data() {
-    let mut world = World::new().await;
-    let index = world.write(25).await;
+    let mut world = ProxiedCluster::new().await;
+    let index = world.grow_log(25).await;
     world.links[&REPLICA].limit(FOUR_MBIT);
     world.add_learner().await;
     world.wait_until_ready(REPLICA).await;
@@ -186,28 +186,28 @@ async fn a_new_replica_is_ready_only_with_its_data() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rebuilt_voter_is_ready_only_with_its_vote() {
-    let mut world = World::new().await;
+    let mut world = ProxiedCluster::new().await;
     for id in 1..=3 {
         world.restart_empty(id).await;
         world.wait_until_ready(id).await;
-        assert!(world.votes(id), "node {id}");
+        assert!(world.is_voter(id), "node {id}");
     }
 }
 
 /// A rolling update that waited for this node would never bring the new setting to the leader.
 #[tokio::test(start_paused = true)]
 async fn a_spare_does_not_wait_for_a_vote_that_the_leader_will_not_give() {
-    let mut world = World::new().await;
+    let mut world = ProxiedCluster::new().await;
     let config = world.cluster.configs.get_mut(&REPLICA).unwrap();
     (config.node.read_replica, config.automation.voters) = (false, 5);
     world.add_learner().await;
     world.wait_until_ready(REPLICA).await;
-    assert!(!world.votes(REPLICA));
+    assert!(!world.is_voter(REPLICA));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_no_voter_can_call_hands_over() {
-    let world = World::new().await;
+    let world = ProxiedCluster::new().await;
     let (old, follower) = (world.leader(), world.cluster.follower());
     world.links[&old].block();
     sleep(Duration::from_secs(12)).await;
@@ -231,7 +231,7 @@ async fn a_leader_that_no_voter_can_call_hands_over() {
 
 #[tokio::test(start_paused = true)]
 async fn such_a_leader_stays_if_no_other_voter_would_have_a_quorum() {
-    let mut world = World::new().await;
+    let mut world = ProxiedCluster::new().await;
     let leader = world.leader();
     world.cluster.stop(world.cluster.follower()).await;
     world.links[&leader].block();
@@ -248,12 +248,12 @@ async fn such_a_leader_stays_if_no_other_voter_would_have_a_quorum() {
 
 #[tokio::test(start_paused = true)]
 async fn rebuilt_voters_tell_a_replica_of_its_removal() {
-    let mut world = World::with_replica().await;
+    let mut world = ProxiedCluster::with_replica().await;
     world.cluster.stop(REPLICA).await;
     world.api().ok("RemoveMember", json!({ "nodeId": REPLICA })).await;
     for id in 1..=3 {
         world.restart_empty(id).await;
-        eventually("the node votes again", || async { world.votes(id) }).await;
+        eventually("the node votes again", || async { world.is_voter(id) }).await;
     }
     world.cluster.start(REPLICA).await;
     let stopped = timeout(Duration::from_secs(5), world.cluster.nodes[&REPLICA].wait_fatal());

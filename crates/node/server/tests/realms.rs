@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::common::json::Api;
-use crate::common::secured::{Authority, PEER, Secured};
+use crate::common::secured::{Authority, PEER_NAME, TlsCluster};
 use crate::common::{Cluster, eventually, stored};
 use crate::items::item;
 
@@ -23,7 +23,7 @@ const DEFAULT: &str = "realms/default";
 const SHOP: &str = "realms/shop";
 
 /// Declares `notes` in the default realm, and creates `shop` with the same rules.
-async fn with_shop(api: &Api) {
+async fn create_shop(api: &Api) {
     api.set_rule(DEFAULT, "collections", json!({ "notes": {} })).await;
     api.ok(
         "CreateRealm",
@@ -32,12 +32,12 @@ async fn with_shop(api: &Api) {
     .await;
 }
 
-fn deletion(grace: &str) -> Value {
+fn delete_request(grace: &str) -> Value {
     json!({ "name": SHOP, "confirm": "shop", "grace": grace })
 }
 
 /// The number of rows in the families that a purge of a realm has to clean.
-fn rows(cluster: &Cluster) -> usize {
+fn count_rows(cluster: &Cluster) -> usize {
     let view = cluster.nodes[&1].group().view();
     let families = [
         Family::Account,
@@ -57,11 +57,11 @@ fn rows(cluster: &Cluster) -> usize {
 async fn realms_share_nothing_and_a_purged_one_leaves_nothing() {
     let cluster = Cluster::started(3).await;
     let api = Api::of(&cluster, cluster.follower());
-    with_shop(&api).await;
+    create_shop(&api).await;
     let here = api.account(DEFAULT, "ann").await;
     api.put(&here, "notes/a", 1).await;
     sleep(Duration::from_secs(1)).await;
-    let before = rows(&cluster);
+    let before = count_rows(&cluster);
     api.set_rule(SHOP, "searchIndexes", json!(["email"])).await;
     let there = api.account(SHOP, "ann").await;
     assert_eq!(api.get(&there, "notes/a").await, "ITEM_NOT_FOUND");
@@ -97,9 +97,9 @@ async fn realms_share_nothing_and_a_purged_one_leaves_nothing() {
     );
     let case = json!({ "name": there, "caseReference": "1" });
     api.ok("PlaceLegalHold", case.clone()).await;
-    assert_eq!(api.fails("DeleteRealm", deletion("0s")).await, "LEGAL_HOLD");
+    assert_eq!(api.fails("DeleteRealm", delete_request("0s")).await, "LEGAL_HOLD");
     api.ok("LiftLegalHold", case).await;
-    api.ok("DeleteRealm", deletion("60s")).await;
+    api.ok("DeleteRealm", delete_request("60s")).await;
     sleep(Duration::from_secs(10)).await;
     assert_eq!(api.get(&there, "notes/a").await, "REALM_DELETED");
     assert_eq!(
@@ -109,13 +109,13 @@ async fn realms_share_nothing_and_a_purged_one_leaves_nothing() {
     api.ok("UndeleteRealm", json!({ "name": SHOP })).await;
     assert_eq!(api.get(&there, "notes/a").await, "2");
 
-    api.ok("DeleteRealm", deletion("0s")).await;
+    api.ok("DeleteRealm", delete_request("0s")).await;
     eventually("the realm is gone", async || {
         api.get(&there, "notes/a").await == "REALM_NOT_FOUND"
     })
     .await;
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(rows(&cluster), before);
+    assert_eq!(count_rows(&cluster), before);
     api.ok(
         "CreateRealm",
         json!({ "realm": { "name": SHOP }, "rulesOf": DEFAULT }),
@@ -131,7 +131,7 @@ async fn realms_share_nothing_and_a_purged_one_leaves_nothing() {
 async fn shares_stop_growth_and_floods_but_not_deletes_or_other_realms() {
     let cluster = Cluster::started(1).await;
     let api = Api::of(&cluster, 1);
-    with_shop(&api).await;
+    create_shop(&api).await;
     let (here, there) = (api.account(DEFAULT, "ann").await, api.account(SHOP, "ann").await);
     // Each of these items has 18 bytes.
     let bytes = api.usage(SHOP).await[2];
@@ -197,7 +197,7 @@ async fn shares_stop_growth_and_floods_but_not_deletes_or_other_realms() {
 
 #[tokio::test(start_paused = true)]
 async fn an_upgraded_cluster_gets_items_and_counts_only_once_the_upgrade_is_final() {
-    let mut cluster = stored::of_level(2).await;
+    let mut cluster = stored::stopped_at_level(2).await;
     for id in 1..=3 {
         let mut batch = Batch::default();
         batch.delete(Family::Meta, &b"\0\0\0\0u\0\0\0\x01b"[..]);
@@ -233,17 +233,18 @@ async fn an_upgraded_cluster_gets_items_and_counts_only_once_the_upgrade_is_fina
     )
     .await;
     eventually("the accounts are counted", is_counted).await;
-    with_shop(&api).await;
+    create_shop(&api).await;
     for id in ["ann", "bob"] {
         api.account(SHOP, id).await;
     }
     assert_eq!(api.usage(DEFAULT).await, api.usage(SHOP).await);
 }
 
-/// A node that checks callers, with the realm of the shop. `shop` and `boss` have roles only there.
-async fn with_roles() -> (Secured, [Api; 4]) {
+/// Starts nodes that authenticate callers, with the realm `shop`. The callers `shop` and `boss`
+/// have roles only there.
+async fn with_roles() -> (TlsCluster, [Api; 4]) {
     let authority = Authority::new();
-    let secured = Secured::started(&authority, &authority.sign(&[PEER, "localhost"])).await;
+    let secured = TlsCluster::started(&authority, &authority.sign(&[PEER_NAME, "localhost"])).await;
     eventually("there is a leader", async || secured.cluster.leader().is_some()).await;
     let config = &secured.cluster.configs[&secured.cluster.follower()];
     let [ops, shop, boss, clerk] = ["ops", "shop", "boss", "clerk"].map(|name| {
@@ -257,7 +258,7 @@ async fn with_roles() -> (Secured, [Api; 4]) {
         ops.call("GetRealm", json!({ "name": DEFAULT })).await.is_ok()
     })
     .await;
-    with_shop(&ops).await;
+    create_shop(&ops).await;
     let in_shop = |caller: &str, role: &str| json!({ "caller": caller, "realm": SHOP, "roles": [role] });
     let rules = json!({
         "etag": "0",
@@ -273,13 +274,13 @@ async fn with_roles() -> (Secured, [Api; 4]) {
 #[tokio::test]
 async fn a_new_realm_has_none_of_the_roles_of_a_purged_one() {
     let (_secured, [ops, _, boss, _]) = with_roles().await;
-    ops.ok("DeleteRealm", deletion("0s")).await;
+    ops.ok("DeleteRealm", delete_request("0s")).await;
     assert!(ops.call("UndeleteRealm", json!({ "name": SHOP })).await.is_err());
     eventually("the realm is purged", async || {
         ops.call("GetRealm", json!({ "name": SHOP })).await.is_err()
     })
     .await;
-    with_shop(&ops).await;
+    create_shop(&ops).await;
     assert_eq!(
         boss.fails("GetRealm", json!({ "name": SHOP })).await,
         "ROLE_MISSING"
@@ -350,7 +351,7 @@ async fn roles_end_at_their_realm_and_at_their_collections() {
         ),
         (&boss, "GetRealm", json!({ "name": DEFAULT })),
         (&boss, "ListRealms", json!({})),
-        (&boss, "DeleteRealm", deletion("0s")),
+        (&boss, "DeleteRealm", delete_request("0s")),
         (&boss, "GetAccess", json!({})),
     ] {
         assert_eq!(

@@ -1,4 +1,4 @@
-//! What a support tool does, on nodes in one process.
+//! SearchAccounts and its indexes, on nodes in one process.
 
 use std::ops::Bound;
 
@@ -40,7 +40,7 @@ async fn set_rules(cluster: &Cluster, node: u64, path: &str, config: v1::RealmCo
     .await;
 }
 
-async fn declare(cluster: &Cluster, node: u64, fields: &[&str]) {
+async fn declare_indexes(cluster: &Cluster, node: u64, fields: &[&str]) {
     let config = v1::RealmConfig {
         search_indexes: fields.iter().map(ToString::to_string).collect(),
         ..v1::RealmConfig::default()
@@ -49,7 +49,7 @@ async fn declare(cluster: &Cluster, node: u64, fields: &[&str]) {
 }
 
 /// Waits until all indexes are complete on this node.
-async fn complete(cluster: &Cluster, node: u64) {
+async fn wait_for_indexes(cluster: &Cluster, node: u64) {
     eventually("the indexes are complete", || async {
         let read = v1::GetRealmRequest {
             name: "realms/default".into(),
@@ -64,7 +64,7 @@ async fn complete(cluster: &Cluster, node: u64) {
     .await;
 }
 
-fn search(field: &str, prefix: &str) -> v1::SearchAccountsRequest {
+fn search_request(field: &str, prefix: &str) -> v1::SearchAccountsRequest {
     v1::SearchAccountsRequest {
         parent: "realms/default".into(),
         field: field.into(),
@@ -74,7 +74,7 @@ fn search(field: &str, prefix: &str) -> v1::SearchAccountsRequest {
 }
 
 /// The ids of the accounts found on all pages.
-async fn found(
+async fn search_account_ids(
     cluster: &Cluster,
     node: u64,
     request: v1::SearchAccountsRequest,
@@ -124,7 +124,7 @@ async fn support_finds_people_by_what_it_hears() {
     for (id, name) in [("a", "Zoë Müller"), ("b", "Anna-Lena Smith"), ("c", "Zoe Smith")] {
         create_named(&cluster, 1, id, name).await;
     }
-    let refusal = found(&cluster, 1, search("display_name", "zoe"))
+    let refusal = search_account_ids(&cluster, 1, search_request("display_name", "zoe"))
         .await
         .unwrap_err();
     assert_eq!(
@@ -137,31 +137,44 @@ async fn support_finds_people_by_what_it_hears() {
     );
     assert_eq!(ErrorView::of(&refusal).unwrap().metadata["field"], "display_name");
 
-    declare(&cluster, 1, &["display_name", "email", "create_time"]).await;
-    complete(&cluster, 1).await;
+    declare_indexes(&cluster, 1, &["display_name", "email", "create_time"]).await;
+    wait_for_indexes(&cluster, 1).await;
     for node in 1..=3 {
-        let all = search("display_name", "ZOE");
-        assert_eq!(found(&cluster, node, all.clone()).await.unwrap(), ["a", "c"]);
-        let one_by_one = v1::SearchAccountsRequest { page_size: 1, ..all };
-        assert_eq!(found(&cluster, node, one_by_one).await.unwrap(), ["a", "c"]);
+        let all = search_request("display_name", "ZOE");
         assert_eq!(
-            found(&cluster, node, search("display_name", "smith"))
+            search_account_ids(&cluster, node, all.clone()).await.unwrap(),
+            ["a", "c"]
+        );
+        let one_by_one = v1::SearchAccountsRequest { page_size: 1, ..all };
+        assert_eq!(
+            search_account_ids(&cluster, node, one_by_one).await.unwrap(),
+            ["a", "c"]
+        );
+        assert_eq!(
+            search_account_ids(&cluster, node, search_request("display_name", "smith"))
                 .await
                 .unwrap(),
             ["b", "c"]
         );
-        assert_eq!(found(&cluster, node, search("email", "B@")).await.unwrap(), ["b"]);
+        assert_eq!(
+            search_account_ids(&cluster, node, search_request("email", "B@"))
+                .await
+                .unwrap(),
+            ["b"]
+        );
     }
     rename(&cluster, "c", "Zoe Miller").await;
     assert_eq!(
-        found(&cluster, 2, search("display_name", "smith")).await.unwrap(),
+        search_account_ids(&cluster, 2, search_request("display_name", "smith"))
+            .await
+            .unwrap(),
         ["b"]
     );
     let masked = v1::SearchAccountsRequest {
         read_mask: Some(prost_types::FieldMask {
             paths: vec!["state".into()],
         }),
-        ..search("email", "b@")
+        ..search_request("email", "b@")
     };
     let page = cluster.accounts(1).search_accounts(masked).await.unwrap();
     let expected = v1::Account {
@@ -172,9 +185,9 @@ async fn support_finds_people_by_what_it_hears() {
     assert_eq!(page.into_inner().accounts, [expected]);
     let by_time = v1::SearchAccountsRequest {
         query: None,
-        ..search("create_time", "")
+        ..search_request("create_time", "")
     };
-    let mut all = found(&cluster, 3, by_time).await.unwrap();
+    let mut all = search_account_ids(&cluster, 3, by_time).await.unwrap();
     all.sort();
     assert_eq!(all, ["a", "b", "c"]);
 }
@@ -188,11 +201,11 @@ async fn another_leader_completes_an_index() {
     }
     let leader = cluster.leader().unwrap();
     let other = leader % 3 + 1;
-    declare(&cluster, other, &["display_name"]).await;
+    declare_indexes(&cluster, other, &["display_name"]).await;
     cluster.stop(leader).await;
-    complete(&cluster, other).await;
+    wait_for_indexes(&cluster, other).await;
     assert_eq!(
-        found(&cluster, other, search("display_name", "ann"))
+        search_account_ids(&cluster, other, search_request("display_name", "ann"))
             .await
             .unwrap()
             .len(),
@@ -201,7 +214,7 @@ async fn another_leader_completes_an_index() {
 }
 
 /// The number of stored rows of search indexes.
-fn rows(cluster: &Cluster, node: u64) -> usize {
+fn count_index_rows(cluster: &Cluster, node: u64) -> usize {
     let all = Bound::Unbounded;
     let view = cluster.nodes[&node].group().view();
     view.scan(Family::Search, all, all, Direction::Forward).count()
@@ -211,10 +224,14 @@ fn rows(cluster: &Cluster, node: u64) -> usize {
 async fn a_purge_and_a_dropped_index_leave_no_rows() {
     let cluster = Cluster::started(1).await;
     create_named(&cluster, 1, "before", "Ann Lee").await;
-    assert_eq!(rows(&cluster, 1), 0);
-    declare(&cluster, 1, &["display_name"]).await;
-    complete(&cluster, 1).await;
-    assert_eq!(rows(&cluster, 1), 3, "two words, and the list of these rows");
+    assert_eq!(count_index_rows(&cluster, 1), 0);
+    declare_indexes(&cluster, 1, &["display_name"]).await;
+    wait_for_indexes(&cluster, 1).await;
+    assert_eq!(
+        count_index_rows(&cluster, 1),
+        3,
+        "two words, and the list of these rows"
+    );
     create_named(&cluster, 1, "after", "Bob").await;
     let at_once = v1::RealmConfig {
         deletion_grace: Some(prost_types::Duration::default()),
@@ -227,7 +244,13 @@ async fn a_purge_and_a_dropped_index_leave_no_rows() {
         ..v1::DeleteAccountRequest::default()
     };
     cluster.accounts(1).delete_account(delete).await.unwrap();
-    eventually("the account is purged", || async { rows(&cluster, 1) == 2 }).await;
-    declare(&cluster, 1, &[]).await;
-    eventually("the index is deleted", || async { rows(&cluster, 1) == 0 }).await;
+    eventually("the account is purged", || async {
+        count_index_rows(&cluster, 1) == 2
+    })
+    .await;
+    declare_indexes(&cluster, 1, &[]).await;
+    eventually("the index is deleted", || async {
+        count_index_rows(&cluster, 1) == 0
+    })
+    .await;
 }

@@ -13,12 +13,12 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::common::json::Api;
-use crate::common::stored::during_an_upgrade;
+use crate::common::stored::upgrading_cluster;
 use crate::common::time::TestClock;
 use crate::common::{Cluster, create, reason, request_id};
 
 /// Number of items in an import.
-const ITEMS: u64 = 1_000;
+const IMPORT_ITEMS: u64 = 1_000;
 /// Number of accounts that these items replace in turn.
 const ACCOUNTS: u64 = 40;
 
@@ -295,7 +295,7 @@ async fn import_twice(cluster: &Cluster) {
         ..v1::ImportOptions::default()
     };
     let batch = v1::ImportBatch {
-        items: (1..=ITEMS).map(item).collect(),
+        items: (1..=IMPORT_ITEMS).map(item).collect(),
     };
     let messages = [Asked::Options(options), Asked::Batch(batch)];
     let messages = messages.map(|payload| v1::ImportAccountsRequest {
@@ -304,7 +304,7 @@ async fn import_twice(cluster: &Cluster) {
     let follower = cluster.follower();
     let results = import(cluster, follower, messages.to_vec()).await;
     let revisions = results.iter().map(|result| (result.index, result.revision));
-    let expected = (1..=ITEMS).map(|index| (index, (index - 1) / ACCOUNTS + 1));
+    let expected = (1..=IMPORT_ITEMS).map(|index| (index, (index - 1) / ACCOUNTS + 1));
     assert_eq!(Vec::from_iter(revisions), Vec::from_iter(expected));
 
     let again = import(cluster, follower % 3 + 1, messages.to_vec()).await;
@@ -319,11 +319,11 @@ async fn items_of_an_import_share_log_entries() {
     let before = cluster.nodes[&leader].group().applied_index();
     import_twice(&cluster).await;
     let entries = cluster.nodes[&leader].group().applied_index() - before;
-    assert!(entries < ITEMS / 10, "{entries} entries");
+    assert!(entries < IMPORT_ITEMS / 10, "{entries} entries");
 }
 
 /// Until the upgrade is final, each item is a message and a log entry of its own.
 #[tokio::test(start_paused = true)]
 async fn items_of_an_import_keep_their_order_during_an_upgrade() {
-    import_twice(&during_an_upgrade().await).await;
+    import_twice(&upgrading_cluster().await).await;
 }

@@ -8,14 +8,14 @@ use holdfast_wire::v1::batched_change::Change;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use crate::common::{Cluster, create, request_id, within};
-use crate::credentials::{add, password, typed};
+use crate::common::{Cluster, create, request_id, with_timeout};
+use crate::credentials::{add_credential, login_record_for, password};
 
 /// How long a read of a file takes. Everything else takes far less.
-const READ: Duration = Duration::from_secs(1);
+const READ_DELAY: Duration = Duration::from_secs(1);
 
 /// A node with accounts that are not in memory, and their names.
-async fn cold(accounts: usize) -> (Cluster, Vec<String>) {
+async fn start_cold(accounts: usize) -> (Cluster, Vec<String>) {
     let mut cluster = Cluster::started(1).await;
     let mut names = Vec::new();
     for number in 0..accounts {
@@ -23,12 +23,12 @@ async fn cold(accounts: usize) -> (Cluster, Vec<String>) {
         let created = cluster.accounts(1).create_account(request).await.unwrap();
         names.push(created.into_inner().account.unwrap().name);
     }
-    let password = add(&names[0], password("secret"));
+    let password = add_credential(&names[0], password("secret"));
     cluster.credentials(1).add_credential(password).await.unwrap();
     cluster.stop(1).await;
     cluster.start(1).await;
     cluster.wait_ready().await;
-    cluster.disks[&1].configure(|faults| (faults.cold_percent, faults.read_delay) = (100, READ));
+    cluster.disks[&1].configure(|faults| (faults.cold_percent, faults.read_delay) = (100, READ_DELAY));
     (cluster, names)
 }
 
@@ -54,37 +54,38 @@ fn get(name: &str) -> v1::GetAccountRequest {
     }
 }
 
-/// The result of some work, and how many reads it has waited for, one after the other.
-async fn waits<T>(work: impl Future<Output = T>) -> (T, u64) {
+/// The result of `work`, and how many sequential disk reads it has waited for.
+async fn count_disk_waits<T>(work: impl Future<Output = T>) -> (T, u64) {
     let began = Instant::now();
     (work.await, began.elapsed().as_secs())
 }
 
 #[tokio::test(start_paused = true)]
 async fn many_requests_wait_for_the_disk_once() {
-    let (cluster, names) = cold(60).await;
+    let (cluster, names) = start_cold(60).await;
     let (updated, read) = names.split_at(30);
     let updates = updated.iter().map(|name| {
         let mut client = cluster.accounts(1);
         async move { client.update_account(rename(name, "Ben")).await.unwrap() }
     });
-    assert_eq!(waits(join_all(updates)).await.1, 1);
+    assert_eq!(count_disk_waits(join_all(updates)).await.1, 1);
 
     let batch = v1::BatchGetAccountsRequest {
         parent: "realms/default".into(),
         names: read.to_vec(),
         ..v1::BatchGetAccountsRequest::default()
     };
-    let (answer, waited) = waits(cluster.accounts(1).batch_get_accounts(batch)).await;
+    let (answer, waited) = count_disk_waits(cluster.accounts(1).batch_get_accounts(batch)).await;
     assert_eq!((answer.unwrap().into_inner().accounts.len(), waited), (30, 1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_login_waits_for_its_claim_and_then_for_all_other_rows() {
-    let (cluster, _) = cold(1).await;
+    let (cluster, _) = start_cold(1).await;
     for expected in [2, 0] {
         let mut client = cluster.credentials(1);
-        let (record, waited) = waits(client.get_login_record(typed("user0@example.com"))).await;
+        let (record, waited) =
+            count_disk_waits(client.get_login_record(login_record_for("user0@example.com"))).await;
         assert_eq!(
             (record.unwrap().into_inner().credentials.len(), waited),
             (1, expected)
@@ -94,7 +95,7 @@ async fn a_login_waits_for_its_claim_and_then_for_all_other_rows() {
 
 #[tokio::test(start_paused = true)]
 async fn changes_of_a_batch_keep_their_order() {
-    let (cluster, names) = cold(2).await;
+    let (cluster, names) = start_cold(2).await;
     cluster.accounts(1).get_account(get(&names[1])).await.unwrap();
     let changes = [(0, "a"), (1, "b"), (0, "c"), (1, "d")].map(|(account, text)| v1::BatchedChange {
         change: Some(Change::Update(rename(&names[account], text))),
@@ -103,7 +104,7 @@ async fn changes_of_a_batch_keep_their_order() {
         parent: "realms/default".into(),
         changes: changes.to_vec(),
     };
-    let (answer, waited) = waits(cluster.accounts(1).batch_change_accounts(batch)).await;
+    let (answer, waited) = count_disk_waits(cluster.accounts(1).batch_change_accounts(batch)).await;
     let results = answer.unwrap().into_inner().results;
     let revisions: Vec<_> = results.iter().map(|result| result.revision).collect();
     assert_eq!((revisions, waited), (vec![3, 2, 4, 3], 1));
@@ -111,17 +112,17 @@ async fn changes_of_a_batch_keep_their_order() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stalled_disk_delays_only_the_requests_that_need_it() {
-    let (cluster, names) = cold(3).await;
+    let (cluster, names) = start_cold(3).await;
     let (hot, cold, given_up) = (&names[0], &names[1], &names[2]);
     let mut client = cluster.accounts(1);
     client.get_account(get(hot)).await.unwrap();
     cluster.disks[&1].configure(|faults| faults.reads_stalled = true);
     let waiting = tokio::spawn({
-        let (mut client, request) = (client.clone(), within(READ * 20, rename(cold, "Cid")));
+        let (mut client, request) = (client.clone(), with_timeout(READ_DELAY * 20, rename(cold, "Cid")));
         async move { client.update_account(request).await }
     });
     let refused = client
-        .update_account(within(READ * 5, rename(given_up, "Dan")))
+        .update_account(with_timeout(READ_DELAY * 5, rename(given_up, "Dan")))
         .await;
     assert_eq!(refused.unwrap_err().code(), Code::DeadlineExceeded);
     for second in 0..5 {
@@ -134,7 +135,7 @@ async fn a_stalled_disk_delays_only_the_requests_that_need_it() {
             let new = create(&format!("new{second}@example.com"));
             client.create_account(new).await.unwrap();
         };
-        assert_eq!(waits(others).await.1, 0);
+        assert_eq!(count_disk_waits(others).await.1, 0);
         sleep(Duration::from_secs(1)).await;
     }
     assert!(!waiting.is_finished());

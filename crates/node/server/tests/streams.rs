@@ -14,9 +14,9 @@ use prost::Message;
 use tonic::{Code, Status};
 use uuid::Uuid;
 
-use crate::common::stored::during_an_upgrade;
+use crate::common::stored::upgrading_cluster;
 use crate::common::time::TestClock;
-use crate::common::{Cluster, create, eventually, lookup, new_uuid, reason, request_id};
+use crate::common::{Cluster, create, eventually, lookup, new_uuid, reason, request_id, update_realm};
 
 fn options(import_id: Uuid, mode: v1::ImportMode) -> v1::ImportAccountsRequest {
     begin(import_id.to_string(), mode, false)
@@ -53,7 +53,7 @@ fn batch(items: Vec<v1::ImportItem>) -> v1::ImportAccountsRequest {
 }
 
 /// The answers of an import: the position in its header, the results, and the last position.
-struct Imported {
+struct ImportOutcome {
     resume_after: u64,
     results: Vec<v1::ImportItemResult>,
     answers: usize,
@@ -66,13 +66,13 @@ async fn import(
     cluster: &Cluster,
     node: u64,
     messages: Vec<v1::ImportAccountsRequest>,
-) -> Result<Imported, Status> {
+) -> Result<ImportOutcome, Status> {
     let mut answers = cluster
         .accounts(node)
         .import_accounts(stream::iter(messages))
         .await?
         .into_inner();
-    let mut imported = Imported {
+    let mut imported = ImportOutcome {
         resume_after: 0,
         results: Vec::new(),
         answers: 0,
@@ -118,35 +118,6 @@ async fn export(
         accounts.extend(batch.accounts);
     }
     (header, accounts)
-}
-
-/// Changes one rule of the realm.
-async fn update_realm(cluster: &Cluster, path: &str, config: v1::RealmConfig) {
-    let mut realms = cluster.realms(1);
-    let request = v1::GetRealmRequest {
-        name: "realms/default".into(),
-        consistency: None,
-    };
-    let realm = realms
-        .get_realm(request)
-        .await
-        .unwrap()
-        .into_inner()
-        .realm
-        .unwrap();
-    let request = v1::UpdateRealmRequest {
-        etag: realm.etag,
-        realm: Some(v1::Realm {
-            name: realm.name,
-            config: Some(config),
-            ..v1::Realm::default()
-        }),
-        update_mask: Some(prost_types::FieldMask {
-            paths: vec![format!("config.{path}")],
-        }),
-        ..v1::UpdateRealmRequest::default()
-    };
-    realms.update_realm(request).await.unwrap();
 }
 
 async fn list_all(cluster: &Cluster, page_size: i32) -> Vec<String> {
@@ -273,7 +244,7 @@ async fn items_of_the_same_account_take_effect_in_order() {
 #[tokio::test(start_paused = true)]
 async fn jobs_wait_for_the_disk_together_and_take_effect_in_order() {
     const STORED: u64 = 3 * 256;
-    const READ: std::time::Duration = std::time::Duration::from_millis(10);
+    const READ_DELAY: std::time::Duration = std::time::Duration::from_millis(10);
     let upsert = |items: u64, name: &str| {
         let items = (1..=items).map(|index| v1::ImportItem {
             index,
@@ -294,7 +265,7 @@ async fn jobs_wait_for_the_disk_together_and_take_effect_in_order() {
         cluster.configs.get_mut(&1).unwrap().limits.import_window = window;
         cluster.start(1).await;
         cluster.wait_ready().await;
-        cluster.disks[&1].configure(|faults| (faults.cold_percent, faults.read_delay) = (100, READ));
+        cluster.disks[&1].configure(|faults| (faults.cold_percent, faults.read_delay) = (100, READ_DELAY));
         let began = tokio::time::Instant::now();
         let results = import(&cluster, 1, upsert(1_000, "new")).await.unwrap().results;
         waits.push(began.elapsed());
@@ -501,7 +472,7 @@ fn delete(id: &str) -> v1::DeleteAccountRequest {
     }
 }
 
-const STATES: [v1::AccountState; 4] = [
+const ALL_STATES: [v1::AccountState; 4] = [
     v1::AccountState::Active,
     v1::AccountState::Suspended,
     v1::AccountState::PendingDeletion,
@@ -572,7 +543,7 @@ async fn refuses_deleted_accounts(
 async fn a_restore_brings_accounts_back_as_they_were() {
     let (old, new) = (Cluster::started(1).await, Cluster::started(1).await);
     create_and_delete(&old).await;
-    let (header, exported) = export(&old, 1, &STATES).await;
+    let (header, exported) = export(&old, 1, &ALL_STATES).await;
     let rules = header.realm.unwrap().config.unwrap();
     assert_eq!(rules.deletion_grace, Some(duration_ms(0)));
     let items = (1..).zip(&exported).map(|(index, account)| v1::ImportItem {
@@ -612,7 +583,7 @@ async fn a_restore_brings_accounts_back_as_they_were() {
             .map(|account| (account.account_id.clone(), account))
             .collect()
     };
-    assert_eq!(by_id(export(&new, 1, &STATES).await.1), by_id(exported));
+    assert_eq!(by_id(export(&new, 1, &ALL_STATES).await.1), by_id(exported));
 
     let mut accounts = new.accounts(1);
     accounts
@@ -652,7 +623,7 @@ async fn a_restored_account_is_purged_at_its_original_time() {
 /// Until the upgrade is final, the leader receives each item in a message of its own.
 #[tokio::test(start_paused = true)]
 async fn a_restored_account_is_purged_at_its_original_time_during_an_upgrade() {
-    restore_and_purge(&during_an_upgrade().await).await;
+    restore_and_purge(&upgrading_cluster().await).await;
 }
 
 /// Restores an account through a follower, and waits for its purge.

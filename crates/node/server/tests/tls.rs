@@ -12,15 +12,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::Code;
 
-use crate::common::http::ask;
-use crate::common::secured::{Authority, PEER, Secured};
+use crate::common::http::send_request;
+use crate::common::secured::{Authority, PEER_NAME, TlsCluster};
 use crate::common::{create, eventually, lookup};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_trust_nodes_and_clients_have_names() {
     let authority = Authority::new();
-    let node = authority.sign(&[PEER, "localhost"]);
-    let secured = Secured::started(&authority, &node).await;
+    let node = authority.sign(&[PEER_NAME, "localhost"]);
+    let secured = TlsCluster::started(&authority, &node).await;
     let cluster = &secured.cluster;
 
     let billing = authority.sign(&["billing.example"]);
@@ -91,8 +91,8 @@ async fn nodes_trust_nodes_and_clients_have_names() {
     assert_ne!(report(&node).await.message(), stranger.message());
 }
 
-/// The first identity has sent the request before, so it gets the same answer. To the second it is
-/// another request.
+/// Sends the request over HTTP with two identities. The first has sent it before, so it gets the
+/// same answer. For the second, it is another request.
 async fn http_clients_have_names_too(
     authority: &Authority,
     port: SocketAddr,
@@ -111,10 +111,10 @@ async fn http_clients_have_names_too(
     for (identity, status) in identities.into_iter().zip([200, 409]) {
         let connection = authority.http1(port, Some(identity)).await;
         let headers = ["content-type: application/json"];
-        let answer = ask(connection, line, &headers, json.to_string().as_bytes()).await;
+        let answer = send_request(connection, line, &headers, json.to_string().as_bytes()).await;
         assert_eq!(answer.status, status, "{answer:?}");
     }
-    let plain = ask(TcpStream::connect(port).await.unwrap(), "GET /", &[], b"").await;
+    let plain = send_request(TcpStream::connect(port).await.unwrap(), "GET /", &[], b"").await;
     assert_eq!(plain.status, 400);
     assert!(String::from_utf8(plain.body).unwrap().contains("https://"));
     // The error of a gRPC client says the same.
@@ -135,9 +135,9 @@ async fn an_expiring_certificate_is_replaced_once_its_new_key_is_there() {
     use v1::AlarmKind::{CertificateExpires, CertificateRefused};
 
     let authority = Authority::new();
-    let old = authority.sign_for_days(&[PEER, "localhost"], 10);
-    let new = authority.sign(&[PEER, "localhost", "renewed.example"]);
-    let secured = Secured::started(&authority, &old).await;
+    let old = authority.sign_for_days(&[PEER_NAME, "localhost"], 10);
+    let new = authority.sign(&[PEER_NAME, "localhost", "renewed.example"]);
+    let secured = TlsCluster::started(&authority, &old).await;
 
     let raised = async |id: u64| {
         let address = secured.cluster.configs[&id].listen_admin();

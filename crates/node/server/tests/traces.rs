@@ -22,18 +22,18 @@ use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Identity, Server, ServerTlsConfig};
 use tonic::{Code, Request, Response, Status};
 
-use crate::common::http::ask;
+use crate::common::http::send_request;
 use crate::common::secured::Authority;
 use crate::common::{Cluster, create, eventually, request_id};
 
-const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
-const UNSAMPLED: &str = "5cf92f3577b34da6a3ce929d0e0e4737";
-/// Occurs in all personal data and secrets of these tests.
-const PLANTED: &str = "planted";
+const SAMPLED_TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
+const UNSAMPLED_TRACE: &str = "5cf92f3577b34da6a3ce929d0e0e4737";
+/// A marker that occurs in all personal data and secrets of these tests.
+const PII_MARKER: &str = "planted";
 
 /// What a collector does with spans.
 #[derive(Debug, Clone, Copy)]
-enum Behaviour {
+enum CollectorMode {
     Accepts,
     Refuses,
     NeverAnswers,
@@ -41,13 +41,13 @@ enum Behaviour {
 
 #[derive(Clone)]
 struct Collector {
-    behaviour: Behaviour,
+    behaviour: CollectorMode,
     received: Arc<Mutex<Vec<ExportTraceServiceRequest>>>,
 }
 
 /// A span, and the node that exported it.
 #[derive(Debug, Clone)]
-struct Exported {
+struct ExportedSpan {
     node: String,
     span: Span,
 }
@@ -59,24 +59,24 @@ impl TraceService for Collector {
         request: Request<ExportTraceServiceRequest>,
     ) -> Result<Response<ExportTraceServiceResponse>, Status> {
         match self.behaviour {
-            Behaviour::Accepts => {
+            CollectorMode::Accepts => {
                 self.received.lock().unwrap().push(request.into_inner());
                 Ok(Response::new(ExportTraceServiceResponse::default()))
             }
-            Behaviour::Refuses => Err(Status::permission_denied("no")),
-            Behaviour::NeverAnswers => std::future::pending().await,
+            CollectorMode::Refuses => Err(Status::permission_denied("no")),
+            CollectorMode::NeverAnswers => std::future::pending().await,
         }
     }
 }
 
 impl Collector {
     /// Starts a collector. Returns it with its address.
-    fn start(behaviour: Behaviour) -> (Self, String) {
+    fn start(behaviour: CollectorMode) -> (Self, String) {
         let (collector, address) = Self::start_with(Server::builder(), behaviour);
         (collector, format!("http://{address}"))
     }
 
-    fn start_with(mut server: Server, behaviour: Behaviour) -> (Self, String) {
+    fn start_with(mut server: Server, behaviour: CollectorMode) -> (Self, String) {
         let incoming = TcpIncoming::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = incoming.local_addr().unwrap().to_string();
         let collector = Collector {
@@ -88,15 +88,15 @@ impl Collector {
         (collector, address)
     }
 
-    fn spans_of(&self, trace_id: &str) -> Vec<Exported> {
+    fn spans_of(&self, trace_id: &str) -> Vec<ExportedSpan> {
         let trace_id = u128::from_str_radix(trace_id, 16).unwrap().to_be_bytes();
         let mut spans = Vec::new();
         let received = self.received.lock().unwrap();
         for of_node in received.iter().flat_map(|message| &message.resource_spans) {
             let resource = of_node.resource.as_ref().unwrap();
-            let node = text(&resource.attributes, "service.instance.id");
+            let node = attribute_text(&resource.attributes, "service.instance.id");
             let of_node = of_node.scope_spans.iter().flat_map(|scope| &scope.spans);
-            spans.extend(of_node.map(|span| Exported {
+            spans.extend(of_node.map(|span| ExportedSpan {
                 node: node.clone(),
                 span: span.clone(),
             }));
@@ -106,20 +106,20 @@ impl Collector {
     }
 }
 
-fn value<'a>(attributes: &'a [KeyValue], key: &str) -> Option<&'a Value> {
+fn attribute_value<'a>(attributes: &'a [KeyValue], key: &str) -> Option<&'a Value> {
     let attribute = attributes.iter().find(|attribute| attribute.key == key)?;
     attribute.value.as_ref()?.value.as_ref()
 }
 
-fn text(attributes: &[KeyValue], key: &str) -> String {
-    match value(attributes, key) {
+fn attribute_text(attributes: &[KeyValue], key: &str) -> String {
+    match attribute_value(attributes, key) {
         Some(Value::StringValue(text)) => text.clone(),
         other => panic!("{key}: {other:?}"),
     }
 }
 
 /// Starts a cluster whose nodes export to this address.
-async fn exporting(nodes: u64, endpoint: &str) -> Cluster {
+async fn start_exporting(nodes: u64, endpoint: &str) -> Cluster {
     let mut cluster = Cluster::new(nodes);
     for config in cluster.configs.values_mut() {
         config.traces.endpoint = Some(endpoint.to_owned());
@@ -141,28 +141,30 @@ fn traced<T>(message: T, trace_id: &str, span: u64, flags: &str) -> Request<T> {
     request
 }
 
-/// A create with personal data.
-fn planted() -> v1::CreateAccountRequest {
-    let mut create = create(&format!("{PLANTED}@example.com"));
-    create.account_id = PLANTED.into();
-    create.account.as_mut().unwrap().display_name = PLANTED.into();
+/// A CreateAccount request with personal data.
+fn create_with_pii() -> v1::CreateAccountRequest {
+    let mut create = create(&format!("{PII_MARKER}@example.com"));
+    create.account_id = PII_MARKER.into();
+    create.account.as_mut().unwrap().display_name = PII_MARKER.into();
     create
 }
 
 /// A create, a credential and a refused create, sent to a follower. The leader executes them.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forwarded_request_is_one_trace_without_personal_data() {
-    let (collector, endpoint) = Collector::start(Behaviour::Accepts);
-    let cluster = exporting(3, &endpoint).await;
+    let (collector, endpoint) = Collector::start(CollectorMode::Accepts);
+    let cluster = start_exporting(3, &endpoint).await;
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     let mut accounts = cluster.accounts(follower);
 
-    let unsampled = traced(create("bob@example.com"), UNSAMPLED, 1, "00");
+    let unsampled = traced(create("bob@example.com"), UNSAMPLED_TRACE, 1, "00");
     accounts.create_account(unsampled).await.unwrap();
-    let created = accounts.create_account(traced(planted(), TRACE, 1, "01")).await;
+    let created = accounts
+        .create_account(traced(create_with_pii(), SAMPLED_TRACE, 1, "01"))
+        .await;
     let name = created.unwrap().into_inner().account.unwrap().name;
     let hash = v1::PasswordHash {
-        hash: invented_hash(PLANTED),
+        hash: invented_hash(PII_MARKER),
     };
     let add = v1::AddCredentialRequest {
         name,
@@ -178,34 +180,38 @@ async fn a_forwarded_request_is_one_trace_without_personal_data() {
     };
     let mut credentials = cluster.credentials(follower);
     credentials
-        .add_credential(traced(add, TRACE, 2, "01"))
+        .add_credential(traced(add, SAMPLED_TRACE, 2, "01"))
         .await
         .unwrap();
-    let refused = accounts.create_account(traced(planted(), TRACE, 3, "01")).await;
+    let refused = accounts
+        .create_account(traced(create_with_pii(), SAMPLED_TRACE, 3, "01"))
+        .await;
     assert_eq!(refused.unwrap_err().code(), Code::AlreadyExists);
 
     eventually("both nodes have exported the three requests", || async {
-        let spans = collector.spans_of(TRACE);
+        let spans = collector.spans_of(SAMPLED_TRACE);
         let requests = spans.iter().filter(|one| one.span.kind() == SpanKind::Server);
         requests.count() >= 6
     })
     .await;
-    check_create(&collector.spans_of(TRACE), leader, follower);
-    assert!(collector.spans_of(UNSAMPLED).is_empty());
+    check_create(&collector.spans_of(SAMPLED_TRACE), leader, follower);
+    assert!(collector.spans_of(UNSAMPLED_TRACE).is_empty());
     for message in collector.received.lock().unwrap().iter() {
         let bytes = message.encode_to_vec();
-        let found = String::from_utf8_lossy(&bytes).to_lowercase().contains(PLANTED);
+        let found = String::from_utf8_lossy(&bytes)
+            .to_lowercase()
+            .contains(PII_MARKER);
         assert!(!found, "personal data: {message:?}");
     }
 }
 
 /// Checks the spans of the create, whose caller has span 1.
-fn check_create(spans: &[Exported], leader: u64, follower: u64) {
-    let below = |parent: &[u8]| -> Vec<Exported> {
+fn check_create(spans: &[ExportedSpan], leader: u64, follower: u64) {
+    let below = |parent: &[u8]| -> Vec<ExportedSpan> {
         let children = spans.iter().filter(|one| one.span.parent_span_id == parent);
         children.cloned().collect()
     };
-    let only = |mut found: Vec<Exported>| -> Exported {
+    let only = |mut found: Vec<ExportedSpan>| -> ExportedSpan {
         assert_eq!(found.len(), 1, "{found:?}");
         found.remove(0)
     };
@@ -213,11 +219,14 @@ fn check_create(spans: &[Exported], leader: u64, follower: u64) {
     assert_eq!(received.node, follower.to_string());
     assert_eq!(received.span.name, "holdfast.v1.AccountService/CreateAccount");
     let attributes = &received.span.attributes;
-    assert_eq!(text(attributes, "rpc.system"), "grpc");
-    assert_eq!(text(attributes, "rpc.service"), "holdfast.v1.AccountService");
-    assert_eq!(text(attributes, "rpc.method"), "CreateAccount");
+    assert_eq!(attribute_text(attributes, "rpc.system"), "grpc");
     assert_eq!(
-        value(attributes, "rpc.grpc.status_code"),
+        attribute_text(attributes, "rpc.service"),
+        "holdfast.v1.AccountService"
+    );
+    assert_eq!(attribute_text(attributes, "rpc.method"), "CreateAccount");
+    assert_eq!(
+        attribute_value(attributes, "rpc.grpc.status_code"),
         Some(&Value::IntValue(0))
     );
 
@@ -229,7 +238,7 @@ fn check_create(spans: &[Exported], leader: u64, follower: u64) {
     assert_eq!(carried_out.node, leader.to_string());
     assert_eq!(carried_out.span.kind(), SpanKind::Server);
     assert_eq!(
-        value(&carried_out.span.attributes, "holdfast.forwarded"),
+        attribute_value(&carried_out.span.attributes, "holdfast.forwarded"),
         Some(&Value::BoolValue(true))
     );
     let steps = below(&carried_out.span.span_id);
@@ -240,12 +249,12 @@ fn check_create(spans: &[Exported], leader: u64, follower: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_do_not_wait_for_a_collector_that_is_down_or_silent() {
-    let (_, silent) = Collector::start(Behaviour::NeverAnswers);
+    let (_, silent) = Collector::start(CollectorMode::NeverAnswers);
     let unused = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let down = format!("http://{}", unused.local_addr().unwrap());
     drop(unused);
     for endpoint in [silent, down] {
-        let mut cluster = exporting(1, &endpoint).await;
+        let mut cluster = start_exporting(1, &endpoint).await;
         let mut accounts = cluster.accounts(1);
         let requests = async {
             for number in 0..100 {
@@ -264,8 +273,8 @@ async fn requests_do_not_wait_for_a_collector_that_is_down_or_silent() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refused_spans_are_counted() {
-    let (_, endpoint) = Collector::start(Behaviour::Refuses);
-    let cluster = exporting(1, &endpoint).await;
+    let (_, endpoint) = Collector::start(CollectorMode::Refuses);
+    let cluster = start_exporting(1, &endpoint).await;
     let created = cluster
         .accounts(1)
         .create_account(create("ann@example.com"))
@@ -274,7 +283,7 @@ async fn refused_spans_are_counted() {
     let address = cluster.configs[&1].listen_metrics();
     eventually("the metric counts them", || async move {
         let connection = TcpStream::connect(address).await.unwrap();
-        let scrape = ask(connection, "GET /metrics", &[], b"").await;
+        let scrape = send_request(connection, "GET /metrics", &[], b"").await;
         let scrape = String::from_utf8(scrape.body).unwrap();
         let mut lines = scrape.lines();
         let dropped = lines.find_map(|line| line.strip_prefix("holdfast_trace_spans_dropped_total "));
@@ -289,7 +298,7 @@ async fn a_node_that_stops_sends_its_last_spans_over_tls() {
     let (certificate, key) = authority.sign(&["127.0.0.1"]);
     let tls = ServerTlsConfig::new().identity(Identity::from_pem(certificate, key));
     let server = Server::builder().tls_config(tls).unwrap();
-    let (collector, address) = Collector::start_with(server, Behaviour::Accepts);
+    let (collector, address) = Collector::start_with(server, CollectorMode::Accepts);
     let ca = std::env::temp_dir().join(format!("holdfast-collector-{}.pem", std::process::id()));
     std::fs::write(&ca, &authority.pem).unwrap();
 
@@ -299,9 +308,9 @@ async fn a_node_that_stops_sends_its_last_spans_over_tls() {
     traces.ca = Some(ca.clone());
     cluster.start(1).await;
     cluster.wait_ready().await;
-    let last = traced(create("ann@example.com"), TRACE, 1, "01");
+    let last = traced(create("ann@example.com"), SAMPLED_TRACE, 1, "01");
     cluster.accounts(1).create_account(last).await.unwrap();
     cluster.stop(1).await;
-    assert!(!collector.spans_of(TRACE).is_empty());
+    assert!(!collector.spans_of(SAMPLED_TRACE).is_empty());
     std::fs::remove_file(ca).unwrap();
 }

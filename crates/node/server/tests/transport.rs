@@ -102,22 +102,22 @@ fn checked_details(what: &str, status: &Status, code: Code) -> ErrorView {
 }
 
 fn not_utf8() -> Vec<u8> {
-    // CreateAccountRequest.parent
+    // Invalid UTF-8 in the field `CreateAccountRequest.parent`.
     frame(&[0x0a, 0x02, 0xff, 0xfe])
 }
 
 /// What is wrong with a call, the call, and its error: code, reason and field of the violation.
-type Case = (&'static str, Raw, Code, &'static str, &'static str);
+type ErrorCase = (&'static str, Raw, Code, &'static str, &'static str);
 
-fn invalid(what: &'static str, raw: Raw, field: &'static str) -> Case {
+fn invalid(what: &'static str, raw: Raw, field: &'static str) -> ErrorCase {
     (what, raw, Code::InvalidArgument, "INVALID_FIELD", field)
 }
 
-fn too_large(what: &'static str, raw: Raw) -> Case {
+fn too_large(what: &'static str, raw: Raw) -> ErrorCase {
     (what, raw, Code::InvalidArgument, "LIMIT_EXCEEDED", "message")
 }
 
-fn unimplemented(what: &'static str, raw: Raw) -> Case {
+fn unimplemented(what: &'static str, raw: Raw) -> ErrorCase {
     (what, raw, Code::Unimplemented, "UNIMPLEMENTED", "")
 }
 

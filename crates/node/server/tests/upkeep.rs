@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use holdfast_machine::FEATURE_LEVEL;
 use holdfast_node::DamagedData;
-use holdfast_storage::faulty::FaultyDisk;
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_wire::status::ErrorView;
 use holdfast_wire::v1;
 
-use crate::common::stored::{change_state, of_level};
+use crate::common::stored::{change_state, stopped_at_level};
 use crate::common::{Cluster, create, eventually, reason, request_id};
 
 async fn finalize(cluster: &Cluster) -> Result<u32, tonic::Status> {
@@ -20,14 +20,14 @@ async fn finalize(cluster: &Cluster) -> Result<u32, tonic::Status> {
 }
 
 /// The shard as its leader sees it.
-async fn shard(cluster: &Cluster) -> Option<v1::ShardStatus> {
+async fn leader_shard_status(cluster: &Cluster) -> Option<v1::ShardStatus> {
     let mut leader = cluster.cluster(cluster.leader()?);
     let status = leader.get_status(v1::GetStatusRequest {}).await;
     status.ok()?.into_inner().shards.into_iter().next()
 }
 
 async fn voters(cluster: &Cluster) -> Vec<u64> {
-    let shard = shard(cluster).await.unwrap_or_default();
+    let shard = leader_shard_status(cluster).await.unwrap_or_default();
     let members = shard.membership.unwrap_or_default().members;
     let voters = members
         .iter()
@@ -37,7 +37,7 @@ async fn voters(cluster: &Cluster) -> Vec<u64> {
 
 #[tokio::test(start_paused = true)]
 async fn what_the_earlier_release_cannot_read_waits_until_the_upgrade_is_final() {
-    let mut cluster = of_level(1).await;
+    let mut cluster = stopped_at_level(1).await;
     cluster.start(1).await;
     cluster.start(2).await;
     cluster.wait_ready().await;
@@ -47,7 +47,7 @@ async fn what_the_earlier_release_cannot_read_waits_until_the_upgrade_is_final()
 
     cluster.start(3).await;
     eventually("the upgrade can be finished", || async {
-        shard(&cluster).await.is_some_and(|shard| {
+        leader_shard_status(&cluster).await.is_some_and(|shard| {
             let levels = (shard.feature_level, shard.pending_feature_level);
             levels == (1, FEATURE_LEVEL) && shard.finalize_time.is_some()
         })
@@ -88,14 +88,14 @@ async fn what_the_earlier_release_cannot_read_waits_until_the_upgrade_is_final()
 
 #[tokio::test(start_paused = true)]
 async fn an_upgrade_becomes_final_by_itself() {
-    let mut cluster = of_level(1).await;
+    let mut cluster = stopped_at_level(1).await;
     for id in 1..=3 {
         let config = cluster.configs.get_mut(&id).unwrap();
         config.automation.finalize_upgrade_after_s = 2;
         cluster.start(id).await;
     }
     eventually("the cluster has the level of this release", || async {
-        shard(&cluster)
+        leader_shard_status(&cluster)
             .await
             .is_some_and(|shard| shard.feature_level == FEATURE_LEVEL && shard.pending_feature_level == 0)
     })

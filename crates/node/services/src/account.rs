@@ -53,21 +53,21 @@ impl AccountService for Service {
         self.read_as(request, Encoded::served).await
     }
 
-    type ImportAccountsStream = import::Answers;
+    type ImportAccountsStream = import::ImportStream;
 
     async fn import_accounts(
         &self,
         request: Request<Streaming<v1::ImportAccountsRequest>>,
-    ) -> Result<Response<import::Answers>, Status> {
+    ) -> Result<Response<import::ImportStream>, Status> {
         import::start(&self.calls, request).await
     }
 
-    type ExportAccountsStream = export::Answers;
+    type ExportAccountsStream = export::ExportStream;
 
     async fn export_accounts(
         &self,
         request: Request<v1::ExportAccountsRequest>,
-    ) -> Result<Response<export::Answers>, Status> {
+    ) -> Result<Response<export::ExportStream>, Status> {
         self.call(request, async |message, call, permit| {
             export::start(&self.streams, reads::export_accounts(message)?, &call, permit).await
         })
@@ -127,12 +127,12 @@ impl Read for v1::BatchLookupAccountsRequest {
 
 impl Read for v1::SearchAccountsRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::SearchAccountsResponse, Failure> {
-        search::page(&calls.shard, search_accounts(self)?, call.deadline).await
+        search::read_page(&calls.shard, search_accounts(self)?, call.deadline).await
     }
 }
 
 impl Read for v1::ListAccountsRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::ListAccountsResponse, Failure> {
-        list::page(&calls.shard, reads::list_accounts(self)?, call.deadline).await
+        list::read_page(&calls.shard, reads::list_accounts(self)?, call.deadline).await
     }
 }

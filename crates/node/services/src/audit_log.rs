@@ -17,7 +17,7 @@ use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::{Shard, realms};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{self, RowView};
-use holdfast_types::{AccountState, AuditEntry, AuditGroup, AuditPlace, AuditedCall, Millis, NodeId};
+use holdfast_types::{AccountState, AuditEntry, AuditGroup, AuditPosition, AuditedCall, Millis, NodeId};
 use holdfast_wire::convert::audit::{Filter, ListAuditRecords, Start, to_message};
 use holdfast_wire::convert::check::Check;
 use holdfast_wire::status::Reason;
@@ -28,10 +28,10 @@ use super::account::RESPONSE_BYTES_MAX;
 
 /// The most by which a record can be older than the timestamp of its row, which is the time of
 /// batching. Usually the difference is less than a second.
-const ROW_MS_MAX: u64 = 600_000;
+const RECORD_AGE_MS_MAX: u64 = 600_000;
 
 /// Reads one page of audit records.
-pub(super) async fn page(
+pub(super) async fn read_page(
     shard: &Shard,
     list: ListAuditRecords,
     deadline: Deadline,
@@ -44,7 +44,7 @@ pub(super) async fn page(
         ..v1::ListAuditRecordsResponse::default()
     };
     let (mut read, mut bytes, mut draft) = (0, 0, Draft::default());
-    for row in Rows::new(&*fresh.view, filter, list.start) {
+    for row in MergedRows::new(&*fresh.view, filter, list.start) {
         let (place, groups) = row.map_err(|error| shard.stop_on_unreadable_row(&error))?;
         if place.time < filter.since {
             break;
@@ -63,7 +63,7 @@ pub(super) async fn page(
             read += 1;
             if filter.has(call, entry) {
                 let mut record = to_message(place, call, entry.clone());
-                if !may_have_reason(shard, &fresh.view, call, entry)? {
+                if !may_show_reason(shard, &fresh.view, call, entry)? {
                     record
                         .context
                         .iter_mut()
@@ -82,7 +82,7 @@ pub(super) async fn page(
 /// Whether callers may still read the reason in a record. It is free text, which may name the
 /// person although it should not. So it is left out once the account is purged or merged, as in the
 /// account's history. The purge itself keeps its reason.
-fn may_have_reason(
+fn may_show_reason(
     shard: &Shard,
     view: &Arc<dyn View>,
     call: &AuditedCall,
@@ -121,44 +121,44 @@ fn newest_first(groups: &[AuditGroup]) -> Vec<(&AuditedCall, &AuditEntry)> {
     records
 }
 
-type Row = Result<(AuditPlace, Vec<AuditGroup>), EngineError>;
-type RowsOfKind<'v> = Peekable<Box<dyn Iterator<Item = Row> + Send + 'v>>;
+type AuditRow = Result<(AuditPosition, Vec<AuditGroup>), EngineError>;
+type RowsOfKind<'v> = Peekable<Box<dyn Iterator<Item = AuditRow> + Send + 'v>>;
 
 /// The rows of several kinds, newest first.
-struct Rows<'v>(Vec<RowsOfKind<'v>>);
+struct MergedRows<'v>(Vec<RowsOfKind<'v>>);
 
-impl<'v> Rows<'v> {
+impl<'v> MergedRows<'v> {
     fn new(view: &'v dyn View, filter: &Filter, start: Option<Start>) -> Self {
         let of_kind = |kind| {
             let place = match start.map(|start| start.place) {
-                None => AuditPlace {
-                    time: Millis(filter.until.0.saturating_add(ROW_MS_MAX)),
+                None => AuditPosition {
+                    time: Millis(filter.until.0.saturating_add(RECORD_AGE_MS_MAX)),
                     node: NodeId::MAX,
                     kind,
                 },
-                Some(start) if kind <= start.kind => AuditPlace { kind, ..start },
+                Some(start) if kind <= start.kind => AuditPosition { kind, ..start },
                 // Rows of the same time and node are sorted by kind, the highest first. So an
                 // earlier page returned the row of this kind, and its next row has a lower node ID
                 // or an earlier time.
-                Some(start) => AuditPlace {
+                Some(start) => AuditPosition {
                     node: start.node.saturating_sub(1),
                     kind,
                     ..start
                 },
             };
-            let rows: Box<dyn Iterator<Item = Row> + Send + 'v> =
+            let rows: Box<dyn Iterator<Item = AuditRow> + Send + 'v> =
                 Box::new(schema::audit::newest_first(view, place));
             rows.peekable()
         };
-        Rows(filter.kinds.iter().copied().map(of_kind).collect())
+        MergedRows(filter.kinds.iter().copied().map(of_kind).collect())
     }
 }
 
-impl Iterator for Rows<'_> {
-    type Item = Row;
+impl Iterator for MergedRows<'_> {
+    type Item = AuditRow;
 
-    fn next(&mut self) -> Option<Row> {
-        let mut newest: Option<(usize, AuditPlace)> = None;
+    fn next(&mut self) -> Option<AuditRow> {
+        let mut newest: Option<(usize, AuditPosition)> = None;
         for (at, rows) in self.0.iter_mut().enumerate() {
             match rows.peek() {
                 Some(Err(_)) => return rows.next(),
@@ -179,7 +179,7 @@ mod tests {
 
     use holdfast_machine::{Write, envelope};
     use holdfast_storage::engine::{Batch, Engine};
-    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_storage_testing::faulty::FaultyDisk;
     use holdfast_types::{AuditKind, Stamp};
 
     use super::*;
@@ -187,14 +187,14 @@ mod tests {
     #[test]
     fn rows_of_all_kinds_are_merged_and_continued() {
         let engine = FaultyDisk::new(0).open().unwrap();
-        let places: Vec<AuditPlace> = [
+        let places: Vec<AuditPosition> = [
             (5, 1, AuditKind::Act),
             (7, 2, AuditKind::Act),
             (7, 2, AuditKind::Refusal),
             (7, 1, AuditKind::Export),
             (9, 1, AuditKind::CredentialRead),
         ]
-        .map(|(time, node, kind)| AuditPlace {
+        .map(|(time, node, kind)| AuditPosition {
             time: Millis(time),
             node,
             kind,
@@ -220,8 +220,8 @@ mod tests {
             until: Millis(u64::MAX),
         };
         let view = engine.view();
-        let from = |start| -> Vec<AuditPlace> {
-            let rows = Rows::new(&*view, &filter, start);
+        let from = |start| -> Vec<AuditPosition> {
+            let rows = MergedRows::new(&*view, &filter, start);
             rows.map(|row| row.unwrap().0).collect()
         };
         let mut expected = places.clone();

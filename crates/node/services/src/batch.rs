@@ -20,7 +20,7 @@ use holdfast_node_calls::mutations::{execute_all, requests_of};
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
-use holdfast_storage::reading::TOGETHER;
+use holdfast_storage::reading::FETCH_BATCH;
 use holdfast_storage::schema::RowView;
 use holdfast_types::{CanonicalIdentifier, FieldViolation, Realm, RealmNumber, Rejection};
 use holdfast_wire::convert::accounts as messages;
@@ -44,7 +44,7 @@ pub(super) async fn look_up(
         let fresh = fresh_rows(shard, &read.realm, &read.freshness, deadline)
             .await?
             .for_mask(Some(&read.mask));
-        if let Some(results) = results(&fresh, &read, again).await? {
+        if let Some(results) = lookup_results(&fresh, &read, again).await? {
             return Ok(v1::BatchLookupAccountsResponse {
                 results,
                 consistency_token: fresh.token(),
@@ -58,7 +58,7 @@ pub(super) async fn look_up(
 
 /// The result for each identifier. `None`: a claim and its account disagree, and `again` allows a
 /// retry.
-async fn results(
+async fn lookup_results(
     fresh: &FreshRows<'_>,
     read: &BatchLookup,
     again: bool,
@@ -66,7 +66,7 @@ async fn results(
     let realm = fresh.realm();
     let mut results = Vec::with_capacity(read.identifiers.len());
     let mut bytes = 0;
-    for wanted in read.identifiers.chunks(TOGETHER) {
+    for wanted in read.identifiers.chunks(FETCH_BATCH) {
         let named: Vec<_> = wanted.iter().map(|wanted| recognize(realm, wanted)).collect();
         let find = |rows: &RowView, named: &Recognized<'_>| match named {
             Ok((wanted, named)) => {
@@ -88,7 +88,7 @@ async fn results(
                         results.push(found);
                         continue;
                     }
-                    too_large(with_this)
+                    response_full_error(with_this)
                 }
                 Ok(LookedUp::Disagreement) if again => return Ok(None),
                 Ok(LookedUp::Nothing | LookedUp::Disagreement) => {
@@ -116,7 +116,7 @@ fn recognize<'w>(realm: &Realm, wanted: &'w Result<WantedIdentifier, Rejection>)
 }
 
 /// The error for an account that does not fit into the response after the earlier ones.
-fn too_large(bytes: usize) -> Problem {
+fn response_full_error(bytes: usize) -> Problem {
     let message = "the accounts before this one fill the response; look this one up again, with fewer others or with a \
                    `read_mask`";
     Problem::new(Reason::LimitExceeded, message)
@@ -208,22 +208,22 @@ fn is_per_change(reason: Reason) -> bool {
 mod tests {
     use super::*;
 
-    fn failed(reason: Reason) -> Result<(), Failure> {
+    fn failure_with(reason: Reason) -> Result<(), Failure> {
         Err(Failure::new(reason, "scripted"))
     }
 
     #[test]
     fn a_batch_without_all_results_fails_and_does_not_hide_an_effect() {
-        let refused = || failed(Reason::AccountNotFound);
+        let refused = || failure_with(Reason::AccountNotFound);
         assert_eq!(
             results_or_batch_failure(vec![Ok(()), refused()]).unwrap().len(),
             2
         );
         let unknown = || Err(Problem::outcome_unknown().into());
         for (answers, may_have_applied) in [
-            (vec![refused(), failed(Reason::NotLeader)], false),
-            (vec![Ok(()), failed(Reason::NotLeader)], true),
-            (vec![failed(Reason::NotLeader), unknown()], true),
+            (vec![refused(), failure_with(Reason::NotLeader)], false),
+            (vec![Ok(()), failure_with(Reason::NotLeader)], true),
+            (vec![failure_with(Reason::NotLeader), unknown()], true),
         ] {
             let failure = results_or_batch_failure(answers).unwrap_err();
             assert_eq!(failure.may_have_applied(), may_have_applied, "{failure:?}");
@@ -240,7 +240,7 @@ mod tests {
             Reason::UpgradeUnfinished,
         ] {
             assert!(
-                results_or_batch_failure(vec![Ok(()), failed(reason)]).is_ok(),
+                results_or_batch_failure(vec![Ok(()), failure_with(reason)]).is_ok(),
                 "{reason:?}"
             );
         }

@@ -47,19 +47,19 @@ use tonic::{Request, Response, Status};
 
 use self::outbox::Outbox;
 use super::Service;
-use crate::call_group::Batched;
+use crate::call_group::BatchedContext;
 use crate::leader_reads;
-use crate::point_reads::{WAITING_BYTES, panic_error};
+use crate::point_reads::{OVERHEAD_BYTES, panic_error};
 
 /// The handler of a method in its service.
-type Handle<M, R> = fn(&Service, Request<M>) -> BoxFuture<'_, Result<Response<R>, Status>>;
+type HandlerFn<M, R> = fn(&Service, Request<M>) -> BoxFuture<'_, Result<Response<R>, Status>>;
 /// The futures of the calls in progress.
-type Running<'b> = FuturesUnordered<BoxFuture<'b, ()>>;
+type RunningCalls<'b> = FuturesUnordered<BoxFuture<'b, ()>>;
 
 /// A batchable method, and the function that starts its calls.
-struct Handler {
+struct BatchHandler {
     method: &'static Method,
-    begin: for<'b> fn(&'b Batch, Vec<QueuedCall>, &Running<'b>),
+    begin: for<'b> fn(&'b Batch, Vec<QueuedCall>, &RunningCalls<'b>),
 }
 
 /// A call of the batch that has not started yet.
@@ -72,14 +72,14 @@ struct QueuedCall {
     timeout: Duration,
 }
 
-/// The traits that [`Service`] implements.
+/// The generated server traits that [`Service`] implements.
 mod servers {
     pub(super) use holdfast_api::encoded::account_service_server;
     pub(super) use holdfast_wire::v1::*;
 }
 
 /// The handlers of all batchable methods, sorted by method name.
-static HANDLERS: LazyLock<Vec<Handler>> = LazyLock::new(|| {
+static HANDLERS: LazyLock<Vec<BatchHandler>> = LazyLock::new(|| {
     let mut all = Vec::new();
     macro_rules! method {
         ($module:ident::$service:ident::$name:ident(GetAccountRequest)) => {
@@ -92,16 +92,16 @@ static HANDLERS: LazyLock<Vec<Handler>> = LazyLock::new(|| {
             method!(LookupItemRequest)
         };
         ($point_read:ident) => {
-            all.push(Handler {
+            all.push(BatchHandler {
                 method: v1::$point_read::METHOD,
-                begin: groups::begin::<v1::$point_read>,
+                begin: groups::start_groups::<v1::$point_read>,
             });
         };
         ($module:ident::$service:ident::$name:ident($request:ident)) => {
-            all.push(Handler {
+            all.push(BatchHandler {
                 method: v1::$request::METHOD,
                 begin: |batch, calls, running| {
-                    let handle: Handle<v1::$request, _> =
+                    let handle: HandlerFn<v1::$request, _> =
                         |service, request| servers::$module::$service::$name(service, request);
                     for call in calls {
                         running.push(Box::pin(batch.run_call(call, handle)));
@@ -193,7 +193,7 @@ fn shared_barrier(
 ) -> impl Future<Output = Option<BarrierResult>> + use<> {
     let deadline = batch.deadline;
     holdfast_consensus::traced(batch.trace.to_header(), async move {
-        let _permit = shard.admit(Work::Read, calls * WAITING_BYTES).ok()?;
+        let _permit = shard.admit(Work::Read, calls * OVERHEAD_BYTES).ok()?;
         if planted!("batch-skips-its-barrier") {
             return Some(Ok(()));
         }
@@ -215,7 +215,7 @@ struct Batch {
 impl Batch {
     async fn run(&self, calls: Vec<(usize, v1::BatchedCall)>) {
         reached!("batch.calls-carried");
-        let mut running = Running::new();
+        let mut running = RunningCalls::new();
         for (handler, calls) in self.by_handler(calls) {
             (HANDLERS[handler].begin)(self, calls, &running);
         }
@@ -293,7 +293,7 @@ impl Batch {
     async fn run_call<M: Rpc + prost::Name + Default, R: Message>(
         &self,
         queued: QueuedCall,
-        handle: Handle<M, R>,
+        handle: HandlerFn<M, R>,
     ) {
         let index = queued.index;
         let Some(mut message) = self.decode::<M>(index, queued.request) else {
@@ -304,7 +304,7 @@ impl Batch {
             .wait_for_barrier(needs_barrier(&mut message), call.deadline)
             .await;
         let mut request = Request::new(message);
-        request.extensions_mut().insert(Batched { call, arrival });
+        request.extensions_mut().insert(BatchedContext { call, arrival });
         let work = async {
             let answer = reads::after_barrier(passed, handle(&self.service, request)).await;
             let encoded = |response: Response<R>| response.map(|message| message.encode_to_vec().into());
@@ -322,7 +322,7 @@ impl Batch {
         if !is_needed {
             return (None, Arrival::Batched);
         }
-        let late = |_| Some(Err(Failure::no_leader(reads::UNCONFIRMED)));
+        let late = |_| Some(Err(Failure::no_leader(reads::BARRIER_TIMED_OUT)));
         let passed = timeout(deadline.left(), self.barrier.clone()).await;
         (passed.unwrap_or_else(late), Arrival::Confirmed(self.arrived))
     }

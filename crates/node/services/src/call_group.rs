@@ -24,13 +24,13 @@ use super::Service;
 /// The request extension that gives a batched call its context, in place of metadata and a
 /// connection.
 #[derive(Clone)]
-pub(super) struct Batched {
+pub(super) struct BatchedContext {
     pub(super) call: Call,
     pub(super) arrival: Arrival,
 }
 
 /// A type-erased request, and the work that answers it.
-trait Job: Send {
+trait AnyJob: Send {
     fn realm(&self) -> Option<RealmId>;
     fn weight(&self) -> usize;
     fn encoded_len(&self) -> usize;
@@ -40,7 +40,7 @@ trait Job: Send {
         Self: 'a;
 }
 
-/// The [`Job`] of one method. It stores its result in `answer`.
+/// The [`AnyJob`] of one method. It stores its result in `answer`.
 struct TypedJob<'a, M, F, T, W> {
     message: M,
     work: F,
@@ -48,7 +48,7 @@ struct TypedJob<'a, M, F, T, W> {
     future: PhantomData<W>,
 }
 
-impl<M: Rpc, F, T: Send, W> Job for TypedJob<'_, M, F, T, W>
+impl<M: Rpc, F, T: Send, W> AnyJob for TypedJob<'_, M, F, T, W>
 where
     F: FnOnce(M, Call, Option<Permit>) -> W + Send,
     W: Future<Output = Result<T, Failure>> + Send,
@@ -81,7 +81,7 @@ where
 }
 
 /// The future of a handler.
-pub(super) type Answer<'a, T> = BoxFuture<'a, Result<Response<T>, Status>>;
+pub(super) type CallFuture<'a, T> = BoxFuture<'a, Result<Response<T>, Status>>;
 
 impl Service {
     /// Runs a call: authenticates and authorizes the caller, sets the deadline, takes a permit if
@@ -90,7 +90,7 @@ impl Service {
         &'a self,
         request: Request<M>,
         work: impl FnOnce(M, Call, Option<Permit>) -> W + Send + 'a,
-    ) -> Answer<'a, T>
+    ) -> CallFuture<'a, T>
     where
         M: Rpc + 'a,
         T: Send + 'a,
@@ -116,15 +116,15 @@ impl Service {
         &'a self,
         method: &'static Method,
         head: Request<()>,
-        job: Box<dyn Job + 'a>,
-    ) -> Answer<'a, ()> {
+        job: Box<dyn AnyJob + 'a>,
+    ) -> CallFuture<'a, ()> {
         Box::pin(async move {
             let (mut call, arrival) = self.identify(method, head).await?;
             call.realm = job.realm();
             let traces = vec![call.trace.clone()];
             let call_group = CallGroup::begin(&self.calls, method, call, arrival, traces);
             let ended = call_group.scope().run(call_group.run_audited(job)).await;
-            call_group.end_alone(ended).await
+            call_group.end_single(ended).await
         })
     }
 
@@ -136,7 +136,7 @@ impl Service {
         head: Request<()>,
     ) -> Result<(Call, Arrival), Status> {
         let (metadata, mut extensions, ()) = head.into_parts();
-        if let Some(Batched { call, arrival }) = extensions.remove() {
+        if let Some(BatchedContext { call, arrival }) = extensions.remove() {
             return Ok((call, arrival));
         }
         let trace = TraceContext::of_call(&metadata, self.calls.sampling_ratio());
@@ -223,7 +223,7 @@ impl<'a> CallGroup<'a> {
     }
 
     /// Runs a job with its permit, and records it if the audit log needs that.
-    async fn run_audited(&self, job: Box<dyn Job + '_>) -> Result<(), Failure> {
+    async fn run_audited(&self, job: Box<dyn AnyJob + '_>) -> Result<(), Failure> {
         let (calls, method) = (self.calls, self.method);
         let permit = self.permit(job.encoded_len())?;
         if method.audit == Audit::Refusals {
@@ -246,7 +246,7 @@ impl<'a> CallGroup<'a> {
     }
 
     /// Runs a job if its caller has a role for this method, and is within its rate limit.
-    async fn run_authorized(&self, job: Box<dyn Job + '_>, permit: Option<Permit>) -> Result<(), Failure> {
+    async fn run_authorized(&self, job: Box<dyn AnyJob + '_>, permit: Option<Permit>) -> Result<(), Failure> {
         self.check_roles().await?;
         // After authorization, so that an unauthorized caller cannot use up a realm's rate limit.
         if self.method.is_on_client_port() {
@@ -263,7 +263,7 @@ impl<'a> CallGroup<'a> {
     /// Ends the call at index `at`, and returns its response as the client gets it.
     pub(super) fn end<T>(&mut self, at: usize, result: Result<T, Failure>) -> Result<Response<T>, Status> {
         if let (Err(failure), Audit::Refusals) = (&result, self.method.audit) {
-            audit::failed(self.calls, &self.call, self.method, failure.reason());
+            audit::record_failure(self.calls, &self.call, self.method, failure.reason());
         }
         let result = self.calls.node.unless_failed(result);
         let result = result.map_err(|failure| failure.for_client(self.method.has_request_id()));
@@ -275,7 +275,7 @@ impl<'a> CallGroup<'a> {
     }
 
     /// Ends the group's only call. A rate-limit refusal may be delayed, which slows down a flood.
-    pub(super) async fn end_alone<T>(mut self, result: Result<T, Failure>) -> Result<Response<T>, Status> {
+    pub(super) async fn end_single<T>(mut self, result: Result<T, Failure>) -> Result<Response<T>, Status> {
         let is_limited = matches!(&result, Err(failure) if failure.reason() == Reason::RateShareUsed);
         let answer = self.end(0, result);
         if is_limited {

@@ -19,12 +19,12 @@ impl ChangeService for Service {
         read list_account_changes(ListAccountChangesRequest);
     }
 
-    type WatchAccountsStream = watch::Answers;
+    type WatchAccountsStream = watch::ChangeStream;
 
     async fn watch_accounts(
         &self,
         request: Request<v1::WatchAccountsRequest>,
-    ) -> Result<Response<watch::Answers>, Status> {
+    ) -> Result<Response<watch::ChangeStream>, Status> {
         self.call(request, async |message, call, permit| {
             watch::start(&self.streams, changes::watch_accounts(message)?, &call, permit).await
         })
@@ -34,6 +34,6 @@ impl ChangeService for Service {
 
 impl Read for v1::ListAccountChangesRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::ListAccountChangesResponse, Failure> {
-        history::page(&calls.shard, changes::list_account_changes(self)?, call).await
+        history::read_page(&calls.shard, changes::list_account_changes(self)?, call).await
     }
 }

@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
-use holdfast_consensus::{FlushError, MemberRole};
+use holdfast_consensus::FlushError;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_calls::call::Call;
-use holdfast_node_members::founding;
+use holdfast_node_members::bootstrap;
 use holdfast_node_members::leadership::{require_other_serving_voter, step_down};
-use holdfast_node_members::refusals::refused_member;
+use holdfast_node_members::refusals::promotion_error;
+use holdfast_node_members::zones::voters;
 use holdfast_node_observe::overview;
 use holdfast_node_observe::status::{node_status, shard_status};
-use holdfast_node_shard::Shard;
 use holdfast_node_streams::state_export;
 use holdfast_wire::convert::{members, reads};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
@@ -62,9 +62,9 @@ impl ClusterService for Service {
             tracing::info!(
                 actor = actor.actor,
                 reason = actor.reason,
-                "the founding was requested"
+                "the bootstrap was requested"
             );
-            let founded = founding::on_command(&self.shard, excused, call.deadline);
+            let founded = bootstrap::init_cluster(&self.shard, excused, call.deadline);
             Ok(v1::InitClusterResponse {
                 created: Box::pin(founded).await?,
                 cluster_id: self.node.cluster_id().to_string(),
@@ -88,10 +88,10 @@ impl ClusterService for Service {
                 // If no other voter can take over, the drain fails, because clients still need this
                 // node. The only voter of a cluster cannot transfer leadership, so it is drained
                 // anyway.
-                if has_other_voters(&self.shard) {
+                if voters(&self.shard.group.status()).count() > 1 {
                     require_other_serving_voter(&self.shard, call.deadline.at()).await?;
                     let stepped_down = step_down(&self.shard, call.deadline.at()).await;
-                    stepped_down.map_err(|error| refused_member(&self.shard, error, None))?;
+                    stepped_down.map_err(|error| promotion_error(&self.shard, error, None))?;
                 }
                 self.node.lifecycle.advance(Phase::Draining);
                 // Clients are moving to other nodes. Requests that still arrive are answered.
@@ -168,12 +168,12 @@ impl ClusterService for Service {
         .await
     }
 
-    type ExportStateStream = state_export::Answers;
+    type ExportStateStream = state_export::StateStream;
 
     async fn export_state(
         &self,
         request: Request<v1::ExportStateRequest>,
-    ) -> Result<Response<state_export::Answers>, Status> {
+    ) -> Result<Response<state_export::StateStream>, Status> {
         self.call(request, async |message, call, permit| {
             state_export::start(&self.streams, reads::export_state(message)?, &call, permit).await
         })
@@ -190,13 +190,4 @@ impl ClusterService for Service {
         })
         .await
     }
-}
-
-fn has_other_voters(shard: &Shard) -> bool {
-    let status = shard.group.status();
-    let voters = status
-        .members
-        .iter()
-        .filter(|member| member.role == MemberRole::Voter);
-    voters.count() > 1
 }

@@ -26,7 +26,7 @@ impl OnLeader<Service> for v1::ConfirmTimeRequest {
         _permit: Option<Arc<Permit>>,
     ) -> Result<v1::ConfirmTimeResponse, Failure> {
         let (shard, (known, actor)) = (&calls.shard, members::confirm_time(self)?);
-        proposal::leading_at_any_time(shard)?;
+        proposal::leader_term_in_outage(shard)?;
         read_barrier(shard, call.deadline).await?;
         let now = shard.node.clock.now();
         if now.0.abs_diff(known.0) > STEP_MS_MAX || now > Stamp::TIME_MAX {

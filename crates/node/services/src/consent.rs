@@ -15,7 +15,7 @@ use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_node_shard::{Shard, rules};
 use holdfast_storage::engine::EngineError;
-use holdfast_storage::reading::TOGETHER;
+use holdfast_storage::reading::FETCH_BATCH;
 use holdfast_storage::schema::RowView;
 use holdfast_types::{AccountId, AccountState, Consents, FieldViolation, Realm, Rejection};
 use holdfast_wire::convert::privacy as messages;
@@ -85,7 +85,7 @@ impl Read for v1::ListConsentsRequest {
 }
 
 /// Refuses an undeclared purpose, and a caller that the purpose does not list.
-fn require(shard: &Shard, call: &Call, realm: &Realm, name: &str) -> Result<(), Failure> {
+fn require_purpose(shard: &Shard, call: &Call, realm: &Realm, name: &str) -> Result<(), Failure> {
     let Some(purpose) = realm.config.purposes.get(name) else {
         let violation = FieldViolation::new("purpose", "is not a purpose that the realm has declared");
         return Err(Rejection::Invalid(vec![violation]).into());
@@ -109,13 +109,13 @@ impl Read for v1::BatchGetPurposeKeysRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
         let (realm, accounts) = messages::batch_get_purpose_keys(&self)?;
         let fresh = fresh_rows(&calls.shard, &realm, &Freshness::default(), call.deadline).await?;
-        require(&calls.shard, call, fresh.realm(), &self.purpose)?;
+        require_purpose(&calls.shard, call, fresh.realm(), &self.purpose)?;
         let mut answer = v1::BatchGetPurposeKeysResponse {
             consistency_token: fresh.token(),
             ..Default::default()
         };
         let mut names = self.names.into_iter();
-        for ids in accounts.chunks(TOGETHER) {
+        for ids in accounts.chunks(FETCH_BATCH) {
             for (consents, name) in fresh
                 .read_each(ids, consents_of_person)
                 .await?

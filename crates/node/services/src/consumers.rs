@@ -60,14 +60,15 @@ impl OnLeader<Service> for v1::AcknowledgeChangesRequest {
             let before = row.stamp.map(|_| row.value.clone());
             if before.is_none() {
                 known.require_in_use()?;
-                require_room(consumer::all(&**view, number).map_err(unreadable)?.len())?;
+                check_consumer_limit(consumer::all(&**view, number).map_err(unreadable)?.len())?;
                 // Receipts compare the registration time with the times of purges.
                 row.value.create_time_ms = shard.group.state().stamp.millis().0;
             }
             if let Some(cursor) = &cursor {
                 require_own_cursor(shard, number, cursor)?;
                 require_owner(calls, call, &row.value)?;
-                let proven = proof::of(&**view, &known, &row.value, cursor).map_err(unreadable)?;
+                let proven =
+                    proof::proven_progress(&**view, &known, &row.value, cursor).map_err(unreadable)?;
                 row.value.acknowledged_stamp = row.value.acknowledged_stamp.max(proven.through.0);
                 missed = proven.missed;
                 call.caller.as_str().clone_into(&mut row.value.caller);
@@ -87,7 +88,7 @@ impl OnLeader<Service> for v1::AcknowledgeChangesRequest {
             .change("the consumer", Basis::Acknowledged(call.deadline), decide)
             .await?;
         let (number, consumer, missed) = changed.value;
-        let gap = missed.map(|missed| gap_text(&self.consumer, &missed));
+        let gap = missed.map(|missed| describe_gap(&self.consumer, &missed));
         // Logged too, because clients from before 0.4.0 do not show the response's `gap`.
         if let Some(why) = gap.as_ref().filter(|_| changed.is_written) {
             tracing::warn!(realm = %name, why, "a consumer has missed a purge");
@@ -100,8 +101,8 @@ impl OnLeader<Service> for v1::AcknowledgeChangesRequest {
     }
 }
 
-fn gap_text(consumer: &str, missed: &proof::Missed) -> String {
-    let proof::Missed::Purge(purge) = missed else {
+fn describe_gap(consumer: &str, missed: &proof::MissedPurge) -> String {
+    let proof::MissedPurge::Purge(purge) = missed else {
         return format!(
             "the realm was purged before this cluster was restored, so the consumer {consumer} may have accounts that \
              the cluster does not know. Empty its copy, and run `holdfast consumer remove {consumer}`"
@@ -126,7 +127,7 @@ fn require_own_cursor(shard: &Shard, realm: RealmNumber, cursor: &Cursor) -> Res
     Err(Rejection::Invalid(vec![FieldViolation::new("cursor", wrong)]))
 }
 
-fn require_room(consumers: usize) -> Result<(), Problem> {
+fn check_consumer_limit(consumers: usize) -> Result<(), Problem> {
     if consumers < CONSUMERS_MAX {
         return Ok(());
     }

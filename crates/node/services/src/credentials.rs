@@ -85,7 +85,7 @@ async fn execute_and_read(
 }
 
 /// The current state of a credential, without its secrets. `None`: it was revoked.
-fn credential(
+fn read_credential(
     shard: &Shard,
     rows: &RowView,
     account: &AccountId,
@@ -98,7 +98,7 @@ fn credential(
 }
 
 /// The ID of the credential that a mutation adds or replaces.
-fn credential_of(operation: &accounts::Operation) -> Option<CredentialId> {
+fn credential_id_of(operation: &accounts::Operation) -> Option<CredentialId> {
     match operation {
         accounts::Operation::AddCredential { id, .. } => Some(*id),
         accounts::Operation::ReplaceCredential(replacement) => Some(replacement.id),
@@ -130,10 +130,10 @@ macro_rules! credential_mutations {
                     permit: Option<Arc<Permit>>,
                 ) -> Result<Self::Response, Failure> {
                     let mutation = $convert(self)?;
-                    let id = credential_of(&mutation.operation);
+                    let id = credential_id_of(&mutation.operation);
                     let (done, rows, index) = execute_and_read(calls, mutation, call, permit).await?;
                     let credential = match id {
-                        Some(id) => credential(&calls.shard, &rows, &done.account.id, id)?,
+                        Some(id) => read_credential(&calls.shard, &rows, &done.account.id, id)?,
                         None => None,
                     };
                     Ok(Self::Response {

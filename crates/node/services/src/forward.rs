@@ -15,7 +15,7 @@ use holdfast_node_base::trace::TraceContext;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::telemetry::ForwardObserver;
 use holdfast_node_members::{
-    applying, fitness, joining, messages, numbering, rebuilding, removal, replicas, roster, zones,
+    auto_join, divergence, fitness, joining, messages, node_id, rebuilding, removal, roster, zones,
 };
 use holdfast_node_observe::{Observer, overview};
 use holdfast_node_transport::PeerCertificate;
@@ -55,7 +55,7 @@ impl ForwardService for Service {
             message.request,
             &call,
         ));
-        let work = running.timeline.clone().follow(work);
+        let work = running.timeline.clone().scope(work);
         let ended = holdfast_consensus::traced(call.trace.to_header(), work)
             .instrument(span)
             .await;
@@ -74,7 +74,7 @@ impl ForwardService for Service {
                 let refusal = removal::with_removal_notice(&self.shard, request.header.clone(), refusal);
                 rebuilding::with_former_ids(&self.members, refusal).for_node()
             })?;
-        Ok(Response::new(report(&self.observer, sender, &request)))
+        Ok(Response::new(build_report(&self.observer, sender, &request)))
     }
 
     async fn observe(&self, request: Request<ObserveRequest>) -> Result<Response<ObserveReply>, Status> {
@@ -89,7 +89,7 @@ impl ForwardService for Service {
     async fn check_id(&self, request: Request<CheckIdRequest>) -> Result<Response<CheckIdReply>, Status> {
         let CheckIdRequest { header, directory } = request.into_inner();
         let sender = self.node.peers.check_cluster(header).map_err(Failure::for_node)?;
-        let reply = Ok(numbering::check(&self.shard, sender, &directory).await);
+        let reply = Ok(node_id::check(&self.shard, sender, &directory).await);
         let reply = self.node.unless_failed(reply).map_err(Failure::for_node)?;
         Ok(Response::new(reply))
     }
@@ -97,18 +97,18 @@ impl ForwardService for Service {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
         let JoinRequest { header, addresses } = request.into_inner();
         let sender = self.node.peers.check_cluster(header).map_err(Failure::for_node)?;
-        let reply = applying::admit(&self.calls, sender, addresses).await;
+        let reply = auto_join::handle_join(&self.calls, sender, addresses).await;
         let reply = self.node.unless_failed(reply).map_err(Failure::for_node)?;
         Ok(Response::new(reply))
     }
 }
 
 /// The state of this node, reported to `sender`.
-fn report(observer: &Observer, sender: NodeId, request: &ReportRequest) -> ReportReply {
+fn build_report(observer: &Observer, sender: NodeId, request: &ReportRequest) -> ReportReply {
     let status = observer.shard.group.status();
     let applied_index = observer.shard.group.applied_index();
-    let reported = request.digest.as_ref().and_then(replicas::from_message);
-    if reported.is_some_and(|reported| replicas::is_new_divergence(&observer.members, sender, reported)) {
+    let reported = request.digest.as_ref().and_then(divergence::from_message);
+    if reported.is_some_and(|reported| divergence::is_new_divergence(&observer.members, sender, reported)) {
         // The digests differ. This node may be the diverged one, so it starts a comparison too.
         observer.shard.group.doubt();
     }
@@ -138,21 +138,21 @@ fn report(observer: &Observer, sender: NodeId, request: &ReportRequest) -> Repor
             .collect(),
         disk_nearly_full: observer.node.disk.nearly_full(),
         draining: observer.node.lifecycle.phase() >= Phase::Draining,
-        sender_id_used: roster::used(&observer.shard, sender),
-        joined: joining::joined(&observer.shard),
+        sender_id_used: roster::is_used(&observer.shard, sender),
+        joined: joining::has_joined(&observer.shard),
         directory: observer.shard.group.directory().to_vec().into(),
         sender_removed_by: roster::removed_by(&observer.shard, sender),
         peer_port: observer.node.config.listen_peer().port().into(),
         client_port: observer.node.config.listen_client().port().into(),
         admin_port: observer.node.config.listen_admin().port().into(),
-        digests: digests.map(replicas::to_message).collect(),
+        digests: digests.map(divergence::to_message).collect(),
         location: messages::location(&observer.node.config.location()),
-        silent_members: observer.members.contacts.silent(),
+        silent_members: observer.members.contacts.unreachable(),
         lacks_leader: observer.shard.group.confirmed_leader().is_none(),
         voters_wanted: observer.node.config.automation.voters,
         fit_to_lead: !leader_zones.is_empty() && zones::is_fit_to_lead(&observer.members),
         leader_zones,
-        unfit: fitness::obstacle(&observer.shard)
+        unfit: fitness::blocker(&observer.shard)
             .map(|one| one.to_string())
             .unwrap_or_default(),
         steady_stamp: if steady.is_witnessed {

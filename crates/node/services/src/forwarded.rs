@@ -22,16 +22,17 @@ use prost::{DecodeError, Message};
 
 use crate::leader_reads::Read;
 
-/// The encoded response to a request.
-type Response<'a> = BoxFuture<'a, Result<Bytes, Failure>>;
+/// The future of a request's encoded response.
+type ResponseFuture<'a> = BoxFuture<'a, Result<Bytes, Failure>>;
 
 /// The work that answers a decoded request.
-type Job = Box<dyn for<'a> FnOnce(&'a Calls, &'a Call, Option<Arc<Permit>>) -> Response<'a> + Send>;
+type RequestJob =
+    Box<dyn for<'a> FnOnce(&'a Calls, &'a Call, Option<Arc<Permit>>) -> ResponseFuture<'a> + Send>;
 
 /// A decoded request.
 struct DecodedRequest {
     realm: Option<RealmId>,
-    job: Job,
+    job: RequestJob,
 }
 
 /// How the leader handles one kind of request.

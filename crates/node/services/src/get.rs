@@ -10,10 +10,10 @@ use holdfast_markers::reached;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_shard::holds::HoldRedactor;
+use holdfast_node_shard::legal_holds::HoldRedactor;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
 use holdfast_storage::engine::EngineError;
-use holdfast_storage::reading::{Likely, TOGETHER};
+use holdfast_storage::reading::{FETCH_BATCH, Likely};
 use holdfast_storage::schema::{self, RowView};
 use holdfast_types::{Account, AccountId, AccountState, Family, Millis, RealmId, Rejection};
 use holdfast_wire::convert::read_mask::ReadMask;
@@ -62,11 +62,11 @@ impl Query for GetAccount {
         on: &ReadContext<'_>,
         warm: CacheFootprint<'_>,
     ) -> Result<Found<Self::Response>, Failure> {
-        let account = readable(rows).map_err(Problem::not_readable)?;
+        let account = require_readable(rows).map_err(Problem::not_readable)?;
         let id = account.id.clone();
         let redactor = HoldRedactor::of(&on.calls.shard, &on.call.caller, Some(&self.realm));
         Ok(response_with(
-            encoded(&on.fresh, account, &id, &self.mask, redactor, warm.is_some()),
+            encode_account(&on.fresh, account, &id, &self.mask, redactor, warm.is_some()),
             on,
         ))
     }
@@ -101,7 +101,7 @@ impl Read for v1::BatchGetAccountsRequest {
             ..v1::BatchGetAccountsResponse::default()
         });
         let mut bytes = 0;
-        for ids in read.accounts.chunks(TOGETHER) {
+        for ids in read.accounts.chunks(FETCH_BATCH) {
             if bytes >= RESPONSE_BYTES_MAX {
                 answer.rest.unread_names.extend(ids.iter().map(name));
                 continue;
@@ -140,9 +140,9 @@ async fn encoded_accounts(
     for (found, at) in found.await?.into_iter().zip(others) {
         // Callers match the accounts by the names that they asked for. A UUID may be stored in a
         // different case.
-        all[at] = readable(found)
+        all[at] = require_readable(found)
             .ok()
-            .map(|account| encoded(fresh, account, &ids[at], mask, redactor, true));
+            .map(|account| encode_account(fresh, account, &ids[at], mask, redactor, true));
     }
     Ok(all)
 }
@@ -159,7 +159,7 @@ fn cached_encoding(fresh: &FreshRows<'_>, id: &AccountId, mask: &ReadMask) -> Op
 
 /// Encodes an account under the name of `id`. Caches the encoding if `may_cache` and it is
 /// reusable.
-fn encoded(
+fn encode_account(
     fresh: &FreshRows<'_>,
     account: Account,
     id: &AccountId,
@@ -187,7 +187,7 @@ fn encoded(
 }
 
 /// The account, unless it does not exist or is a tombstone. Then the error has its state, if any.
-fn readable(found: Option<Account>) -> Result<Account, Option<AccountState>> {
+fn require_readable(found: Option<Account>) -> Result<Account, Option<AccountState>> {
     let account = found.ok_or(None)?;
     if account.state() == AccountState::Deleted {
         reached!("account.tombstone-not-readable");

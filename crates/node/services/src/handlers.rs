@@ -9,12 +9,12 @@ use holdfast_node_calls::Calls;
 use holdfast_node_calls::access::disclosure::{Discloses, DisclosurePolicy};
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::{self, OnLeader};
-use holdfast_node_shard::holds::HoldRedactor;
+use holdfast_node_shard::legal_holds::HoldRedactor;
 use holdfast_types::Rejection;
 use tonic::Request;
 
 use super::Service;
-use super::call_group::{Answer, CallGroup};
+use super::call_group::{CallFuture, CallGroup};
 use crate::leader_reads::{self, Read};
 use crate::point_reads::{self, PointRead, ReadyResponse};
 
@@ -29,7 +29,7 @@ macro_rules! handlers {
         fn $name<'s: 'a, 'a>(
             &'s self,
             request: tonic::Request<v1::$request>,
-        ) -> super::call_group::Answer<'a, <v1::$request as holdfast_node_calls::forwardable::Forwardable>::Response> {
+        ) -> super::call_group::CallFuture<'a, <v1::$request as holdfast_node_calls::forwardable::Forwardable>::Response> {
             self.$way(request $(, $check)?)
         }
     )*};
@@ -42,7 +42,7 @@ impl Service {
         &self,
         request: Request<M>,
         check: fn(M) -> Result<Checked, Rejection>,
-    ) -> Answer<'_, M::Response> {
+    ) -> CallFuture<'_, M::Response> {
         // Not an async closure, whose future would have a second copy of the message.
         self.call(request, move |message: M, call, permit| async move {
             // A malformed request is refused even if there is no leader. The leader itself
@@ -53,12 +53,12 @@ impl Service {
             }
             let policy = DisclosurePolicy::of(&self.calls, &call, message.selection())?;
             let _reserved = policy
-                .map(|policy| policy.before_change(&self.calls, &call))
+                .map(|policy| policy.reserve_for_write(&self.calls, &call))
                 .transpose()?;
             let mut response = router::route(&self.calls, &message, &call, permit.map(Arc::new)).await?;
             M::redact(&mut response, self.redactor(&call));
             if let Some(policy) = policy {
-                policy.changed(
+                policy.record_write(
                     &self.calls,
                     &call,
                     M::METHOD,
@@ -70,7 +70,7 @@ impl Service {
     }
 
     /// Runs a read. If this node lags behind the leader, the leader may answer it.
-    pub(super) fn read<M: Read + Discloses + Rpc>(&self, request: Request<M>) -> Answer<'_, M::Response> {
+    pub(super) fn read<M: Read + Discloses + Rpc>(&self, request: Request<M>) -> CallFuture<'_, M::Response> {
         self.read_as(request, Encoded::decoded)
     }
 
@@ -79,7 +79,7 @@ impl Service {
         &self,
         request: Request<M>,
         form: fn(Encoded<M::Response>) -> T,
-    ) -> Answer<'_, T> {
+    ) -> CallFuture<'_, T> {
         self.call(request, move |message: M, call, permit| async move {
             let _permit = permit;
             let policy = DisclosurePolicy::of(&self.calls, &call, message.selection())?;
@@ -88,12 +88,12 @@ impl Service {
             let with_policy = with_policy
                 .as_ref()
                 .map(|(policy, message)| (*policy, &**message));
-            disclose_under::<M>(&self.calls, &call, with_policy, response).map(form)
+            apply_disclosure::<M>(&self.calls, &call, with_policy, response).map(form)
         })
     }
 
     /// Runs an unbatched point read, as a batch of one.
-    pub(super) fn point_read<M: PointRead>(&self, request: Request<M>) -> Answer<'_, M::Response> {
+    pub(super) fn point_read<M: PointRead>(&self, request: Request<M>) -> CallFuture<'_, M::Response> {
         self.point_read_as(request, Encoded::decoded)
     }
 
@@ -102,7 +102,7 @@ impl Service {
         &self,
         request: Request<M>,
         form: fn(Encoded<M::Response>) -> T,
-    ) -> Answer<'_, T> {
+    ) -> CallFuture<'_, T> {
         Box::pin(async move {
             let (metadata, extensions, message) = request.into_parts();
             let head = Request::from_parts(metadata, extensions, ());
@@ -132,10 +132,11 @@ pub(super) fn disclose<M: Discloses + Rpc>(
     if policy.is_none() && matches!(response, ReadyResponse::Bytes(_)) {
         return Ok(response);
     }
-    disclose_under(calls, call, policy.zip(Some(message)), response.into_response()).map(ReadyResponse::from)
+    apply_disclosure(calls, call, policy.zip(Some(message)), response.into_response())
+        .map(ReadyResponse::from)
 }
 
-fn disclose_under<M: Discloses + Rpc>(
+fn apply_disclosure<M: Discloses + Rpc>(
     calls: &Calls,
     call: &Call,
     with_policy: Option<(DisclosurePolicy, &M)>,
@@ -150,6 +151,6 @@ fn disclose_under<M: Discloses + Rpc>(
         return Ok(response);
     };
     let response = response.decoded();
-    policy.read(calls, call, M::METHOD, &message.disclosed_accounts(&response))?;
+    policy.charge(calls, call, M::METHOD, &message.disclosed_accounts(&response))?;
     Ok(response.into())
 }

@@ -25,7 +25,7 @@ use prost::Message;
 use super::account::RESPONSE_BYTES_MAX;
 
 /// Reads one page of an account's changes.
-pub(super) async fn page(
+pub(super) async fn read_page(
     shard: &Shard,
     list: ListAccountChanges,
     call: &Call,
@@ -42,7 +42,7 @@ pub(super) async fn page(
         None => return Err(Problem::not_readable(None).into()),
     };
     let account = fresh
-        .read(|rows| accounts::note_survivor(rows, account.clone()))
+        .read(|rows| accounts::refresh_undo_time(rows, account.clone()))
         .await?;
     let realm = fresh.realm();
     let log = ChangeLog::open(&*fresh.view, SHARD, fresh.index).map_err(unreadable)?;
@@ -88,7 +88,7 @@ pub(super) async fn page(
                 None
             }
         };
-        fresh.pause(bytes).await?;
+        fresh.yield_now(bytes).await?;
     }
     Ok(answer)
 }

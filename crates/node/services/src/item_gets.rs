@@ -16,7 +16,7 @@ use holdfast_wire::convert::time::timestamp;
 use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
 
-use crate::item_reads::{declared_collection, find, invalid, readable, realm_of, require_readable};
+use crate::item_reads::{declared_collection, find, found_or_error, invalid, realm_of, require_readable};
 use crate::point_reads::{CacheFootprint, Found, PointRead, Query, ReadContext, ReadyResponse};
 
 impl PointRead for v1::GetItemRequest {
@@ -54,7 +54,7 @@ impl Query for GetItems {
         on: &ReadContext<'_>,
         _: CacheFootprint<'_>,
     ) -> Result<Found<Self::Response>, Failure> {
-        let (account, item) = readable(rows)?;
+        let (account, item) = found_or_error(rows)?;
         let item = item.ok_or_else(|| Problem::of_item(ItemObstacle::Absent))?;
         let (name, end) = (
             messages::item_name(&self.realm, &account, &self.keys[0].place),

@@ -17,7 +17,7 @@ use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_node_shard::reads::ROWS_PER_YIELD;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
 use holdfast_storage::engine::EngineError;
-use holdfast_storage::reading::TOGETHER;
+use holdfast_storage::reading::FETCH_BATCH;
 use holdfast_storage::schema::RowView;
 use holdfast_storage::schema::item::{self, KeyRange, Scanned, Scope};
 use holdfast_types::{
@@ -37,7 +37,7 @@ use crate::leader_reads::Read;
 /// makes progress.
 const TIME_LEFT_MIN: Duration = Duration::from_millis(100);
 
-/// The realm of a get.
+/// The realm that a GetItem or BatchGetItems request reads.
 pub(super) fn realm_of(get: &GetItems) -> RealmId {
     match planted!("read-across-realms") {
         true => RealmId::default_realm(),
@@ -82,7 +82,8 @@ pub(super) fn invalid(field: impl Into<String>, why: impl Into<String>) -> Rejec
     Rejection::Invalid(vec![FieldViolation::new(field.into(), why.into())])
 }
 
-/// The rules of the collection that a request names. `in_account`: it also names an account.
+/// The rules of a collection. Fails if the realm has not declared it, or if the request names an
+/// account (`in_account`) although the collection belongs to the realm.
 pub(super) fn declared_collection<'f>(
     fresh: &'f FreshRows<'_>,
     collection: &str,
@@ -115,7 +116,7 @@ pub(super) fn find(rows: &RowView, key: &ItemKey, clock: Millis) -> Result<Found
 }
 
 /// The value found in an account, or the error that explains why its items cannot be read.
-pub(super) fn readable<T>(found: Found<T>) -> Result<(AccountId, T), Problem> {
+pub(super) fn found_or_error<T>(found: Found<T>) -> Result<(AccountId, T), Problem> {
     match found {
         Found::In(account, value) => Ok((account, value)),
         Found::Refused(refusal) => Err(Problem::without_items(&refusal)),
@@ -144,7 +145,7 @@ impl Read for v1::BatchGetItemsRequest {
         loop {
             let fresh = fresh_rows(&calls.shard, &realm_of(&get), &get.freshness, call.deadline).await?;
             require_readable(calls, call, &fresh, &get, |at| format!("names[{at}]"))?;
-            let (answer, end) = batch(&fresh, &get, &self.names).await?;
+            let (answer, end) = read_batch(&fresh, &get, &self.names).await?;
             if fresh.may_serve(end).await? {
                 return Ok(answer);
             }
@@ -153,7 +154,7 @@ impl Read for v1::BatchGetItemsRequest {
 }
 
 /// The response to BatchGetItems, and the earliest expiry of its items.
-async fn batch(
+async fn read_batch(
     fresh: &FreshRows<'_>,
     get: &GetItems,
     names: &[String],
@@ -164,7 +165,7 @@ async fn batch(
         ..Default::default()
     };
     let (mut names, mut bytes) = (names.iter().cloned(), 0);
-    for keys in get.keys.chunks(TOGETHER) {
+    for keys in get.keys.chunks(FETCH_BATCH) {
         if bytes > RESPONSE_BYTES_MAX {
             break;
         }
@@ -226,14 +227,14 @@ impl Read for v1::ListItemsRequest {
                 return Err(invalid("descending", why).into());
             }
             let owner = match &owner {
-                Some(id) => Some(readable(
+                Some(id) => Some(found_or_error(
                     fresh
                         .read(|rows| accounts::find_inventory(rows, rows.realm(), id))
                         .await?,
                 )?),
                 None => None,
             };
-            let page = Page {
+            let page = ItemPage {
                 clock: fresh.expiry_clock()?,
                 calls,
                 call,
@@ -245,7 +246,7 @@ impl Read for v1::ListItemsRequest {
             let (answer, end) = page.read().await?;
             if fresh.may_serve(end).await? {
                 if list.collection.as_deref() == Some(HELD_ITEMS) {
-                    Box::pin(record_held(calls, call, &list, &answer.items)).await;
+                    Box::pin(audit_held_reads(calls, call, &list, &answer.items)).await;
                 }
                 return Ok(answer);
             }
@@ -255,11 +256,11 @@ impl Read for v1::ListItemsRequest {
 
 /// Audits, for each account, that the items preserved by its legal holds were read, as
 /// GetHeldAccount does.
-async fn record_held(calls: &Calls, call: &Call, list: &ListItems, items: &[v1::Item]) {
+async fn audit_held_reads(calls: &Calls, call: &Call, list: &ListItems, items: &[v1::Item]) {
     let named = list.account.as_ref().map(|id| account_name(&list.realm, id));
     let owners = items.iter().map(|item| messages::account_of(&item.name));
     for account in owners.chain(named.as_deref()).collect::<BTreeSet<_>>() {
-        audit::effect(calls, AuditKind::Act, call, methods::LIST_ITEMS.name, account);
+        audit::record_effect(calls, AuditKind::Act, call, methods::LIST_ITEMS.name, account);
     }
     audit::flush_before_answer(calls, call.deadline).await;
 }
@@ -273,8 +274,8 @@ fn range_of(list: &ListItems) -> KeyRange<'_> {
     }
 }
 
-/// One page of a list.
-struct Page<'a> {
+/// The state for reading one page of ListItems.
+struct ItemPage<'a> {
     /// The time that decides what has expired.
     clock: Millis,
     calls: &'a Calls,
@@ -287,7 +288,7 @@ struct Page<'a> {
     held: Option<(AccountId, bool)>,
 }
 
-impl Page<'_> {
+impl ItemPage<'_> {
     /// Reads the page. Also returns the earliest expiry of its items.
     async fn read(mut self) -> Result<(v1::ListItemsResponse, Option<Millis>), Failure> {
         let (fresh, list, shard) = (self.fresh, self.list, &self.calls.shard);
@@ -321,7 +322,7 @@ impl Page<'_> {
             let Scanned { position, item } = row.map_err(|error| shard.stop_on_unreadable_row(&error))?;
             scanned += 1;
             if let Some((key, item)) = item
-                && let Some((key, item)) = self.listed(key, item).await?
+                && let Some((key, item)) = self.list_entry(key, item).await?
             {
                 end = earliest_expiry(end, &item);
                 let name = messages::item_name(&list.realm, &key.account, &key.place);
@@ -337,16 +338,16 @@ impl Page<'_> {
                 break;
             }
             if scanned.is_multiple_of(ROWS_PER_YIELD) {
-                fresh.pause(bytes).await?;
+                fresh.yield_now(bytes).await?;
             }
         }
         Ok((answer, end))
     }
 
     /// A stored item as the list returns it. `None`: the list omits it.
-    async fn listed(&mut self, key: ItemKey, item: Item) -> Result<Option<(ItemKey, Item)>, Failure> {
+    async fn list_entry(&mut self, key: ItemKey, item: Item) -> Result<Option<(ItemKey, Item)>, Failure> {
         if key.place.is_internal() || !self.includes_uncopied_held_items(&key.account).await? {
-            return Ok(self.has(&key, &item).await?.then_some((key, item)));
+            return Ok(self.is_in_list(&key, &item).await?.then_some((key, item)));
         }
         let clock = self.clock;
         let is_gone = |all: &Inventory| !all.is_set_aside && !all.has(&key.place.collection, &item, clock);
@@ -365,7 +366,7 @@ impl Page<'_> {
             return Ok(false);
         }
         if self.held.as_ref().is_none_or(|(id, _)| id != account) {
-            let found = self.fresh.read(|rows| rows.standing(account)).await?;
+            let found = self.fresh.read(|rows| rows.account_header(account)).await?;
             let is_held = found.is_some_and(|row| !row.value.legal_holds.is_empty());
             self.held = Some((account.clone(), is_held));
         }
@@ -377,7 +378,8 @@ impl Page<'_> {
         if self.owner.as_ref().is_none_or(|(id, _)| id != account) {
             let inventory = self.fresh.read(|rows| {
                 let stored = rows.get::<kind::Inventory>(account)?;
-                let settled = stored.map(|row| accounts::settled(rows, rows.realm(), account, row.value));
+                let settled =
+                    stored.map(|row| accounts::end_stale_sessions(rows, rows.realm(), account, row.value));
                 settled.transpose()
             });
             self.owner = inventory.await?.map(|inventory| (account.clone(), inventory));
@@ -389,7 +391,7 @@ impl Page<'_> {
     }
 
     /// Whether a stored item belongs to the list.
-    async fn has(&mut self, key: &ItemKey, item: &Item) -> Result<bool, Failure> {
+    async fn is_in_list(&mut self, key: &ItemKey, item: &Item) -> Result<bool, Failure> {
         let ItemKey { account, place } = key;
         // An export lists all collections, and importing it must not revive sessions.
         let is_wanted = match &self.list.collection {

@@ -94,10 +94,11 @@ macro_rules! item_mutations {
 }
 
 item_mutations! {
-    PutItemRequest => put_item, put, needs |put| (!put.session_stamp.is_empty()).then_some(Feature::Sessions);
+    PutItemRequest => put_item, put_response,
+        needs |put| (!put.session_stamp.is_empty()).then_some(Feature::Sessions);
     UpdateItemRequest => update_item, update_response;
     DeleteItemRequest => delete_item, |_, _, _, consistency_token| v1::DeleteItemResponse { consistency_token };
-    TakeItemRequest => take_item, taken;
+    TakeItemRequest => take_item, take_response;
     IncrementItemRequest => increment_item, increment_response;
     DeleteCollectionRequest => delete_collection,
         |_, _, _, consistency_token| v1::DeleteCollectionResponse { consistency_token };
@@ -148,7 +149,7 @@ fn rotate_response(
     }
 }
 
-fn put(_: &RealmId, _: ResponseShape, done: Done, consistency_token: Bytes) -> v1::PutItemResponse {
+fn put_response(_: &RealmId, _: ResponseShape, done: Done, consistency_token: Bytes) -> v1::PutItemResponse {
     v1::PutItemResponse {
         etag: done.items.revision.to_string(),
         expire_time: done.items.expire_time.map(time::timestamp),
@@ -173,7 +174,7 @@ fn taken_item(realm: &RealmId, (key, item): (ItemKey, Item)) -> v1::Item {
     items::to_message(items::item_name(realm, &key.account, &key.place), item)
 }
 
-fn taken(
+fn take_response(
     realm: &RealmId,
     _: ResponseShape,
     mut done: Done,

@@ -66,15 +66,15 @@ pub(crate) async fn answer<M: Read>(
         return read.answer_encoded(calls, call).await;
     }
     // Boxed. Otherwise the leader would copy this large future with every read.
-    Box::pin(answer_after(calls, read, call, HEDGE_DELAY)).await
+    Box::pin(answer_hedged(calls, read, call, HEDGE_DELAY)).await
 }
 
-/// Answers a read locally. Also asks the leader if catching up takes longer than `patience`.
-pub(crate) async fn answer_after<M: Read>(
+/// Answers a read locally. Also asks the leader if catching up takes longer than `delay`.
+pub(crate) async fn answer_hedged<M: Read>(
     calls: &Calls,
     read: M,
     call: &Call,
-    patience: Duration,
+    delay: Duration,
 ) -> Result<Encoded<M::Response>, Failure> {
     let request = read.clone();
     let (mut exchange, mut own) = (Exchange::of(&request), None);
@@ -83,37 +83,37 @@ pub(crate) async fn answer_after<M: Read>(
             read.answer_encoded(calls, call)
                 .map_ok(|answer| own = Some(answer))
         );
-        first_answer(&calls.shard, here, &mut exchange, call, patience).await?;
+        race_with_leader(&calls.shard, here, &mut exchange, call, delay).await?;
     }
     let answer = own.or(exchange.response.map(Encoded::from));
     Ok(answer.expect("a read succeeds only with an answer"))
 }
 
 /// Races the local read `here` against the leader's response. It is compiled once for all methods.
-async fn first_answer(
+async fn race_with_leader(
     shard: &Shard,
     here: Pin<&mut (dyn Future<Output = Result<(), Failure>> + Send + '_)>,
     exchange: &mut dyn ErasedRequest,
     call: &Call,
-    patience: Duration,
+    delay: Duration,
 ) -> Result<(), Failure> {
     let catch_up = CatchUp::default();
     let mut here = pin!(catch_up.observe(here));
     tokio::select! {
         biased;
         answer = &mut here => return answer,
-        () = catch_up.takes(patience) => {}
+        () = catch_up.takes(delay) => {}
     }
     tokio::select! {
         biased;
         answer = &mut here => answer,
-        Some(answer) = leaders_answer(shard, exchange, call) => answer,
+        Some(answer) = ask_leader(shard, exchange, call) => answer,
     }
 }
 
 /// Forwards the read, and stores the response in `exchange`. `None`: the leader cannot answer now,
 /// or its release does not accept forwarded reads.
-async fn leaders_answer(
+async fn ask_leader(
     shard: &Shard,
     exchange: &mut dyn ErasedRequest,
     call: &Call,

@@ -34,7 +34,7 @@ mod point_reads;
 mod privacy;
 mod privacy_admin;
 mod realm;
-mod realm_life;
+mod realm_lifecycle;
 mod receipt;
 mod revocation;
 mod roles;
@@ -48,7 +48,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_members::Members;
 use holdfast_node_observe::Observer;
 use holdfast_node_shard::Shard;
-use holdfast_node_shard::holds::HoldRedactor;
+use holdfast_node_shard::legal_holds::HoldRedactor;
 use holdfast_node_shard::node::Node;
 use holdfast_node_streams::Streams;
 

@@ -22,7 +22,7 @@ use prost::Message;
 use super::account::RESPONSE_BYTES_MAX;
 
 /// Reads one page of accounts.
-pub(crate) async fn page(
+pub(crate) async fn read_page(
     shard: &Shard,
     list: ListAccounts,
     deadline: Deadline,
@@ -66,7 +66,7 @@ pub(crate) async fn page(
         }
         last = Some(id);
         if scanned.is_multiple_of(ROWS_PER_YIELD) {
-            fresh.pause(bytes).await?;
+            fresh.yield_now(bytes).await?;
         }
     }
     answer.scanned_records = u32::try_from(scanned).unwrap_or(u32::MAX);

@@ -44,7 +44,7 @@ impl View for LoginRows<'_> {
 }
 
 /// The stored data that a login needs.
-struct Login {
+struct LoginData {
     account: Account,
     matched: Option<Identifier>,
     credentials: Vec<Credential>,
@@ -52,7 +52,7 @@ struct Login {
 }
 
 /// Why there is no account to log in to.
-enum Missing {
+enum LoginMiss {
     /// The account does not exist, or has this state.
     Account(Option<AccountState>),
     Identifier,
@@ -64,7 +64,7 @@ enum Missing {
 }
 
 impl LoginRows<'_> {
-    fn login(&self, wanted: &LoginAccount) -> Result<Result<Login, Missing>, EngineError> {
+    fn login(&self, wanted: &LoginAccount) -> Result<Result<LoginData, LoginMiss>, EngineError> {
         let (account, matched) = match self.find(wanted)? {
             Ok(found) => found,
             Err(missing) => return Ok(Err(missing)),
@@ -75,7 +75,7 @@ impl LoginRows<'_> {
             let activity = self.get::<kind::Activity>(&account.id)?;
             (Vec::new(), activity.map(|row| row.value).unwrap_or_default())
         };
-        Ok(Ok(Login {
+        Ok(Ok(LoginData {
             account,
             matched,
             credentials,
@@ -86,42 +86,42 @@ impl LoginRows<'_> {
     fn find(
         &self,
         wanted: &LoginAccount,
-    ) -> Result<Result<(Account, Option<Identifier>), Missing>, EngineError> {
+    ) -> Result<Result<(Account, Option<Identifier>), LoginMiss>, EngineError> {
         Ok(match wanted {
             LoginAccount::Passkey(raw_id) => match accounts::look_up_passkey(self, raw_id)? {
                 Some(account) => Ok((account, None)),
-                None if passkey_sweep::is_complete(self.rows.stored())? => Err(Missing::Passkey),
-                None => Err(Missing::PasskeyIndex),
+                None if passkey_sweep::is_complete(self.rows.stored())? => Err(LoginMiss::Passkey),
+                None => Err(LoginMiss::PasskeyIndex),
             },
             LoginAccount::Known(id) => match accounts::find_account(self, id)?.map(|row| row.value) {
                 Some(account) if account.state() != AccountState::Deleted => Ok((account, None)),
-                other => Err(Missing::Account(other.map(|account| account.state()))),
+                other => Err(LoginMiss::Account(other.map(|account| account.state()))),
             },
             LoginAccount::Typed(name) => match accounts::look_up_login(self, name, self.rows.realm())? {
                 LookedUp::Found(account, matched) => Ok((*account, Some(matched))),
-                LookedUp::Nothing => Err(Missing::Identifier),
-                LookedUp::Disagreement => Err(Missing::Disagreement),
+                LookedUp::Nothing => Err(LoginMiss::Identifier),
+                LookedUp::Disagreement => Err(LoginMiss::Disagreement),
             },
         })
     }
 }
 
-impl Missing {
+impl LoginMiss {
     fn failure(self, shard: &Shard) -> Failure {
         match self {
-            Missing::Account(state) => Problem::not_readable(state).into(),
-            Missing::Identifier | Missing::Disagreement => Failure::new(
+            LoginMiss::Account(state) => Problem::not_readable(state).into(),
+            LoginMiss::Identifier | LoginMiss::Disagreement => Failure::new(
                 Reason::IdentifierNotFound,
                 "no account that can be logged in to matches this identifier",
             ),
-            Missing::Passkey => Failure::new(
+            LoginMiss::Passkey => Failure::new(
                 Reason::CredentialNotFound,
                 "no account has a passkey with this id",
             ),
-            Missing::PasskeyIndex if !feature_level::is_available(shard, Feature::WholePasskeys) => {
+            LoginMiss::PasskeyIndex if !feature_level::is_available(shard, Feature::WholePasskeys) => {
                 feature_level::not_final()
             }
-            Missing::PasskeyIndex => {
+            LoginMiss::PasskeyIndex => {
                 let why = "the leader is still indexing the passkeys; until then, name the account";
                 let problem = Problem::new(Reason::IndexNotReady, why);
                 problem.retry_after(Duration::from_secs(1)).into()
@@ -178,7 +178,7 @@ pub(super) async fn login_record(
         let mut login = match login.await? {
             Ok(login) => login,
             // As in LookupAccount, retry as a linearizable read.
-            Err(Missing::Disagreement) if again => {
+            Err(LoginMiss::Disagreement) if again => {
                 again = false;
                 read.freshness = Freshness::default();
                 continue;

@@ -23,7 +23,7 @@ use holdfast_node_base::admission::{Permit, SMALL_DRAFT_BYTES};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_storage::reading::{Reading, TOGETHER};
+use holdfast_storage::reading::{FETCH_BATCH, Reading};
 use holdfast_types::Millis;
 use tonic::{Response, Status};
 
@@ -36,22 +36,22 @@ use crate::handlers;
 use crate::leader_reads::{self, HEDGE_DELAY};
 
 /// The memory charged for a waiting read, in addition to its request.
-pub(crate) const WAITING_BYTES: usize = 512;
+pub(crate) const OVERHEAD_BYTES: usize = 512;
 
 /// Receives the response to the call at an index. Returns whether the task should yield now.
-pub(crate) type Reply<'r, R> =
+pub(crate) type ReplyFn<'r, R> =
     dyn FnMut(usize, Result<Response<ReadyResponse<R>>, Status>) -> bool + Send + 'r;
 
 /// Answers the calls of a group. They must have the same consistency and [`PointRead::feature`].
 pub(crate) async fn answer_all<M: PointRead>(
     call_group: CallGroup<'_>,
     messages: &[M],
-    reply: &mut Reply<'_, M::Response>,
+    reply: &mut ReplyFn<'_, M::Response>,
 ) {
     // This path cannot audit requests, so only methods that audit just refusals may use it.
     const { assert!(matches!(M::METHOD.audit, Audit::Refusals)) };
     let (calls, call, scope) = (call_group.calls, call_group.call.clone(), call_group.scope());
-    let mut reads = Reads {
+    let mut reads = ReadBatch {
         call_group,
         messages,
         reply,
@@ -64,32 +64,32 @@ pub(crate) async fn answer_all<M: PointRead>(
     }
 }
 
-struct Reads<'a, 'r, M: PointRead> {
+struct ReadBatch<'a, 'r, M: PointRead> {
     call_group: CallGroup<'a>,
     messages: &'a [M],
-    reply: &'a mut Reply<'r, M::Response>,
-    /// The calls of the third phase, by position.
-    deferred: Vec<(usize, Deferred)>,
+    reply: &'a mut ReplyFn<'r, M::Response>,
+    /// The calls that must wait for something other than the disk, by position.
+    deferred: Vec<(usize, DeferredAction)>,
 }
 
-/// What a call does in the third phase.
-enum Deferred {
+/// What a call does after it has left its group to wait separately.
+enum DeferredAction {
     /// Read again, and also ask the leader if catching up takes longer than this.
     Read(Duration),
     Refuse(Failure),
 }
 
 /// A read whose rows are not all in memory.
-struct Miss<Q> {
+struct CacheMiss<Q> {
     at: usize,
     query: Q,
     _permit: Option<Permit>,
 }
 
-impl<M: PointRead> Reads<'_, '_, M> {
-    /// The first two phases.
+impl<M: PointRead> ReadBatch<'_, '_, M> {
+    /// Admits the group, and answers its reads from memory or after one shared fetch.
     async fn answer_together(&mut self, calls: &Calls, call: &Call) {
-        let bytes = self.messages.iter().map(|one| one.encoded_len() + WAITING_BYTES);
+        let bytes = self.messages.iter().map(|one| one.encoded_len() + OVERHEAD_BYTES);
         let admitted = async {
             let permit = self.call_group.permit(bytes.sum())?;
             self.call_group.check_roles().await.map(|()| permit)
@@ -98,7 +98,7 @@ impl<M: PointRead> Reads<'_, '_, M> {
             Ok(permit) => permit,
             Err(failure) => return self.fail(0..self.messages.len(), &failure),
         };
-        let queries = self.queries();
+        let queries = self.valid_queries();
         let Some((first, query)) = queries.first() else {
             return;
         };
@@ -107,7 +107,7 @@ impl<M: PointRead> Reads<'_, '_, M> {
             reached!("reads.frame-lagged");
             let lagging = queries
                 .iter()
-                .map(|(at, _)| (*at, Deferred::Read(Duration::ZERO)));
+                .map(|(at, _)| (*at, DeferredAction::Read(Duration::ZERO)));
             return self.deferred.extend(lagging);
         };
         match self.call_group.check_roles().await.and(source) {
@@ -117,13 +117,13 @@ impl<M: PointRead> Reads<'_, '_, M> {
     }
 
     /// The calls that are within their rate limit and well-formed. The others are refused.
-    fn queries(&mut self) -> Vec<(usize, M::Query)> {
+    fn valid_queries(&mut self) -> Vec<(usize, M::Query)> {
         let calls = self.call_group.calls;
         let limits = calls.rates.limits(&calls.shard, &self.call_group.call);
         let mut queries = Vec::with_capacity(self.messages.len());
         for (at, message) in self.messages.iter().enumerate() {
             if let Err(limited) = calls.rates.admit(&limits, 1) {
-                self.deferred.push((at, Deferred::Refuse(limited.into())));
+                self.deferred.push((at, DeferredAction::Refuse(limited.into())));
                 continue;
             }
             match catch_panic(|| message.query()).and_then(|query| Ok(query?)) {
@@ -146,7 +146,7 @@ impl<M: PointRead> Reads<'_, '_, M> {
                     match misses.first().map(|_| self.call_group.permit(0)).transpose() {
                         Ok(permit) => {
                             let _permit = permit.flatten();
-                            misses.push(Miss { at, query, _permit });
+                            misses.push(CacheMiss { at, query, _permit });
                             readings.push(reading);
                             continue;
                         }
@@ -155,7 +155,7 @@ impl<M: PointRead> Reads<'_, '_, M> {
                 }
                 Err(failure) => Err(failure),
             };
-            if self.end(on, at, found, overdue) {
+            if self.finish_read(on, at, found, overdue) {
                 tokio::task::yield_now().await;
                 overdue = on.fresh.overdue();
             }
@@ -165,8 +165,8 @@ impl<M: PointRead> Reads<'_, '_, M> {
         let kept = large.filter(|bytes| *bytes > SMALL_DRAFT_BYTES).sum();
         // Fetched in chunks, because each row may be as large as a MiB.
         while !misses.is_empty() {
-            let next = ..misses.len().min(TOGETHER);
-            self.fetch(
+            let next = ..misses.len().min(FETCH_BATCH);
+            self.fetch_misses(
                 on,
                 misses.drain(next).collect(),
                 readings.drain(next).collect(),
@@ -176,11 +176,12 @@ impl<M: PointRead> Reads<'_, '_, M> {
         }
     }
 
-    /// The second phase. `kept` bytes of memory are reserved while the calls wait.
-    async fn fetch(
+    /// Fetches the missing rows together, and answers their reads. `kept` bytes of memory are
+    /// reserved while the calls wait.
+    async fn fetch_misses(
         &mut self,
         on: &ReadContext<'_>,
-        misses: Vec<Miss<M::Query>>,
+        misses: Vec<CacheMiss<M::Query>>,
         mut readings: Vec<ReadingOf<M::Query>>,
         kept: usize,
     ) {
@@ -190,16 +191,16 @@ impl<M: PointRead> Reads<'_, '_, M> {
         let mut overdue = on.fresh.overdue();
         for (miss, reading) in misses.into_iter().zip(readings) {
             let found = fetched.clone().and_then(|()| on.finish(&miss.query, reading));
-            if self.end(on, miss.at, found, overdue) {
+            if self.finish_read(on, miss.at, found, overdue) {
                 tokio::task::yield_now().await;
                 overdue = on.fresh.overdue();
             }
         }
     }
 
-    /// Answers a call, or defers it to the third phase if its item expires by `overdue`. Returns
-    /// whether the task should yield.
-    fn end(
+    /// Answers a call, or defers it if its item expires by `overdue`. Returns whether the task
+    /// should yield.
+    fn finish_read(
         &mut self,
         on: &ReadContext<'_>,
         at: usize,
@@ -207,7 +208,7 @@ impl<M: PointRead> Reads<'_, '_, M> {
         overdue: Option<Millis>,
     ) -> bool {
         if matches!(&found, Ok(found) if found.end.is_some() && found.end <= overdue) {
-            self.deferred.push((at, Deferred::Read(HEDGE_DELAY)));
+            self.deferred.push((at, DeferredAction::Read(HEDGE_DELAY)));
             return false;
         }
         let shown =
@@ -221,22 +222,22 @@ impl<M: PointRead> Reads<'_, '_, M> {
         }
     }
 
-    /// The third phase.
+    /// Answers the deferred calls, each in a group of its own.
     async fn answer_deferred(mut self) {
         let mut running = FuturesUnordered::new();
         for (at, deferred) in self.deferred {
             let (call_group, message) = (self.call_group.split_off(at), &self.messages[at]);
             running.push(async move {
                 let result = match deferred {
-                    Deferred::Read(patience) => {
+                    DeferredAction::Read(delay) => {
                         call_group
                             .scope()
-                            .run(read_again(&call_group, message, patience))
+                            .run(read_again(&call_group, message, delay))
                             .await
                     }
-                    Deferred::Refuse(failure) => Err(failure),
+                    DeferredAction::Refuse(failure) => Err(failure),
                 };
-                (at, call_group.end_alone(result).await)
+                (at, call_group.end_single(result).await)
             });
         }
         while let Some((at, answer)) = running.next().await {
@@ -248,11 +249,11 @@ impl<M: PointRead> Reads<'_, '_, M> {
 async fn read_again<M: PointRead>(
     call_group: &CallGroup<'_>,
     message: &M,
-    patience: Duration,
+    delay: Duration,
 ) -> Result<ReadyResponse<M::Response>, Failure> {
     let (calls, call) = (call_group.calls, &call_group.call);
     let _permit = call_group.permit(message.encoded_len())?;
-    let response = leader_reads::answer_after(calls, message.clone(), call, patience).await;
+    let response = leader_reads::answer_hedged(calls, message.clone(), call, delay).await;
     call_group.check_roles().await?;
     handlers::disclose(calls, call, message, response?.into())
 }

@@ -17,7 +17,7 @@ impl PrivacyService for Service {
         read get_erasure_receipt(GetErasureReceiptRequest);
     }
 
-    type ExportPersonalDataStream = personal_data::Answers;
+    type ExportPersonalDataStream = personal_data::PersonalDataStream;
 
     async fn record_consent(
         &self,
@@ -32,7 +32,7 @@ impl PrivacyService for Service {
     async fn export_personal_data(
         &self,
         request: Request<v1::ExportPersonalDataRequest>,
-    ) -> Result<Response<personal_data::Answers>, Status> {
+    ) -> Result<Response<personal_data::PersonalDataStream>, Status> {
         self.call(request, async |message, call, permit| {
             let about = messages::about_account(&message.name, message.consistency, message.context)?;
             personal_data::start(

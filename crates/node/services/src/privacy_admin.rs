@@ -45,8 +45,8 @@ impl PrivacyAdminService for Service {
             let (present, me) = (self.shard.group.members(), self.shard.node.id());
             members.retain(|member| member.node_id == me || present.contains_key(&member.node_id));
             let (stages, last_number) = (
-                self.shard.look(ledger::stages)?.value,
-                self.shard.look(ledger::last)?,
+                self.shard.read_applied(ledger::stages)?.value,
+                self.shard.read_applied(ledger::last)?,
             );
             let erasures = v1::ErasureStatus {
                 last_number,
@@ -99,7 +99,8 @@ impl PrivacyAdminService for Service {
 }
 
 fn key_status(shard: &Shard) -> Result<v1::KeyStatus, Failure> {
-    let (stored, visit) = (shard.look(keys::read)?.value, shard.look(visit::read)?.value);
+    let stored = shard.read_applied(keys::read)?.value;
+    let visit = shard.read_applied(visit::read)?.value;
     let state = match stored.current() {
         _ if stored.giving_up => v1::KeyState::GivingUp,
         _ if !stored.proposed.is_empty() => v1::KeyState::Proposed,
@@ -162,7 +163,7 @@ impl OnLeader<Service> for v1::ForgetRequest {
         messages::context(self.context)?;
         feature_level::ensure(&calls.writer, Feature::Erasures, call.deadline).await?;
         read_barrier(&calls.shard, call.deadline).await?;
-        let number = calls.shard.look(ledger::last)?;
+        let number = calls.shard.read_applied(ledger::last)?;
         let index = privacy::advance(&calls.writer, |stages| stages.asked = stages.asked.max(number)).await?;
         let consistency_token = calls.shard.token(realms::DEFAULT, index);
         Ok(v1::ForgetResponse {

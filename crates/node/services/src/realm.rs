@@ -1,4 +1,5 @@
-//! RealmService, on the admin port: the rules of a realm. `realm_life` creates and deletes realms.
+//! RealmService, on the admin port: the rules of a realm. `realm_lifecycle` creates and deletes
+//! realms.
 
 use std::sync::Arc;
 
@@ -44,7 +45,7 @@ impl RealmService for Service {
         // The leader may run an earlier release, which must refuse unknown rules instead of
         // ignoring them.
         let message = request.get_mut();
-        messages::insist_on_new_rules(message.realm.as_ref(), message.update_mask.as_mut());
+        messages::add_new_rule_paths(message.realm.as_ref(), message.update_mask.as_mut());
         self.mutate(request, messages::update_realm).await
     }
 
@@ -53,7 +54,7 @@ impl RealmService for Service {
         mut request: Request<v1::CreateRealmRequest>,
     ) -> Result<Response<v1::CreateRealmResponse>, Status> {
         let message = request.get_mut();
-        messages::insist_on_new_rules(message.realm.as_ref(), message.update_mask.as_mut());
+        messages::add_new_rule_paths(message.realm.as_ref(), message.update_mask.as_mut());
         self.mutate(request, realm_life::create_realm).await
     }
 }
@@ -90,10 +91,10 @@ impl OnLeader<Service> for v1::UpdateRealmRequest {
         _permit: Option<Arc<Permit>>,
     ) -> Result<v1::UpdateRealmResponse, Failure> {
         let mut update = messages::update_realm(self)?;
-        call.complete(&mut update.actor);
+        call.fill_trace_id(&mut update.actor);
         Box::pin(check_declarations(calls, &update, call)).await?;
         let basis = Basis::Acknowledged(call.deadline);
-        let decide = |view: &Arc<dyn View>| decide(&calls.shard, view, &update, call);
+        let decide = |view: &Arc<dyn View>| decide_update(&calls.shard, view, &update, call);
         let changed = calls.writer.change("the realm's rules", basis, decide).await?;
         let realm = changed.value;
         if changed.is_written {
@@ -148,7 +149,7 @@ async fn check_declarations(
 }
 
 /// The realm after an update.
-fn decide(
+fn decide_update(
     shard: &Shard,
     view: &Arc<dyn View>,
     update: &messages::UpdateRealm,

@@ -22,7 +22,7 @@ use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 
 use super::Service;
-use super::roles::{check_name_of_token, is_certified};
+use super::roles::{check_token_name, is_authenticated};
 
 impl OnLeader<Service> for v1::RevokeCertificateRequest {
     async fn run(
@@ -32,7 +32,7 @@ impl OnLeader<Service> for v1::RevokeCertificateRequest {
         _permit: Option<Arc<Permit>>,
     ) -> Result<v1::RevokeCertificateResponse, Failure> {
         let revoke = messages::revoke_certificate(self)?;
-        if !is_certified(&calls.node, &call.caller) {
+        if !is_authenticated(&calls.node, &call.caller) {
             let why = "this caller has shown no certificate; use a connection with one, to nodes with tls.ca";
             let problem = Problem::new(Reason::OperatorNeeded, why);
             return Err(problem.fact("caller", call.caller.as_str()).into());
@@ -41,7 +41,7 @@ impl OnLeader<Service> for v1::RevokeCertificateRequest {
         if !revoke.undo {
             refuse_if_in_use(&calls.shard, call, &revoke.serial).await?;
         }
-        let rules = change_rules(calls, call, |rules, now| change(rules, &revoke, now)).await?;
+        let rules = change_rules(calls, call, |rules, now| set_revoked(rules, &revoke, now)).await?;
         Ok(v1::RevokeCertificateResponse {
             access: Some(messages::to_message(&rules.value)),
             consistency_token: calls.shard.token(realms::DEFAULT, rules.index),
@@ -59,10 +59,10 @@ impl OnLeader<Service> for v1::StopCallerRequest {
     ) -> Result<v1::StopCallerResponse, Failure> {
         let request = messages::stop_caller(self)?;
         if !request.undo {
-            check_name_of_token(&calls.node, "caller", &request.caller, true)?;
+            check_token_name(&calls.node, "caller", &request.caller, true)?;
         }
         feature_level::ensure(&calls.writer, Feature::StoppedCallers, call.deadline).await?;
-        let rules = change_rules(calls, call, |rules, now| stop(rules, &request, now)).await?;
+        let rules = change_rules(calls, call, |rules, now| set_stopped(rules, &request, now)).await?;
         Ok(v1::StopCallerResponse {
             access: Some(messages::to_message(&rules.value)),
             consistency_token: calls.shard.token(realms::DEFAULT, rules.index),
@@ -70,7 +70,7 @@ impl OnLeader<Service> for v1::StopCallerRequest {
     }
 }
 
-/// Stores the rules if `edit` says that it has changed them.
+/// Applies `edit` to the access rules, and stores them if it returns `true`.
 async fn change_rules(
     calls: &Calls,
     call: &Call,
@@ -92,10 +92,10 @@ async fn change_rules(
     change.await
 }
 
-fn stop(rules: &mut AccessRules, request: &v1::StopCallerRequest, now: Millis) -> Result<bool, Problem> {
-    match (request.undo, rules.stopped.contains_key(&request.caller)) {
+fn set_stopped(rules: &mut AccessRules, stop: &v1::StopCallerRequest, now: Millis) -> Result<bool, Problem> {
+    match (stop.undo, rules.stopped.contains_key(&stop.caller)) {
         (false, true) | (true, false) => return Ok(false),
-        (true, true) => rules.stopped.remove(&request.caller),
+        (true, true) => rules.stopped.remove(&stop.caller),
         (false, false) if rules.stopped.len() >= ACCESS_RULES_MAX => {
             let why = format!("at most {ACCESS_RULES_MAX} callers can be stopped; let some write again");
             return Err(Problem::new(Reason::LimitExceeded, why)
@@ -103,14 +103,14 @@ fn stop(rules: &mut AccessRules, request: &v1::StopCallerRequest, now: Millis) -
                 .fact("limit", ACCESS_RULES_MAX)
                 .fact("actual", rules.stopped.len() + 1));
         }
-        (false, false) => rules.stopped.insert(request.caller.clone(), now),
+        (false, false) => rules.stopped.insert(stop.caller.clone(), now),
     };
     rules.revision += 1;
     Ok(true)
 }
 
-/// Changes the rules. Returns false if they already are as requested.
-fn change(rules: &mut AccessRules, revoke: &RevokeCertificate, now: Millis) -> Result<bool, Problem> {
+/// Adds or removes a revocation. Returns `false` if the rules already are as requested.
+fn set_revoked(rules: &mut AccessRules, revoke: &RevokeCertificate, now: Millis) -> Result<bool, Problem> {
     match (revoke.undo, rules.revoked.contains_key(&revoke.serial)) {
         (false, true) | (true, false) => return Ok(false),
         (true, true) => rules.revoked.remove(&revoke.serial),
@@ -176,14 +176,14 @@ mod tests {
         };
         let mut rules = AccessRules::default();
         for number in 0..REVOKED_CERTIFICATES_MAX {
-            assert!(change(&mut rules, &request(number, false), Millis(1)).unwrap());
+            assert!(set_revoked(&mut rules, &request(number, false), Millis(1)).unwrap());
         }
         let full = rules.clone();
-        assert!(!change(&mut rules, &request(0, false), Millis(2)).unwrap());
+        assert!(!set_revoked(&mut rules, &request(0, false), Millis(2)).unwrap());
         let one_more = request(REVOKED_CERTIFICATES_MAX, false);
-        let refused = change(&mut rules, &one_more, Millis(2)).unwrap_err();
+        let refused = set_revoked(&mut rules, &one_more, Millis(2)).unwrap_err();
         assert_eq!((refused.reason, &rules), (Reason::LimitExceeded, &full));
-        assert!(change(&mut rules, &request(0, true), Millis(2)).unwrap());
-        assert!(change(&mut rules, &one_more, Millis(2)).unwrap());
+        assert!(set_revoked(&mut rules, &request(0, true), Millis(2)).unwrap());
+        assert!(set_revoked(&mut rules, &one_more, Millis(2)).unwrap());
     }
 }

@@ -59,7 +59,7 @@ impl AccessService for Service {
                     .realms_of(name)
                     .map(|one| messages::realm_rule(name, one))
                     .collect(),
-                certified: is_certified(&self.node, &call.caller),
+                certified: is_authenticated(&self.node, &call.caller),
                 enforced: transport::knows_callers(self.node.tls.as_ref()) && !rules.roles.is_empty(),
                 roles: roles.map(|role| messages::role_to_message(role).into()).collect(),
                 consistency_token: self.shard.token(realms::DEFAULT, fresh.index),
@@ -89,12 +89,12 @@ impl Read for v1::GetAccessRequest {
 
 impl Read for v1::ListAuditRecordsRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::ListAuditRecordsResponse, Failure> {
-        audit_log::page(&calls.shard, audit::list_audit_records(self)?, call.deadline).await
+        audit_log::read_page(&calls.shard, audit::list_audit_records(self)?, call.deadline).await
     }
 }
 
 /// Whether the caller's name is from a certificate or a token.
-pub(super) fn is_certified(node: &Node, caller: &Caller) -> bool {
+pub(super) fn is_authenticated(node: &Node, caller: &Caller) -> bool {
     transport::knows_callers(node.tls.as_ref()) && is_verified_name(caller.as_str())
 }
 
@@ -155,12 +155,7 @@ impl OnLeader<Service> for v1::UpdateAccessRequest {
 
 /// Rejects a caller name that no token can have, because a rule that denies or stops it would
 /// silently have no effect. Roles may be granted before their issuer is configured.
-pub(super) fn check_name_of_token(
-    node: &Node,
-    field: &str,
-    name: &str,
-    refuses: bool,
-) -> Result<(), Problem> {
+pub(super) fn check_token_name(node: &Node, field: &str, name: &str, refuses: bool) -> Result<(), Problem> {
     let of_token = name.trim_start_matches(PATTERN).strip_prefix(TOKEN_CALLER);
     let Some(named) = of_token.and_then(|name| name.split(':').next()) else {
         return Ok(());
@@ -185,7 +180,7 @@ fn rules_after(
     caller: &Caller,
 ) -> Result<AccessRules, Problem> {
     let name = caller.as_str();
-    if !is_certified(node, caller) && *change != AccessChange::RemoveAll {
+    if !is_authenticated(node, caller) && *change != AccessChange::RemoveAll {
         let why = "roles belong to the names in client certificates, but this caller has shown none; use a connection \
                    with a certificate, to nodes with tls.ca";
         return Err(Problem::new(Reason::OperatorNeeded, why).fact("caller", name));
@@ -193,7 +188,7 @@ fn rules_after(
     if let AccessChange::Set(new, _) = change {
         let mut given = new.iter().filter(|(_, roles)| !roles.is_empty());
         given.try_for_each(|(name, roles)| {
-            check_name_of_token(node, "rules", name, roles.contains(&Role::None))
+            check_token_name(node, "rules", name, roles.contains(&Role::None))
         })?;
     }
     rules.changed(change, name).map_err(|refusal| match refusal {

@@ -13,7 +13,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_storage::engine::{EngineError, View};
-use holdfast_storage::reading::TOGETHER;
+use holdfast_storage::reading::FETCH_BATCH;
 use holdfast_storage::schema;
 use holdfast_types::{Realm, SearchField};
 use holdfast_wire::convert::accounts as messages;
@@ -28,7 +28,7 @@ use super::account::RESPONSE_BYTES_MAX;
 const BUILDING_RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// Reads one page of search results.
-pub(super) async fn page(
+pub(super) async fn read_page(
     shard: &Shard,
     request: SearchAccounts,
     deadline: Deadline,
@@ -48,7 +48,7 @@ pub(super) async fn page(
     let mut rows = schema::index::find(&*fresh.view, realm.number, &request.search, after).peekable();
     loop {
         let room = request.page_size.saturating_sub(answer.accounts.len());
-        let next = rows.by_ref().take(room.min(rows_left).clamp(1, TOGETHER));
+        let next = rows.by_ref().take(room.min(rows_left).clamp(1, FETCH_BATCH));
         let next = next.collect::<Result<Vec<_>, _>>().map_err(unreadable)?;
         rows_left = rows_left.saturating_sub(next.len());
         let accounts = fresh.read_each(&next, |rows, row| match row.is_repeated {
@@ -77,7 +77,7 @@ pub(super) async fn page(
             answer.next_page_token = request.token_after(last);
             return Ok(answer);
         }
-        fresh.pause(bytes).await?;
+        fresh.yield_now(bytes).await?;
     }
 }
 
@@ -88,7 +88,7 @@ fn require_index(shard: &Shard, view: &dyn View, realm: &Realm, field: &SearchFi
         return Ok(());
     }
     let problem = if indexes.fields.contains(field) {
-        let percent = percent(shard, view, realm)?;
+        let percent = build_percent(shard, view, realm)?;
         let message = format!("the index of {field} is being built ({percent} % done); try again later");
         Problem::new(Reason::IndexNotReady, message)
             .retry_after(BUILDING_RETRY_AFTER)
@@ -104,7 +104,7 @@ fn require_index(shard: &Shard, view: &dyn View, realm: &Realm, field: &SearchFi
 }
 
 /// The progress of the index build, in percent.
-fn percent(shard: &Shard, view: &dyn View, realm: &Realm) -> Result<u32, Failure> {
+fn build_percent(shard: &Shard, view: &dyn View, realm: &Realm) -> Result<u32, Failure> {
     schema::sweep::percent(view, realm).map_err(|error| shard.stop_on_unreadable_row(&error))
 }
 
@@ -116,7 +116,7 @@ pub(super) fn add_progress(
     message: &mut v1::Realm,
 ) -> Result<(), Failure> {
     if realm.config.search.sweeping {
-        let percent = percent(shard, view, realm)?;
+        let percent = build_percent(shard, view, realm)?;
         let building = message.search_indexes.iter_mut().filter(|index| !index.ready);
         building.for_each(|index| index.progress_percent = percent);
     }

@@ -8,6 +8,7 @@ use holdfast_accounts::{self as accounts, Found, ItemAction, ItemKey, Operation,
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::budget::Priority;
 use holdfast_node_base::failure::Failure;
+use holdfast_node_base::random::no_randomness;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::execute;
@@ -27,8 +28,8 @@ use holdfast_wire::v1;
 
 use super::Service;
 
-/// The most scans of EndSession in an account whose sessions keep changing.
-const SCANS_MAX: u32 = 16;
+/// How often EndSession scans for its session, if the account's sessions keep changing.
+const SESSION_SCANS_MAX: u32 = 16;
 
 impl OnLeader<Service> for v1::EndSessionRequest {
     fn feature(&self) -> Option<Feature> {
@@ -46,7 +47,7 @@ impl OnLeader<Service> for v1::EndSessionRequest {
             Box::pin(find_session(calls, call, &mut request)).await?;
             scans += 1;
             match execute(calls, request.clone(), call, permit.clone()).await {
-                Err(failure) if failure.reason() == Reason::Contention && scans < SCANS_MAX => {}
+                Err(failure) if failure.reason() == Reason::Contention && scans < SESSION_SCANS_MAX => {}
                 ended => break ended?,
             }
         };
@@ -154,10 +155,7 @@ impl OnLeader<Service> for v1::EndRealmSessionsRequest {
         let changed = calls.writer.change("the realm's sessions", basis, |view| {
             let realm = realms::by_name(&calls.shard, view, &request.realm)?;
             let mutation =
-                schema::realm::end_sessions(&realm, realm.value.code_generation).map_err(|error| {
-                    let why = format!("the operating system provides no random numbers: {error}");
-                    Failure::new(Reason::Internal, why)
-                })?;
+                schema::realm::end_sessions(&realm, realm.value.code_generation).map_err(no_randomness)?;
             let ended = (realm.value.number, SessionReach::of_realm(&realm.value.config));
             Ok(Decision::write(mutation, ended).needing(Feature::Sessions, call.deadline))
         });

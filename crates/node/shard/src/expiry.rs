@@ -13,9 +13,9 @@ use holdfast_types::Millis;
 
 use crate::rows::FreshRows;
 
-/// A read stops waiting and retries after this long, because this node's clock may be the wrong
-/// one.
-const WAIT_MAX: Duration = Duration::from_millis(500);
+/// A read stops waiting for the log clock and retries after this long, because this node's clock
+/// may be the wrong one.
+const LOG_CLOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl FreshRows<'_> {
     /// The time that decides what has expired. A response must also pass [`Self::may_serve`].
@@ -41,8 +41,8 @@ impl FreshRows<'_> {
             return Ok(true);
         };
         reached!("reads.log-clock-waited-for");
-        self.count_draft(0)?;
-        let give_up = self.deadline.at_most(WAIT_MAX).at();
+        self.reserve_draft(0)?;
+        let give_up = self.deadline.at_most(LOG_CLOCK_TIMEOUT).at();
         if self.shard.group.wait_log_clock(end, give_up).await.is_err() && self.deadline.passed() {
             return Err(Failure::no_leader("no leader confirmed in time what has expired"));
         }

@@ -1,4 +1,4 @@
-//! Whether a restore has replaced this cluster. `fence` in `holdfast-node-duties` finds that out.
+//! Whether a restore has fenced this cluster. `fence` in `holdfast-node-duties` detects that.
 
 use holdfast_markers::{planted, reached};
 use holdfast_node_base::failure::Failure;
@@ -8,31 +8,32 @@ use holdfast_wire::status::{Problem, Reason};
 
 use super::Shard;
 
-/// What this node has last seen in the backup place.
+/// What this node last read about a fence in the backup location.
 #[derive(Debug, Clone, Default)]
-pub struct Sighting {
-    /// The cluster that has replaced this one.
+pub struct FenceStatus {
+    /// The ID of the restored cluster that has replaced this one.
     pub successor: Option<String>,
-    /// Why a file that may say so cannot be trusted.
+    /// Why a file that may hold a fence cannot be trusted.
     pub doubt: Option<String>,
 }
 
 impl Shard {
-    /// The cluster that has replaced this one, according to the place or to this view.
+    /// The restored cluster that has replaced this one, according to the backup location or to this
+    /// view.
     pub fn successor_in(&self, view: &dyn View) -> Result<Option<String>, Failure> {
         let stages = ledger::stages(view).map_err(|error| self.stop_on_unreadable_row(&error))?;
         let stored = Some(stages.value.replaced_by).filter(|id| !id.is_empty());
         Ok(stored.or_else(|| self.fence.lock().successor.clone()))
     }
 
-    /// The same for the applied rows. A row that cannot be read has stopped the node.
+    /// Like [`Self::successor_in`], on the applied rows. If a row cannot be read, the node stops.
     pub fn successor(&self) -> Option<String> {
         self.successor_in(&*self.group.view()).ok().flatten()
     }
 }
 
-/// Refuses a write if there is a successor.
-pub fn refuse(successor: Option<&str>) -> Result<(), Problem> {
+/// Refuses a write if a restored cluster, the `successor`, has replaced this one.
+pub fn refuse_if_fenced(successor: Option<&str>) -> Result<(), Problem> {
     let Some(successor) = successor.filter(|_| !planted!("replaced-cluster-writes")) else {
         return Ok(());
     };

@@ -36,7 +36,7 @@ pub struct KeyProgress {
 }
 
 impl KeyProgress {
-    /// The most urgent thing that an operator should know.
+    /// The most urgent problem with the keys, for the operator.
     pub fn concern(self) -> Option<String> {
         self.problem.or(self.failed_check).or(self.token_warning)
     }
@@ -54,7 +54,7 @@ impl UnwrappedKeys {
     }
 
     /// The current progress in unwrapping keys.
-    pub fn opened(&self) -> KeyProgress {
+    pub fn progress(&self) -> KeyProgress {
         self.state.lock().clone()
     }
 
@@ -76,7 +76,7 @@ impl UnwrappedKeys {
 
     /// Checks that the root key can still unwrap the keys that this node holds in memory.
     pub async fn check(&self, stored: &Keys) {
-        if stored.generation == 0 || stored.generation != self.opened().generation {
+        if stored.generation == 0 || stored.generation != self.progress().generation {
             return;
         }
         // The proposed keys include the current ones.
@@ -104,13 +104,13 @@ impl UnwrappedKeys {
 
     /// Unwraps the stored keys, unless this generation is done. Proposed keys are always unwrapped,
     /// even if the ring has them, to prove that this node could restart with them.
-    pub async fn open(&self, stored: &Keys) {
+    pub async fn unwrap_stored(&self, stored: &Keys) {
         if stored.giving_up {
             let why =
                 "the secrets of the lost root key are being deleted; this node opens the new keys afterwards";
             return self.note_problem(Some(why.to_owned()));
         }
-        if stored.generation <= self.opened().generation {
+        if stored.generation <= self.progress().generation {
             return;
         }
         let mut opened = Ok(());
@@ -156,7 +156,7 @@ impl UnwrappedKeys {
         }
         self.ring
             .get(key_id)
-            .ok_or_else(|| refusal(&EngineError::Locked { key_id }))
+            .ok_or_else(|| locked_error(&EngineError::Locked { key_id }))
     }
 
     /// The key with which this cluster signs receipts.
@@ -179,12 +179,12 @@ impl UnwrappedKeys {
         let seeds = self.receipt_seeds.lock().clone();
         let mut keys = seeds.into_iter().rev().map(|seed| ReceiptKey::new(maker, seed));
         keys.find(|key| key.verifier_key() == stored.verifier_key)
-            .ok_or_else(|| refusal(&EngineError::Locked { key_id: RECEIPT_KEY }))
+            .ok_or_else(|| locked_error(&EngineError::Locked { key_id: RECEIPT_KEY }))
     }
 }
 
 /// The failure of a call that needs a key which is not unwrapped. The row is not damaged.
-pub(super) fn refusal(error: &EngineError) -> Failure {
+pub(super) fn locked_error(error: &EngineError) -> Failure {
     let why = format!("{error}; use another node, and see the alarm ROOT_KEY_UNAVAILABLE if this lasts");
     Failure::new(Reason::NodeNotServing, why)
 }

@@ -3,18 +3,18 @@
 //! `reads` makes the local state as fresh as a caller requires, and `rows` reads it. `realms` and
 //! `rules` find the two rows that every call needs: its realm and the access rules. `keys` unwraps
 //! the encryption keys, `time` provides the cluster's time, and `expiry` keeps expired items out of
-//! responses. `lookups` caches session lookups.
+//! responses. `lookup_cache` caches session lookups.
 //!
 //! Nothing here changes a row; that takes the `Writer` of `holdfast-node-write`.
 #![forbid(unsafe_code)]
 
+pub mod bootstrap_id;
 pub mod collections;
 mod expiry;
 pub mod fence;
-pub mod founding;
-pub mod holds;
 pub(crate) mod keys;
-pub mod lookups;
+pub mod legal_holds;
+pub mod lookup_cache;
 pub mod node;
 pub mod purged;
 pub mod reads;
@@ -42,7 +42,7 @@ use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use parking_lot::Mutex;
 
 use self::keys::UnwrappedKeys;
-use self::lookups::Lookups;
+use self::lookup_cache::LookupCache;
 use self::realm_cache::RealmCache;
 use self::rules::AccessCache;
 use crate::node::{Node, stopping_error};
@@ -63,11 +63,11 @@ pub struct Shard {
     /// The cache of the decoded access rules.
     pub access: AccessCache,
     /// The cache of item lookups by key.
-    pub lookups: Lookups,
+    pub lookups: LookupCache,
     /// The data keys that this node has unwrapped.
     pub keys: UnwrappedKeys,
     /// What this node last read about a fence in the backup location.
-    pub fence: Mutex<fence::Sighting>,
+    pub fence: Mutex<fence::FenceStatus>,
 }
 
 impl Shard {
@@ -75,7 +75,7 @@ impl Shard {
     pub fn new(node: Arc<Node>, group: Group, engine: Arc<dyn Engine>) -> Self {
         Shard {
             keys: UnwrappedKeys::new(&node.config),
-            lookups: Lookups::new(node.config.limits.lookup_cache_bytes()),
+            lookups: LookupCache::new(node.config.limits.lookup_cache_bytes()),
             node,
             group,
             engine,
@@ -121,7 +121,7 @@ impl Shard {
 
     /// Admits a public call if the node is serving and has capacity for it.
     pub fn admit(&self, work: Work, bytes: usize) -> Result<Permit, Failure> {
-        self.serving()?;
+        self.require_serving()?;
         if planted!("memory-of-calls-kept") {
             std::mem::forget(vec![1_u8; 256 * 1024]);
         }
@@ -145,14 +145,14 @@ impl Shard {
     /// The error for all account calls while this replica is suspected of divergence, or belongs to
     /// the later of two clusters that were bootstrapped with one ID.
     fn divergence_error(&self) -> Option<Problem> {
-        if let Some(two) = self.founded_again() {
+        if let Some(two) = self.later_bootstrap() {
             return Some(Problem::new(Reason::NodeNotServing, two.to_string()));
         }
         if !self.group.is_suspect() || planted!("suspect-serves") {
             return None;
         }
         reached!("core.suspect-turns-away");
-        let why = "the state of this node differs from that of another, and no majority has judged yet; use another node";
+        let why = "the state of this node differs from that of another, and no majority has decided yet; use another node";
         Some(Problem::new(Reason::NodeNotServing, why))
     }
 
@@ -161,14 +161,14 @@ impl Shard {
         RowView::new(view, realm).opening(&self.keys.ring)
     }
 
-    /// Runs `read` on the applied state, without a read barrier. An unreadable row stops the node.
-    pub fn look<T>(&self, read: impl FnOnce(&dyn View) -> Result<T, EngineError>) -> Result<T, Failure> {
-        read(&*self.group.view()).map_err(|error| self.stop_on_unreadable_row(&error))
+    /// Runs `f` on the applied state, without a read barrier. An unreadable row stops the node.
+    pub fn read_applied<T>(&self, f: impl FnOnce(&dyn View) -> Result<T, EngineError>) -> Result<T, Failure> {
+        f(&*self.group.view()).map_err(|error| self.stop_on_unreadable_row(&error))
     }
 
     /// Whether this node lacks one of the data keys that encrypt secrets.
     pub fn is_locked(&self) -> bool {
-        self.look(schema::keys::read)
+        self.read_applied(schema::keys::read)
             .is_ok_and(|stored| self.keys.is_locked(&stored.value))
     }
 
@@ -178,7 +178,7 @@ impl Shard {
     pub fn stop_on_unreadable_row(&self, error: &(impl Display + Any)) -> Failure {
         if let Some(locked @ EngineError::Locked { .. }) = (error as &dyn Any).downcast_ref() {
             reached!("keys.row-is-locked");
-            return keys::refusal(locked);
+            return keys::locked_error(locked);
         }
         reached!("core.row-not-readable");
         self.node
@@ -190,11 +190,11 @@ impl Shard {
         )
     }
 
-    /// Rejects clients once the node has stopped, and while it is suspected of divergence. While
+    /// Fails for clients once the node has stopped, and while it is suspected of divergence. While
     /// the node starts, calls are admitted, and those that need a leader wait for one. While it
     /// drains or is about to stop, it has told its clients to leave, but still answers those that
     /// have not noticed.
-    pub(crate) fn serving(&self) -> Result<(), Failure> {
+    pub(crate) fn require_serving(&self) -> Result<(), Failure> {
         if self.node.lifecycle.phase() >= Phase::Stopped {
             return Err(stopping_error());
         }

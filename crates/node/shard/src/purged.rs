@@ -78,7 +78,7 @@ impl KnownRealm {
 
 /// Whether the call is allowed without one of these roles, because the realm is purged and the
 /// caller was one of its pipelines.
-pub fn admits(shard: &Shard, name: &RealmId, caller: &Caller, roles: &[Role]) -> bool {
+pub fn admits_pipeline(shard: &Shard, name: &RealmId, caller: &Caller, roles: &[Role]) -> bool {
     roles == [Role::Pipeline]
         && matches!(
             KnownRealm::find(shard, &shard.group.view(), (name, None), (caller, roles)),
@@ -98,7 +98,7 @@ fn is_unfinished_pipeline(
     if roles != [Role::Pipeline] || purged.pipelines.iter().all(|name| name != caller) {
         return Ok(false);
     }
-    let consumers = shard.look(|view| consumer::all(view, purged.number))?;
+    let consumers = shard.read_applied(|view| consumer::all(view, purged.number))?;
     Ok(consumers
         .iter()
         .any(|(_, one)| one.caller.is_empty() || one.caller == caller))

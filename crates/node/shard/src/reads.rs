@@ -28,13 +28,13 @@ use crate::{SHARD, Shard};
 
 /// How long a barrier is retried while there is no leader. Longer than two elections.
 const BARRIER_RETRY_WINDOW: Duration = Duration::from_secs(8);
-/// The pause between two attempts. A change of leadership ends it early.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The pause between two attempts of a read barrier. A change of leadership ends it early.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long a read waits for another member to confirm this replica's state digest.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The error message of a read whose barrier timed out.
-pub const UNCONFIRMED: &str = "no leader confirmed the read in time";
+pub const BARRIER_TIMED_OUT: &str = "no leader confirmed the read in time";
 
 /// How many records a scan reads before it yields to other tasks.
 pub const ROWS_PER_YIELD: usize = 256;
@@ -52,7 +52,7 @@ pub fn after_barrier<F: Future>(passed: Option<BarrierResult>, read: F) -> impl 
     BATCH_BARRIER.scope(Cell::new(passed), read)
 }
 
-/// A view that is fresh enough.
+/// A view of the rows that is as fresh as the read requires.
 pub struct FreshView {
     /// A snapshot of the rows.
     pub view: Arc<dyn View>,
@@ -91,20 +91,20 @@ pub async fn fresh_view(
     // A read that accepts any staleness must also work on an isolated node.
     let accepts_any = freshness.at_least.is_none() && matches!(freshness.mode, ReadMode::Stale(None));
     if !accepts_any || (!shard.group.is_state_confirmed() && shard.group.confirmed_leader().is_some()) {
-        confirmed(shard, deadline).await?;
+        wait_confirmed(shard, deadline).await?;
     }
-    shard.serving()?;
+    shard.require_serving()?;
     Ok(FreshView { view, index })
 }
 
 /// Waits until another member has confirmed this replica's current state. Usually one already has.
-pub async fn confirmed(shard: &Shard, deadline: Deadline) -> Result<(), Failure> {
+pub async fn wait_confirmed(shard: &Shard, deadline: Deadline) -> Result<(), Failure> {
     if shard.group.is_state_confirmed() {
-        return shard.serving();
+        return shard.require_serving();
     }
     let give_up = deadline.at_most(CONFIRMATION_TIMEOUT);
     let waited = Box::pin(shard.group.wait_state_confirmed(give_up.at())).await;
-    shard.serving()?;
+    shard.require_serving()?;
     waited.map_err(|_| {
         let why = "no other node has confirmed the state of this node yet; use another node";
         Failure::new(Reason::NodeNotServing, why)
@@ -122,7 +122,7 @@ pub async fn read_barrier(shard: &Shard, deadline: Deadline) -> Result<(), Failu
     loop {
         leadership.mark_unchanged();
         let why = match shard.group.read_barrier(give_up.at()).await {
-            Ok(_) => return confirmed(shard, deadline).await,
+            Ok(_) => return wait_confirmed(shard, deadline).await,
             Err(BarrierError::Stopped) => {
                 return Err(Failure::new(
                     Reason::NodeNotServing,
@@ -130,23 +130,23 @@ pub async fn read_barrier(shard: &Shard, deadline: Deadline) -> Result<(), Failu
                 ));
             }
             Err(BarrierError::Timeout) => {
-                return Err(Failure::no_leader(UNCONFIRMED));
+                return Err(Failure::no_leader(BARRIER_TIMED_OUT));
             }
             Err(error @ BarrierError::NoLeader { .. }) => error,
         };
-        shard.serving()?;
+        shard.require_serving()?;
         if !shard.is_member() {
             reached!("reads.not-a-member");
             return Err(Failure::not_a_member());
         }
-        if give_up.left() < PAUSE {
+        if give_up.left() < RETRY_PAUSE {
             reached!("reads.no-leader-in-time");
             return Err(Failure::no_leader(why));
         }
         tokio::select! {
             biased;
             _ = leadership.changed() => {}
-            () = tokio::time::sleep(PAUSE) => {}
+            () = tokio::time::sleep(RETRY_PAUSE) => {}
         }
     }
 }

@@ -9,19 +9,19 @@ use holdfast_accounts::Versioned;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_types::{Realm, RealmId, RealmNumber};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// The realms that this node has read.
 #[derive(Default)]
 pub struct RealmCache {
-    read: Mutex<BTreeMap<RealmNumber, LastRead>>,
+    read: Mutex<BTreeMap<RealmNumber, CachedRealm>>,
     /// The last known number of each realm name. After a purge, a new realm can reuse the name.
     numbers: Mutex<BTreeMap<RealmId, RealmNumber>>,
     /// The index of all realm names, with the highest realm number at the time it was built.
     all: Mutex<Option<(RealmNumber, BTreeMap<RealmId, RealmNumber>)>>,
 }
 
-struct LastRead {
+struct CachedRealm {
     realm: Arc<Versioned<Realm>>,
     /// Set once the realm is known to have had an account.
     inhabited: Arc<AtomicBool>,
@@ -37,7 +37,7 @@ impl RealmCache {
         view: &Arc<dyn View>,
         number: RealmNumber,
     ) -> Result<Option<Arc<Versioned<Realm>>>, EngineError> {
-        let known = match self.lock().get(&number) {
+        let known = match self.read.lock().get(&number) {
             Some(last) if std::ptr::addr_eq(last.view.as_ptr(), Arc::as_ptr(view)) => {
                 return Ok(Some(last.realm.clone()));
             }
@@ -45,15 +45,15 @@ impl RealmCache {
         };
         let found = schema::realm::read_again(&**view, number, known.as_ref())?;
         if let (Some(gone), None) = (&known, &found) {
-            self.forget(&gone.value);
+            self.evict(&gone.value);
         }
         if let Some(realm) = &found {
             if known.is_none() {
                 self.numbers.lock().insert(realm.value.id.clone(), number);
             }
-            let mut known = self.lock();
+            let mut known = self.read.lock();
             let inhabited = known.get(&number).map(|last| last.inhabited.clone());
-            let last = LastRead {
+            let last = CachedRealm {
                 realm: realm.clone(),
                 inhabited: inhabited.unwrap_or_default(),
                 view: Arc::downgrade(view),
@@ -65,7 +65,7 @@ impl RealmCache {
 
     /// The flag that is set once the realm is known to have had an account.
     pub fn inhabited(&self, number: RealmNumber) -> Arc<AtomicBool> {
-        let known = self.lock();
+        let known = self.read.lock();
         known
             .get(&number)
             .map(|last| last.inhabited.clone())
@@ -79,7 +79,7 @@ impl RealmCache {
 
     /// Looks up a name among all realms. The index is rebuilt only after a realm was created, so a
     /// call with an unknown name is cheap. The realm found may have been purged since.
-    pub(crate) fn search(
+    pub(crate) fn find_number(
         &self,
         view: &Arc<dyn View>,
         name: &RealmId,
@@ -94,7 +94,7 @@ impl RealmCache {
             return Ok(all.get(name).copied());
         }
         // Keeps the cache from growing as realms are created and purged.
-        self.forget_purged(view)?;
+        self.evict_purged(view)?;
         let all =
             schema::realm::all(&**view).map(|realm| realm.map(|realm| (realm.value.id, realm.value.number)));
         let all: BTreeMap<RealmId, RealmNumber> = all.collect::<Result<_, _>>()?;
@@ -103,21 +103,17 @@ impl RealmCache {
         Ok(found)
     }
 
-    /// Drops a realm that was purged, with its keys.
-    fn forget(&self, realm: &Realm) {
-        self.lock().remove(&realm.number);
+    /// Evicts a purged realm, with its keys, from the cache.
+    fn evict(&self, realm: &Realm) {
+        self.read.lock().remove(&realm.number);
         self.numbers.lock().retain(|_, number| *number != realm.number);
     }
 
     /// Drops all realms that this view no longer has.
-    fn forget_purged(&self, view: &Arc<dyn View>) -> Result<(), EngineError> {
-        let numbers: Vec<RealmNumber> = self.lock().keys().copied().collect();
+    fn evict_purged(&self, view: &Arc<dyn View>) -> Result<(), EngineError> {
+        let numbers: Vec<RealmNumber> = self.read.lock().keys().copied().collect();
         numbers
             .into_iter()
             .try_for_each(|number| self.read(view, number).map(drop))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<RealmNumber, LastRead>> {
-        self.read.lock()
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_accounts::Versioned;
 use holdfast_node_base::failure::Failure;
 use holdfast_storage::engine::{EngineError, View};
-pub use holdfast_storage::schema::founding::DEFAULT;
+pub use holdfast_storage::schema::bootstrap::DEFAULT;
 use holdfast_types::{Realm, RealmId, RealmNumber};
 use holdfast_wire::status::{Problem, Reason};
 
@@ -13,15 +13,15 @@ use crate::Shard;
 
 /// Whether the bootstrap is complete: the first leader has created the default realm, and stored
 /// the cluster's feature level.
-pub fn is_founded(shard: &Shard, view: &dyn View) -> Result<bool, Failure> {
+pub fn is_bootstrapped(shard: &Shard, view: &dyn View) -> Result<bool, Failure> {
     let realm = holdfast_storage::schema::realm::read(view, DEFAULT);
     Ok(realm
         .map_err(|error| shard.stop_on_unreadable_row(&error))?
         .is_some())
 }
 
-/// The failure of a request that arrives before the cluster [`is_founded`].
-pub fn not_founded() -> Failure {
+/// The failure of a request that arrives before the cluster [`is_bootstrapped`].
+pub fn not_bootstrapped() -> Failure {
     Failure::new(Reason::NodeNotServing, "the cluster is being set up; try again")
 }
 
@@ -80,14 +80,14 @@ pub fn even_if_deleted(
     {
         return Ok(realm);
     }
-    if let Some(number) = shard.realms.search(view, name).map_err(unreadable)?
+    if let Some(number) = shard.realms.find_number(view, name).map_err(unreadable)?
         && let Some(realm) = shard.realms.read(view, number).map_err(unreadable)?
     {
         return Ok(realm);
     }
     // The first leader creates the default realm. Until then there is none.
     if *name == RealmId::default_realm() {
-        return Err(not_founded());
+        return Err(not_bootstrapped());
     }
     Err(Failure::new(
         Reason::RealmNotFound,

@@ -27,8 +27,8 @@ use parking_lot::Mutex;
 use crate::reads::{FreshView, fresh_view};
 use crate::{Shard, realms};
 
-/// The most row data that one response retains.
-const KEPT_BYTES_MAX: usize = 4 << 20;
+/// The most row data that one response retains, in bytes.
+const RETAINED_BYTES_MAX: usize = 4 << 20;
 
 /// A realm's rows, as fresh as a call requires.
 pub struct FreshRows<'s> {
@@ -84,7 +84,7 @@ impl FreshRows<'_> {
         FreshRows { detail, ..self }
     }
 
-    /// The stamp of the realm's row, which changes with its rules.
+    /// The stamp of the realm's row, which changes whenever the realm's rules do.
     pub(super) fn realm_stamp(&self) -> Stamp {
         self.realm.stamp
     }
@@ -148,12 +148,12 @@ impl FreshRows<'_> {
     /// see uncached rows as absent, so it must have no side effects.
     pub async fn read<T>(&self, read: impl Fn(&RowView) -> Result<T, EngineError>) -> Result<T, Failure> {
         let mut readings = [Reading::for_a_read(Likely::Present)];
-        self.complete(&mut readings, |_, rows| read(rows)).await?;
+        self.run_readings(&mut readings, |_, rows| read(rows)).await?;
         self.result(&mut readings[0])
     }
 
-    /// The result of [`read`](Self::read) for each item. Callers pass up to [`reading::TOGETHER`]
-    /// items at a time, because each result may have a MiB.
+    /// The result of [`read`](Self::read) for each item. Callers pass up to
+    /// [`reading::FETCH_BATCH`] items at a time, because each result may have a MiB.
     pub async fn read_each<I, T>(
         &self,
         items: &[I],
@@ -163,7 +163,7 @@ impl FreshRows<'_> {
             .iter()
             .map(|_| Reading::for_a_read(Likely::Present))
             .collect();
-        self.complete(&mut readings, |at, rows| read(rows, &items[at]))
+        self.run_readings(&mut readings, |at, rows| read(rows, &items[at]))
             .await?;
         readings.iter_mut().map(|reading| self.result(reading)).collect()
     }
@@ -172,20 +172,20 @@ impl FreshRows<'_> {
     ///
     /// # Errors
     /// If no memory can be reserved for these bytes.
-    pub async fn pause(&self, bytes: usize) -> Result<(), Failure> {
+    pub async fn yield_now(&self, bytes: usize) -> Result<(), Failure> {
         self.kept.store(bytes, Ordering::Relaxed);
-        self.count_draft(0)?;
+        self.reserve_draft(0)?;
         tokio::task::yield_now().await;
         Ok(())
     }
 
     /// Reserves memory for the retained rows plus `more` bytes, before the call waits.
-    pub(super) fn count_draft(&self, more: usize) -> Result<(), Failure> {
-        let bytes = self.kept.load(Ordering::Relaxed).min(KEPT_BYTES_MAX) + more;
+    pub(super) fn reserve_draft(&self, more: usize) -> Result<(), Failure> {
+        let bytes = self.kept.load(Ordering::Relaxed).min(RETAINED_BYTES_MAX) + more;
         self.shard.node.admission.grow(&mut self.draft.lock(), bytes)
     }
 
-    async fn complete<T>(
+    async fn run_readings<T>(
         &self,
         readings: &mut [Reading<T>],
         read: impl Fn(usize, &RowView) -> T,
@@ -210,7 +210,7 @@ impl FreshRows<'_> {
     ) -> Result<(), Failure> {
         let missing = readings.iter().filter(|reading| reading.has_guesses()).count();
         if missing > 0 {
-            self.count_draft(bytes)?;
+            self.reserve_draft(bytes)?;
             let completed = async {
                 let _permit = self.shard.node.admission.wait_to_fetch(missing).await;
                 reading::fetch(&*self.view, readings).await?;

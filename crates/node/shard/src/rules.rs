@@ -9,16 +9,16 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_types::{AccessRules, Caller, RealmId, Role};
 use holdfast_wire::status::{Problem, Reason};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::Shard;
 
 /// Caches the rules, because every call needs them. The row is read once per view, and decoded
 /// again only if it has changed.
 #[derive(Default)]
-pub struct AccessCache(Mutex<Option<LastRead>>);
+pub struct AccessCache(Mutex<Option<CachedRules>>);
 
-struct LastRead {
+struct CachedRules {
     rules: Option<Arc<Versioned<AccessRules>>>,
     /// The view that the rules were read from, which is recognised by its address. While this
     /// reference exists, no other view can have the same address.
@@ -28,22 +28,18 @@ struct LastRead {
 impl AccessCache {
     /// The access rules in this view. `None`: no rule was ever stored.
     pub fn read(&self, view: &Arc<dyn View>) -> Result<Option<Arc<Versioned<AccessRules>>>, EngineError> {
-        let known = match &*self.lock() {
+        let known = match &*self.0.lock() {
             Some(last) if std::ptr::addr_eq(last.view.as_ptr(), Arc::as_ptr(view)) => {
                 return Ok(last.rules.clone());
             }
             last => last.as_ref().and_then(|last| last.rules.clone()),
         };
         let rules = schema::access::read_again(&**view, known.as_ref())?;
-        *self.lock() = Some(LastRead {
+        *self.0.lock() = Some(CachedRules {
             rules: rules.clone(),
             view: Arc::downgrade(view),
         });
         Ok(rules)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<LastRead>> {
-        self.0.lock()
     }
 }
 
@@ -77,14 +73,14 @@ pub fn refusal(rules: &AccessRules, caller: &str, realm: Option<&RealmId>, roles
     let missing = roles.first().copied().unwrap_or(Role::Operator).name();
     let has = match rules.roles_of(caller, realm) {
         roles if roles.is_empty() => "no role".to_owned(),
-        roles => format!("only {}", names(roles).join(", ")),
+        roles => format!("only {}", role_names(roles).join(", ")),
     };
     let place = match realm {
         _ if rules.realms_of(caller).next().is_none() => String::new(),
         Some(realm) => format!(" in the realm {realm}"),
         None => " for the whole cluster".to_owned(),
     };
-    let sufficient = names(roles.iter().copied().chain([Role::Operator])).join(",");
+    let sufficient = role_names(roles.iter().copied().chain([Role::Operator])).join(",");
     Problem::new(
         Reason::RoleMissing,
         format!("this needs the role {missing}, but {caller:?} has {has}{place}"),
@@ -94,7 +90,7 @@ pub fn refusal(rules: &AccessRules, caller: &str, realm: Option<&RealmId>, roles
     .fact("sufficient_roles", sufficient)
 }
 
-fn names(roles: impl IntoIterator<Item = Role>) -> Vec<&'static str> {
+fn role_names(roles: impl IntoIterator<Item = Role>) -> Vec<&'static str> {
     roles.into_iter().map(Role::name).collect()
 }
 

@@ -5,19 +5,19 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::steady_time::Reading;
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
-use holdfast_types::{ClockDoubt, Millis, Stamp};
+use holdfast_types::{ClockUncertainty, Millis, Stamp};
 
 use super::Shard;
 
 impl Shard {
-    /// The steady time if the log clock shows `log`.
+    /// The steady time, given that the log clock shows `log`.
     pub fn time_after(&self, log: Stamp) -> Reading {
         let now = self.node.clock.now();
         let is_believed = self.node.clock_guard.may_stamp(now, log.millis());
         self.node.steady_time.read(is_believed.then_some(now), log)
     }
 
-    /// The steady time.
+    /// The current steady time: the wall clock with large jumps filtered out.
     pub fn time(&self) -> Reading {
         self.time_after(self.group.state().stamp)
     }
@@ -43,7 +43,7 @@ impl Shard {
     pub fn advance_time(&self) {
         let (wall, log) = (self.agreed_clock(), self.group.state().stamp);
         // A restore bootstraps a new cluster, which confirms the time, however old the data is.
-        if let Some(founding) = self.group.founding().filter(|one| Some(one.time) <= wall) {
+        if let Some(founding) = self.group.bootstrap_id().filter(|one| Some(one.time) <= wall) {
             let founded = log.era().at(founding.time);
             self.node.steady_time.learn(founded, false, log);
         }
@@ -58,9 +58,9 @@ impl Shard {
 
     /// The steady time after the stamp `log`, and its uncertainty, given the recorded
     /// `unconfirmed_ms`.
-    pub fn doubt(&self, log: Stamp, unconfirmed_ms: u64) -> (Millis, ClockDoubt) {
+    pub fn time_estimate(&self, log: Stamp, unconfirmed_ms: u64) -> (Millis, ClockUncertainty) {
         let reading = self.time_after(log);
-        let doubt = ClockDoubt {
+        let doubt = ClockUncertainty {
             unconfirmed_ms: match planted!("unconfirmed-time-destroys") {
                 true => 0,
                 false => unconfirmed_ms.max(reading.lead_ms()),
@@ -74,7 +74,7 @@ impl Shard {
     /// The log clock of a view minus its unconfirmed jumps. Irreversible actions use this time.
     pub fn sure_time(&self, view: &dyn View) -> Result<Millis, Failure> {
         let log = self.state_in(view)?.stamp;
-        let (_, doubt) = self.doubt(log, self.unconfirmed_ms(view)?);
+        let (_, doubt) = self.time_estimate(log, self.unconfirmed_ms(view)?);
         Ok(log.millis().minus(doubt.unconfirmed_ms))
     }
 }

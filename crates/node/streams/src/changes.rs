@@ -6,12 +6,12 @@ use holdfast_types::{Account, AccountState, Millis, RealmId};
 use holdfast_wire::convert::changes;
 use holdfast_wire::v1;
 
-/// A change for a response. `account`: the account as it is now. It is needed only if the change
-/// has a reason or items.
+/// Converts a change for a response. `account` is the account as it is now. It is needed only if
+/// the change has a reason or items.
 pub fn to_message(realm: &RealmId, change: ChangeRow, account: Option<&Account>) -> v1::AccountChange {
     let time = change.event.stamp.millis();
     let mut change = change.event.value;
-    if !change.account.is_realm() && !account.is_some_and(|account| may_have_reason(account, &change, time)) {
+    if !change.account.is_realm() && !account.is_some_and(|account| may_show_reason(account, &change, time)) {
         change.actor.reason.clear();
         // Item keys may be personal data, too.
         change.items.clear();
@@ -24,8 +24,8 @@ pub fn to_message(realm: &RealmId, change: ChangeRow, account: Option<&Account>)
 /// The reason is free text, which may name the person although it should not. So once the account
 /// is purged or merged, the reasons of earlier changes are left out. The purge or merge itself
 /// keeps its reason, and so does a later release of an identifier. A merged account loses even
-/// these reasons once its survivor is purged ([`holdfast_accounts::note_survivor`]).
-fn may_have_reason(account: &Account, change: &ChangeEvent, time: Millis) -> bool {
+/// these reasons once its survivor is purged ([`holdfast_accounts::refresh_undo_time`]).
+fn may_show_reason(account: &Account, change: &ChangeEvent, time: Millis) -> bool {
     match (account.state(), change.kind) {
         (AccountState::Deleted, ChangeKind::Purged) => true,
         (AccountState::Deleted, ChangeKind::IdentifierReleased) => {

@@ -19,7 +19,7 @@ use holdfast_node_base::budget::Priority;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::access;
 use holdfast_node_calls::call::Call;
-use holdfast_node_shard::holds::HoldRedactor;
+use holdfast_node_shard::legal_holds::HoldRedactor;
 use holdfast_node_shard::reads::{FreshView, ROWS_PER_YIELD, fresh_view};
 use holdfast_node_shard::{SHARD, realms};
 use holdfast_storage::engine::{EngineError, View};
@@ -36,22 +36,22 @@ use tonic::Status;
 use tracing::Instrument;
 
 use super::outbox::Outbox;
-use super::secrets::Secrets;
+use super::secrets::SecretReader;
 use crate::Streams;
 
-/// The stream of answers.
-pub type Answers = Pin<Box<dyn Stream<Item = Result<v1::ExportAccountsResponse, Status>> + Send>>;
+/// The response stream of an export.
+pub type ExportStream = Pin<Box<dyn Stream<Item = Result<v1::ExportAccountsResponse, Status>> + Send>>;
 
 /// A batch is sent once it has this many bytes, or after [`BATCH_INTERVAL`].
 const BATCH_BYTES: usize = 1024 * 1024;
 /// A batch is sent after this long, even if it is empty.
 const BATCH_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of unread batches.
-const UNREAD_MAX: usize = 2;
+const UNREAD_BATCHES_MAX: usize = 2;
 /// How long a caller may take to read one batch.
 const READ_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long the view may take to become fresh.
-const BEGIN_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long an export waits for a view that is fresh enough.
+const VIEW_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Begins an export.
 pub async fn start(
@@ -59,19 +59,19 @@ pub async fn start(
     export: ExportAccounts,
     call: &Call,
     permit: Option<Permit>,
-) -> Result<Answers, Failure> {
+) -> Result<ExportStream, Failure> {
     let fresh = fresh_view(
         &streams.shard,
         &export.freshness,
-        call.deadline.at_most(BEGIN_TIMEOUT),
+        call.deadline.at_most(VIEW_TIMEOUT),
     )
     .await?;
     let realm = realms::by_name(&streams.shard, &fresh.view, &export.realm)?;
     let secrets = export
         .include_secrets
-        .then(|| Secrets::open(&streams.shard, &realm, &call.caller))
+        .then(|| SecretReader::open(&streams.shard, &realm, &call.caller))
         .transpose()?;
-    let outbox = Outbox::new(UNREAD_MAX, READ_TIMEOUT);
+    let outbox = Outbox::new(UNREAD_BATCHES_MAX, READ_TIMEOUT);
     let answers = outbox.answers(streams.shard.clone());
     let work = {
         let (streams, call) = (streams.clone(), call.clone());
@@ -80,7 +80,7 @@ pub async fn start(
             let export = Box::pin(send_all(&streams, fresh, realm, export, secrets, &call, &outbox));
             let export =
                 access::while_allowed(&streams.shard, methods::EXPORT_ACCOUNTS.callers, &call, export);
-            let ended = outbox.filled(&streams.shard, export).await;
+            let ended = outbox.fill_and_drain(&streams.shard, export).await;
             outbox.end(ended);
             drop(permit);
         }
@@ -94,7 +94,7 @@ async fn send_all(
     fresh: FreshView,
     realm: Arc<Versioned<Realm>>,
     export: ExportAccounts,
-    secrets: Option<Secrets>,
+    secrets: Option<SecretReader>,
     call: &Call,
     outbox: &Outbox<v1::ExportAccountsResponse>,
 ) -> Result<(), Failure> {
@@ -109,10 +109,10 @@ async fn send_all(
         consistency_token: streams.shard.token(realm.value.number, fresh.index),
         realm: Some(realm_messages::to_message(&realm.value)),
     };
-    outbox.send(answer(Payload::Header(header))).await?;
+    outbox.send(response(Payload::Header(header))).await?;
     crash_point!("export.begun").await;
     let export = Arc::new(export);
-    let mut builder = BatchBuilder::begun(Instant::now());
+    let mut builder = BatchBuilder::new(Instant::now());
     loop {
         let read = {
             let (view, realm, export) = (fresh.view.clone(), realm.clone(), export.clone());
@@ -130,7 +130,7 @@ async fn send_all(
                 .try_for_each(|secrets| secrets.require_role(&streams.shard))?;
             HoldRedactor::of(&streams.shard, &call.caller, Some(&realm.value.id))
                 .redact(&mut builder.batch.accounts);
-            outbox.send(answer(Payload::Batch(builder.take(now)))).await?;
+            outbox.send(response(Payload::Batch(builder.take(now)))).await?;
         }
         if !has_more {
             return Ok(());
@@ -142,7 +142,7 @@ async fn send_all(
     }
 }
 
-fn answer(payload: Payload) -> v1::ExportAccountsResponse {
+fn response(payload: Payload) -> v1::ExportAccountsResponse {
     v1::ExportAccountsResponse {
         payload: Some(payload),
     }
@@ -158,7 +158,7 @@ struct BatchBuilder {
 }
 
 impl BatchBuilder {
-    fn begun(now: Instant) -> Self {
+    fn new(now: Instant) -> Self {
         BatchBuilder {
             batch: v1::ExportBatch::default(),
             bytes: 0,
@@ -174,7 +174,7 @@ impl BatchBuilder {
         view: &Arc<dyn View>,
         realm: &Realm,
         export: &ExportAccounts,
-        secrets: Option<&Secrets>,
+        secrets: Option<&SecretReader>,
     ) -> Result<bool, EngineError> {
         let mut rows = schema::account::accounts_after(&**view, realm, self.last.as_ref());
         for _ in 0..ROWS_PER_YIELD {
@@ -221,7 +221,7 @@ mod tests {
     #[test]
     fn a_batch_is_sent_after_a_while_even_if_it_is_empty() {
         let begun = Instant::now();
-        let mut builder = BatchBuilder::begun(begun);
+        let mut builder = BatchBuilder::new(begun);
         assert!(!builder.is_due(begun));
         assert!(builder.is_due(begun + BATCH_INTERVAL));
         assert!(builder.take(begun + BATCH_INTERVAL).accounts.is_empty());

@@ -45,7 +45,7 @@ use holdfast_node_base::trace::TraceContext;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::{Calls, access, audit, router, telemetry};
 use holdfast_node_write::feature_level;
-use holdfast_node_write::level1::import_order::Order;
+use holdfast_node_write::level1::import_order::ImportOrder;
 use holdfast_types::{Feature, FieldViolation, Millis, Rejection};
 use holdfast_wire::convert::import;
 use holdfast_wire::internal::{ImportCheckpoint, ImportState, ImportSteps};
@@ -58,11 +58,11 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument;
 
-use self::attempts::{Attempts, Finished, ITEM_RETRY_WINDOW, Turn};
+use self::attempts::{ITEM_RETRY_WINDOW, ItemResults, ItemSender, JobTurn};
 use super::outbox::Outbox;
 
-/// The stream of answers.
-pub type Answers = Pin<Box<dyn Stream<Item = Result<v1::ImportAccountsResponse, Status>> + Send>>;
+/// The response stream of an import.
+pub type ImportStream = Pin<Box<dyn Stream<Item = Result<v1::ImportAccountsResponse, Status>> + Send>>;
 
 /// How long a caller may take to send the next item, or to read a result.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -80,13 +80,13 @@ const JOB_BYTES_MAX: usize = 512 * 1024;
 /// While other jobs are in progress, a new job needs this many items, unless it is full. Each job
 /// waits for its own commit, so small jobs would make an import slow.
 const JOB_ITEMS_MIN: usize = IMPORT_JOB_ITEMS_MAX / 2;
-/// An answer takes no more results once it has this many bytes. It stays well below 4 MiB, even if
+/// A response takes no more results once it has this many bytes. It stays well below 4 MiB, even if
 /// the last item was rejected for many reasons.
-const ANSWER_BYTES: usize = 1024 * 1024;
-/// An answer does not wait for more results once there are this many.
-const RESULTS_ENOUGH: usize = 100;
-/// Maximum number of unread answers.
-const UNREAD_MAX: usize = 64;
+const RESPONSE_BYTES: usize = 1024 * 1024;
+/// A response does not wait for more results once there are this many.
+const RESPONSE_RESULTS: usize = 100;
+/// Maximum number of unread responses.
+const UNREAD_RESPONSES_MAX: usize = 64;
 /// The largest index of an item.
 const INDEX_MAX: u64 = 1 << 53;
 
@@ -95,7 +95,7 @@ const INDEX_MAX: u64 = 1 << 53;
 pub async fn start(
     calls: &Arc<Calls>,
     request: Request<Streaming<v1::ImportAccountsRequest>>,
-) -> Result<Response<Answers>, Status> {
+) -> Result<Response<ImportStream>, Status> {
     let method = &methods::IMPORT_ACCOUNTS;
     calls.cluster.check(method, request.metadata())?;
     let trace = TraceContext::of_call(request.metadata(), calls.sampling_ratio());
@@ -103,13 +103,13 @@ pub async fn start(
     let begin = async {
         let call = Call::of(&calls, request.metadata(), request.extensions(), method, &trace)?;
         let begun = audit::PendingRecord::new(method, &call, Vec::new);
-        if let Err(refusal) = access::admit_for_now(&calls.shard, method.callers, &call).await {
+        if let Err(refusal) = access::admit_in_any_realm(&calls.shard, method.callers, &call).await {
             begun.ended(&calls, Some(refusal.reason()), call.deadline).await;
             return Err(refusal);
         }
         let asked = request.into_inner();
         let permit = calls.shard.admit(Work::Stream, 0)?;
-        let outbox = Outbox::new(UNREAD_MAX, IDLE_TIMEOUT);
+        let outbox = Outbox::new(UNREAD_RESPONSES_MAX, IDLE_TIMEOUT);
         let answers = outbox.answers(calls.shard.clone());
         let deadline = call.deadline;
         let work = {
@@ -117,7 +117,7 @@ pub async fn start(
             async move {
                 let has_begun = AtomicBool::new(false);
                 let import = Box::pin(Import::new(calls.clone(), call, &outbox, &has_begun).run(asked));
-                let ended = outbox.filled(&calls.shard, import).await;
+                let ended = outbox.fill_and_drain(&calls.shard, import).await;
                 // Audited at the end, because items with credentials need another role, and may be
                 // refused late.
                 let error = ended.as_ref().err().map(Failure::reason);
@@ -133,12 +133,12 @@ pub async fn start(
             }
         };
         calls.node.tasks.spawn(work.in_current_span());
-        Ok(Box::pin(answers) as Answers)
+        Ok(Box::pin(answers) as ImportStream)
     };
     telemetry::observe(&calls, method, &trace, begin).await
 }
 
-type PendingItems = BoxFuture<'static, Finished>;
+type PendingItems = BoxFuture<'static, ItemResults>;
 type Checkpoint = BoxFuture<'static, Result<ImportState, Failure>>;
 
 /// The items that can start next: their number and size, and whether they are sent as one job.
@@ -167,9 +167,9 @@ struct Import<'o> {
     /// The number of items in progress.
     in_progress: usize,
     /// Orders conflicting items at feature level 1, where they are sent separately.
-    order: Order,
-    /// The turn of the next job. `None` before the first job.
-    next_turn: Option<Turn>,
+    order: ImportOrder,
+    /// Tells the next job when it may take effect. `None` before the first job.
+    next_turn: Option<JobTurn>,
     /// The index of the newest item that has arrived.
     newest: u64,
     /// Every item up to this index has its final result.
@@ -200,7 +200,7 @@ impl<'o> Import<'o> {
             waiting_bytes: 0,
             steps: FuturesOrdered::new(),
             in_progress: 0,
-            order: Order::default(),
+            order: ImportOrder::default(),
             next_turn: None,
             newest: 0,
             position: 0,
@@ -214,7 +214,7 @@ impl<'o> Import<'o> {
     /// Runs the import. It takes `self`, so the memory of items in progress is free when this
     /// returns.
     async fn run(mut self, mut asked: Streaming<v1::ImportAccountsRequest>) -> Result<(), Failure> {
-        self.options = match next(&mut asked).await? {
+        self.options = match next_request(&mut asked).await? {
             Some(Asked::Options(options)) => options,
             _ => return Err(invalid("options", "must be the first message of the stream")),
         };
@@ -222,7 +222,7 @@ impl<'o> Import<'o> {
         access::admit(&self.calls.shard, methods::IMPORT_ACCOUNTS.callers, &self.call).await?;
         let limits = self.calls.rates.limits(&self.calls.shard, &self.call);
         self.calls.rates.admit(&limits, 1)?;
-        self.state = self.store(0, INDEXES_RESERVED).await?;
+        self.state = self.store_position(0, INDEXES_RESERVED).await?;
         self.position = self.state.resume_after_index;
         if self.position > 0 {
             reached!("import.resumed");
@@ -231,10 +231,10 @@ impl<'o> Import<'o> {
             resume_after_index: self.position,
             restore: self.options.restore,
             credentials: true,
-            secrets: self.has(Feature::Moves),
-            edits: self.has(Feature::Undo),
+            secrets: self.has_feature(Feature::Moves),
+            edits: self.has_feature(Feature::Undo),
         };
-        self.answer(Answer::Header(header)).await?;
+        self.send_response(Answer::Header(header)).await?;
 
         let calls = self.calls.clone();
         let mut ended = false;
@@ -245,7 +245,7 @@ impl<'o> Import<'o> {
             let working = !self.steps.is_empty();
             // Waits for memory only while this stream has no items in progress, because finished
             // items free memory.
-            let starved = self.next_step().filter(|_| !working);
+            let starved = self.next_items().filter(|_| !working);
             let room = !ended && self.paused_until.is_none() && self.has_room();
             // Stores the position even if nothing else happens for a while.
             let unstored = self.checkpoint.is_none() && self.position > self.state.resume_after_index;
@@ -260,11 +260,11 @@ impl<'o> Import<'o> {
                 }
                 Some(finished) = self.steps.next(), if working => self.report_results(finished, ended).await?,
                 permit = calls.node.admission.reserve_for_import(starved.map_or(0, |next| next.bytes)), if starved.is_some() => {
-                    self.take(starved.unwrap_or_default(), permit);
+                    self.start_items(starved.unwrap_or_default(), permit);
                 }
-                message = next(&mut asked), if room => match message? {
+                message = next_request(&mut asked), if room => match message? {
                     None => ended = true,
-                    Some(Asked::Batch(batch)) => self.in_order(batch)?,
+                    Some(Asked::Batch(batch)) => self.enqueue_batch(batch)?,
                     Some(Asked::Options(_)) => return Err(invalid("options", "must be sent once")),
                 },
                 () = tokio::time::sleep_until(self.paused_until.unwrap_or(self.last_checkpoint)), if self.paused_until.is_some() => {
@@ -275,7 +275,7 @@ impl<'o> Import<'o> {
         }
     }
 
-    fn in_order(&mut self, batch: v1::ImportBatch) -> Result<(), Failure> {
+    fn enqueue_batch(&mut self, batch: v1::ImportBatch) -> Result<(), Failure> {
         if !(1..=BATCH_ITEMS_MAX).contains(&batch.items.len()) {
             let otherwise = format!("must be 1 to {BATCH_ITEMS_MAX}, are {}", batch.items.len());
             return Err(invalid("batch.items", &otherwise));
@@ -293,7 +293,7 @@ impl<'o> Import<'o> {
         }
         // A leader of an earlier release would ignore these fields.
         let edits = |item: &v1::ImportItem| !item.etag.is_empty() || !item.remove_attributes.is_empty();
-        if batch.items.iter().any(edits) && !self.has(Feature::Undo) {
+        if batch.items.iter().any(edits) && !self.has_feature(Feature::Undo) {
             return Err(feature_level::not_final());
         }
         self.uncharged = batch.items.len();
@@ -314,19 +314,19 @@ impl<'o> Import<'o> {
         }
     }
 
-    fn has(&self, feature: Feature) -> bool {
+    fn has_feature(&self, feature: Feature) -> bool {
         feature_level::is_available(&self.calls.shard, feature)
     }
 
     /// Whether items are sent to the leader in jobs, and not one by one.
-    fn is_together(&self) -> bool {
+    fn sends_jobs(&self) -> bool {
         self.calls.shard.uses_sequencer()
     }
 
     /// Whether another message may be read.
     fn has_room(&self) -> bool {
-        if self.is_together() {
-            // These items will be the next job.
+        if self.sends_jobs() {
+            // The waiting items will be the next job.
             return self.waiting.len() < IMPORT_JOB_ITEMS_MAX && self.waiting_bytes < JOB_BYTES_MAX;
         }
         self.waiting.is_empty() && self.window_left() > 0
@@ -335,7 +335,7 @@ impl<'o> Import<'o> {
     /// How many more items may be in progress.
     fn window_left(&self) -> usize {
         let window = self.calls.node.config.limits.import_window;
-        let most = if self.is_together() {
+        let most = if self.sends_jobs() {
             window
         } else {
             level1::WINDOW_MAX
@@ -344,10 +344,10 @@ impl<'o> Import<'o> {
     }
 
     /// The items that can start next, as soon as there is memory for them.
-    fn next_step(&self) -> Option<NextItems> {
+    fn next_items(&self) -> Option<NextItems> {
         let is_reserved = |item: &&v1::ImportItem| item.index <= self.state.reserved_through_index;
         let first = self.waiting.front().filter(is_reserved)?;
-        if !self.is_together() {
+        if !self.sends_jobs() {
             return (self.window_left() > 0).then(|| NextItems {
                 items: 1,
                 bytes: first.encoded_len(),
@@ -379,15 +379,15 @@ impl<'o> Import<'o> {
 
     /// Starts items while there is memory for them.
     fn start_what_fits(&mut self) {
-        while let Some(next) = self.next_step()
+        while let Some(next) = self.next_items()
             && let Some(permit) = self.calls.node.admission.try_reserve_for_import(next.bytes)
         {
-            self.take(next, permit);
+            self.start_items(next, permit);
         }
     }
 
     /// Starts the next items.
-    fn take(&mut self, next: NextItems, permit: Permit) {
+    fn start_items(&mut self, next: NextItems, permit: Permit) {
         let items: Vec<_> = self.waiting.drain(..next.items).collect();
         self.waiting_bytes -= next.bytes;
         self.in_progress += next.items;
@@ -396,7 +396,7 @@ impl<'o> Import<'o> {
         };
         self.has_begun.store(true, Ordering::Relaxed);
         let birth_ms = birth_of(&self.state, index).0;
-        let attempts = Attempts {
+        let attempts = ItemSender {
             calls: self.calls.clone(),
             call: self.call.clone(),
             permit: Arc::new(permit),
@@ -408,28 +408,28 @@ impl<'o> Import<'o> {
                 birth_ms,
                 items,
             };
-            let (turn_sender, next_turn) = Turn::new();
+            let (turn_sender, next_turn) = JobTurn::new();
             let turn = self.next_turn.replace(next_turn);
             // The task ends when its handle is dropped.
-            let (job, handle) = attempts.in_turn(steps, turn, turn_sender).remote_handle();
+            let (job, handle) = attempts.run_job(steps, turn, turn_sender).remote_handle();
             self.calls.node.tasks.spawn(job.in_current_span());
             self.steps.push_back(handle.boxed());
         } else {
-            self.take_alone(attempts, birth_ms, items);
+            self.start_each(attempts, birth_ms, items);
         }
     }
 
     /// Reports the next results in order, and the results after them that are ready.
-    async fn report_results(&mut self, finished: Finished, ended: bool) -> Result<(), Failure> {
+    async fn report_results(&mut self, finished: ItemResults, ended: bool) -> Result<(), Failure> {
         // Group commit has probably completed other items too. Yielding lets their tasks finish, so
         // that one response carries all the results.
         tokio::task::yield_now().await;
-        let Finished {
+        let ItemResults {
             mut results,
             failure: mut failed,
         } = finished;
         while failed.is_none()
-            && results.len() < RESULTS_ENOUGH
+            && results.len() < RESPONSE_RESULTS
             && let Some(next) = self.steps.next().now_or_never().flatten()
         {
             results.extend(next.results);
@@ -450,9 +450,9 @@ impl<'o> Import<'o> {
         crash_point!("import.settled-not-reported").await;
         // The results before a failure are reported first.
         while !results.is_empty() {
-            let rest = results.split_off(how_many_fit(&results));
+            let rest = results.split_off(fitting_results(&results));
             let batch = v1::ImportResultBatch { results };
-            self.answer(Answer::Batch(batch)).await?;
+            self.send_response(Answer::Batch(batch)).await?;
             results = rest;
         }
         failed.map_or(Ok(()), Err)
@@ -463,7 +463,7 @@ impl<'o> Import<'o> {
             self.state = checkpoint.await?;
         }
         if self.position > self.state.resume_after_index {
-            self.state = self.store(self.position, 0).await?;
+            self.state = self.store_position(self.position, 0).await?;
         }
         Ok(())
     }
@@ -480,11 +480,11 @@ impl<'o> Import<'o> {
         if due || waiting.is_some() {
             self.last_checkpoint = Instant::now();
             let through = waiting.unwrap_or(self.newest) + INDEXES_RESERVED;
-            self.checkpoint = Some(self.store(self.position, through).boxed());
+            self.checkpoint = Some(self.store_position(self.position, through).boxed());
         }
     }
 
-    fn store(
+    fn store_position(
         &self,
         position: u64,
         through: u64,
@@ -501,7 +501,7 @@ impl<'o> Import<'o> {
         async move { router::route(&calls, &checkpoint, &call, None).await }
     }
 
-    async fn answer(&mut self, payload: Answer) -> Result<(), Failure> {
+    async fn send_response(&mut self, payload: Answer) -> Result<(), Failure> {
         let answer = v1::ImportAccountsResponse {
             payload: Some(payload),
             resume_after_index: self.state.resume_after_index,
@@ -510,11 +510,11 @@ impl<'o> Import<'o> {
     }
 }
 
-/// How many of these results fit into one answer.
-fn how_many_fit(results: &[v1::ImportItemResult]) -> usize {
+/// How many of these results fit into one response.
+fn fitting_results(results: &[v1::ImportItemResult]) -> usize {
     let mut bytes = 0;
     let fit = results.iter().take_while(|result| {
-        let fits = bytes < ANSWER_BYTES;
+        let fits = bytes < RESPONSE_BYTES;
         bytes += result.encoded_len();
         fits
     });
@@ -540,7 +540,7 @@ fn birth_of(state: &ImportState, index: u64) -> Millis {
     Millis(segment.map_or(0, |segment| segment.birth_ms))
 }
 
-async fn next(asked: &mut Streaming<v1::ImportAccountsRequest>) -> Result<Option<Asked>, Failure> {
+async fn next_request(asked: &mut Streaming<v1::ImportAccountsRequest>) -> Result<Option<Asked>, Failure> {
     match tokio::time::timeout(IDLE_TIMEOUT, asked.message()).await {
         Ok(Ok(Some(message))) => match message.payload {
             Some(payload) => Ok(Some(payload)),

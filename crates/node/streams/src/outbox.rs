@@ -24,10 +24,10 @@ use tonic::Status;
 pub(crate) struct Outbox<T> {
     sender: mpsc::Sender<Result<T, Status>>,
     unread: Arc<Mutex<Unread<T>>>,
-    patience: Duration,
+    timeout: Duration,
 }
 
-/// What the caller has not read.
+/// The responses that the caller has not read.
 enum Unread<T> {
     Answers(mpsc::Receiver<Result<T, Status>>),
     /// The unread answers were dropped. Only this error is left.
@@ -40,7 +40,7 @@ struct Reader<T>(Arc<Mutex<Unread<T>>>);
 
 impl<T> Reader<T> {
     fn unread(&self) -> MutexGuard<'_, Unread<T>> {
-        lock(&self.0)
+        self.0.lock()
     }
 }
 
@@ -51,13 +51,13 @@ impl<T> Drop for Reader<T> {
 }
 
 impl<T: Send + 'static> Outbox<T> {
-    /// An outbox for at most this many unread answers. The caller must read one within `patience`.
-    pub(crate) fn new(room: usize, patience: Duration) -> Self {
+    /// An outbox for at most `room` unread responses. The caller must read one within `timeout`.
+    pub(crate) fn new(room: usize, timeout: Duration) -> Self {
         let (sender, receiver) = mpsc::channel(room);
         Outbox {
             sender,
             unread: Arc::new(Mutex::new(Unread::Answers(receiver))),
-            patience,
+            timeout,
         }
     }
 
@@ -91,7 +91,7 @@ impl<T: Send + 'static> Outbox<T> {
     /// # Errors
     /// If the caller has disconnected, or has read nothing for too long.
     pub(crate) async fn send(&self, answer: T) -> Result<(), Failure> {
-        match tokio::time::timeout(self.patience, self.sender.send(Ok(answer))).await {
+        match tokio::time::timeout(self.timeout, self.sender.send(Ok(answer))).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(Failure::new(Reason::NodeNotServing, "the caller has left")),
             Err(_) => Err(self.unread()),
@@ -103,7 +103,7 @@ impl<T: Send + 'static> Outbox<T> {
     /// # Errors
     /// The errors of `work`. Also if the caller does not read the last answers, or the node stops
     /// before `work` is done.
-    pub(crate) async fn filled(
+    pub(crate) async fn fill_and_drain(
         &self,
         shard: &Shard,
         work: impl Future<Output = Result<(), Failure>>,
@@ -121,14 +121,14 @@ impl<T: Send + 'static> Outbox<T> {
             biased;
             // The answers are complete, and the caller can still read them.
             () = &mut stop => Ok(()),
-            read = self.read() => read,
+            read = self.wait_until_read() => read,
         }
     }
 
     /// Waits until the caller has read all answers.
-    pub(crate) async fn read(&self) -> Result<(), Failure> {
+    pub(crate) async fn wait_until_read(&self) -> Result<(), Failure> {
         let all = self.sender.reserve_many(self.sender.max_capacity());
-        match tokio::time::timeout(self.patience, all).await {
+        match tokio::time::timeout(self.timeout, all).await {
             // An error means that the caller has disconnected, so there is nothing to wait for.
             Ok(_) => Ok(()),
             Err(_) => Err(self.unread()),
@@ -139,14 +139,14 @@ impl<T: Send + 'static> Outbox<T> {
     pub(crate) fn end(self, result: Result<(), Failure>) {
         let Err(failure) = result else { return };
         if let Err(TrySendError::Full(error)) = self.sender.try_send(Err(failure.into())) {
-            *lock(&self.unread) = Unread::Failed(error.err());
+            *self.unread.lock() = Unread::Failed(error.err());
         }
     }
 
     fn unread(&self) -> Failure {
         let why = format!(
             "the caller read nothing of this stream for {} s, so it was ended; open another",
-            self.patience.as_secs()
+            self.timeout.as_secs()
         );
         Problem::new(Reason::DeadlineExceeded, why)
             .outcome(OutcomeView::Unknown)
@@ -163,10 +163,6 @@ impl<T> Unread<T> {
     }
 }
 
-fn lock<T>(unread: &Mutex<Unread<T>>) -> MutexGuard<'_, Unread<T>> {
-    unread.lock()
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Weak;
@@ -176,8 +172,8 @@ mod tests {
     use super::*;
 
     /// Everything that the caller reads from now on.
-    async fn rest(unread: Arc<Mutex<Unread<Arc<u32>>>>) -> Vec<Result<u32, String>> {
-        let answers = poll_fn(move |context| lock(&unread).poll(context));
+    async fn read_remaining(unread: Arc<Mutex<Unread<Arc<u32>>>>) -> Vec<Result<u32, String>> {
+        let answers = poll_fn(move |context| unread.lock().poll(context));
         answers
             .map(|answer| {
                 answer
@@ -204,14 +200,14 @@ mod tests {
         let failure = put(3).await.unwrap_err();
         assert_eq!(failure.reason(), Reason::DeadlineExceeded);
         assert_eq!(
-            outbox.read().await.unwrap_err().reason(),
+            outbox.wait_until_read().await.unwrap_err().reason(),
             Reason::DeadlineExceeded
         );
         // This does not wait, and drops the unread answers.
         outbox.end(Err(failure));
         assert!(held.iter().all(|answer| answer.upgrade().is_none()));
         // If the caller reads again, it gets the reason.
-        let rest = rest(unread).await;
+        let rest = read_remaining(unread).await;
         assert!(
             matches!(&rest[..], [Err(why)] if why.contains("read nothing")),
             "{rest:?}"
@@ -234,7 +230,7 @@ mod tests {
         let unread = outbox.unread.clone();
         outbox.send(Arc::new(1)).await.unwrap();
         outbox.end(Err(Failure::new(Reason::NodeNotServing, "stopped")));
-        assert_eq!(rest(unread).await, [Ok(1), Err("stopped".to_owned())]);
+        assert_eq!(read_remaining(unread).await, [Ok(1), Err("stopped".to_owned())]);
     }
 
     #[tokio::test]
@@ -244,10 +240,10 @@ mod tests {
         outbox.send(Arc::new(1)).await.unwrap();
         let (read, rest) = tokio::join!(
             async {
-                outbox.read().await.unwrap();
+                outbox.wait_until_read().await.unwrap();
                 outbox.end(Ok(()));
             },
-            rest(unread)
+            read_remaining(unread)
         );
         assert_eq!((read, rest), ((), vec![Ok(1)]));
     }

@@ -41,18 +41,18 @@ use tracing::Instrument;
 use super::outbox::Outbox;
 use crate::{Streams, changes};
 
-type Answer = v1::ExportPersonalDataResponse;
+type ExportMessage = v1::ExportPersonalDataResponse;
 
-/// The stream of answers.
-pub type Answers = Pin<Box<dyn Stream<Item = Result<Answer, Status>> + Send>>;
+/// The response stream of a personal data export.
+pub type PersonalDataStream = Pin<Box<dyn Stream<Item = Result<ExportMessage, Status>> + Send>>;
 
 /// A message is sent once its items have this many bytes.
 const MESSAGE_BYTES: usize = 1024 * 1024;
 /// How long a caller may take to read one message, and how many may be unread.
 const READ_TIMEOUT: Duration = Duration::from_secs(120);
-const UNREAD_MAX: usize = 2;
-/// How long the view may take to become fresh.
-const BEGIN_TIMEOUT: Duration = Duration::from_secs(15);
+const UNREAD_MESSAGES_MAX: usize = 2;
+/// How long an export waits for a view that is fresh enough.
+const VIEW_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Begins an export. With `with_session_values`, it has the values of sessions, but not their keys.
 pub async fn start(
@@ -61,9 +61,9 @@ pub async fn start(
     with_session_values: bool,
     call: &Call,
     permit: Option<Permit>,
-) -> Result<Answers, Failure> {
+) -> Result<PersonalDataStream, Failure> {
     let shard = &streams.shard;
-    let deadline = call.deadline.at_most(BEGIN_TIMEOUT);
+    let deadline = call.deadline.at_most(VIEW_TIMEOUT);
     let fresh = loop {
         let fresh = fresh_rows(shard, &about.realm, &about.freshness, deadline).await?;
         // A stream cannot be retried, so assume the worst: an item that expires right after this
@@ -99,7 +99,7 @@ pub async fn start(
         .begin(&person)
         .map_err(|error| shard.stop_on_unreadable_row(&error))?;
     first.consistency_token = fresh.token();
-    let outbox = Outbox::new(UNREAD_MAX, READ_TIMEOUT);
+    let outbox = Outbox::new(UNREAD_MESSAGES_MAX, READ_TIMEOUT);
     let answers = outbox.answers(shard.clone());
     let (streams, call) = (streams.clone(), call.clone());
     let work = async move {
@@ -107,7 +107,7 @@ pub async fn start(
         let send = async {
             let mut next = Some(first);
             while let Some(answer) = next {
-                if answer != Answer::default() {
+                if answer != ExportMessage::default() {
                     outbox.send(answer).await?;
                 }
                 let (returned, read) = streams.node.budget.run(Priority::Low, export, Export::next).await;
@@ -119,7 +119,7 @@ pub async fn start(
             Ok(())
         };
         let send = access::while_allowed(shard, methods::EXPORT_PERSONAL_DATA.callers, &call, send);
-        let ended = outbox.filled(shard, send).await;
+        let ended = outbox.fill_and_drain(shard, send).await;
         outbox.end(ended);
         drop(permit);
     };
@@ -127,8 +127,8 @@ pub async fn start(
     Ok(Box::pin(answers))
 }
 
-/// What is still to be sent.
-enum Part {
+/// A part of the export that is still to be sent.
+enum PendingPart {
     Account(Box<v1::PersonalAccount>),
     Changes {
         account: AccountId,
@@ -149,7 +149,7 @@ struct Export {
     expiry_clock: Millis,
     withheld: BTreeSet<String>,
     with_session_values: bool,
-    parts: VecDeque<Part>,
+    parts: VecDeque<PendingPart>,
 }
 
 /// Whether a collection may hold login secrets. An undeclared collection is assumed to.
@@ -160,13 +160,13 @@ fn is_withheld(realm: &Realm, collection: &str) -> bool {
 
 impl Export {
     /// Plans the parts, and returns the first message.
-    fn begin(&mut self, person: &AccountId) -> Result<Answer, EngineError> {
+    fn begin(&mut self, person: &AccountId) -> Result<ExportMessage, EngineError> {
         let rows = &self.rows;
         let Some(account) = rows.account(person)?.map(|row| row.value) else {
-            return Ok(Answer::default());
+            return Ok(ExportMessage::default());
         };
         let (credentials, activity) = holdfast_accounts::read_credentials(rows, person)?;
-        let mut own = self.personal(account, credentials, activity);
+        let mut own = self.personal_account(account, credentials, activity);
         let decisions = rows
             .get::<kind::Consents>(person)?
             .into_iter()
@@ -187,9 +187,9 @@ impl Export {
         {
             ids.push(remains.account.id.clone());
             let merge = rows
-                .standing(&remains.account.id)?
+                .account_header(&remains.account.id)?
                 .and_then(|row| row.value.merge);
-            let merged = self.personal(
+            let merged = self.personal_account(
                 Account {
                     merge,
                     ..remains.account
@@ -197,16 +197,16 @@ impl Export {
                 remains.credentials,
                 remains.activity,
             );
-            self.parts.push_back(Part::Account(Box::new(merged)));
+            self.parts.push_back(PendingPart::Account(Box::new(merged)));
         }
         for id in &ids {
             self.plan_history(id)?;
         }
         self.parts.extend(
             ids.into_iter()
-                .map(|account| Part::Items { account, after: None }),
+                .map(|account| PendingPart::Items { account, after: None }),
         );
-        Ok(Answer {
+        Ok(ExportMessage {
             accounts: vec![own],
             withheld_collections: self
                 .withheld
@@ -215,7 +215,7 @@ impl Export {
                 .cloned()
                 .collect(),
             export_time: Some(time::timestamp(self.log_clock)),
-            ..Answer::default()
+            ..ExportMessage::default()
         })
     }
 
@@ -231,9 +231,12 @@ impl Export {
         let of_items = inventory
             .as_ref()
             .and_then(|row| row.value.newest_event(row.stamp));
-        for (of_items, newest) in [(false, rows.standing(id)?.map(|row| row.stamp)), (true, of_items)] {
+        for (of_items, newest) in [
+            (false, rows.account_header(id)?.map(|row| row.stamp)),
+            (true, of_items),
+        ] {
             let (account, place) = (id.clone(), newest.map(OlderChange::At));
-            self.parts.extend(place.map(|place| Part::Changes {
+            self.parts.extend(place.map(|place| PendingPart::Changes {
                 account,
                 of_items,
                 place,
@@ -249,7 +252,7 @@ impl Export {
         Ok(())
     }
 
-    fn personal(
+    fn personal_account(
         &self,
         mut account: Account,
         all: Vec<Credential>,
@@ -268,29 +271,29 @@ impl Export {
     }
 
     /// The next message, which may be empty. `None`: the export is complete.
-    fn next(&mut self) -> Result<Option<Answer>, EngineError> {
-        let mut answer = Answer::default();
+    fn next(&mut self) -> Result<Option<ExportMessage>, EngineError> {
+        let mut answer = ExportMessage::default();
         let rest = match self.parts.pop_front() {
             None => return Ok(None),
-            Some(Part::Account(account)) => {
+            Some(PendingPart::Account(account)) => {
                 answer.accounts.push(*account);
                 None
             }
-            Some(Part::Changes {
+            Some(PendingPart::Changes {
                 account,
                 of_items,
                 place,
             }) => {
-                let place = self.changes(&account, of_items, place, &mut answer)?;
-                place.map(|place| Part::Changes {
+                let place = self.add_changes(&account, of_items, place, &mut answer)?;
+                place.map(|place| PendingPart::Changes {
                     account,
                     of_items,
                     place,
                 })
             }
-            Some(Part::Items { account, after }) => {
-                let after = self.items(&account, after, &mut answer)?;
-                after.is_some().then_some(Part::Items { account, after })
+            Some(PendingPart::Items { account, after }) => {
+                let after = self.add_items(&account, after, &mut answer)?;
+                after.is_some().then_some(PendingPart::Items { account, after })
             }
         };
         rest.into_iter().for_each(|rest| self.parts.push_front(rest));
@@ -298,18 +301,18 @@ impl Export {
     }
 
     /// Adds a few changes to `answer`, and returns the position of the next one.
-    fn changes(
+    fn add_changes(
         &self,
         id: &AccountId,
         of_items: bool,
         mut place: OlderChange,
-        answer: &mut Answer,
+        answer: &mut ExportMessage,
     ) -> Result<Option<OlderChange>, EngineError> {
         let (realm, log) = (
             self.rows.realm(),
             ChangeLog::open(self.rows.stored(), SHARD, self.index)?,
         );
-        let account = self.rows.standing(id)?.map(|row| row.value);
+        let account = self.rows.account_header(id)?.map(|row| row.value);
         // Only a few per message, because one change of items may have a hundred long keys.
         for _ in 0..16 {
             let (change, older) = match log.older(realm.number, id, of_items, place, ROWS_PER_YIELD)? {
@@ -330,20 +333,20 @@ impl Export {
     }
 
     /// Adds some items, and returns the position of the last one unless there are no more.
-    fn items(
+    fn add_items(
         &self,
         id: &AccountId,
         after: Option<Bytes>,
-        answer: &mut Answer,
+        answer: &mut ExportMessage,
     ) -> Result<Option<Bytes>, EngineError> {
         let (rows, realm, mut bytes) = (&self.rows, self.rows.realm(), 0);
         let is_purged = rows
-            .standing(id)?
+            .account_header(id)?
             .is_none_or(|row| row.value.state() == AccountState::Deleted);
         let Some(inventory) = rows.get::<kind::Inventory>(id)?.filter(|_| !is_purged) else {
             return Ok(None);
         };
-        let inventory = holdfast_accounts::settled(rows, realm, id, inventory.value)?;
+        let inventory = holdfast_accounts::end_stale_sessions(rows, realm, id, inventory.value)?;
         for (count, row) in (1..).zip(item::scan(
             rows.stored(),
             &self.ring,

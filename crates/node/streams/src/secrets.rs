@@ -12,21 +12,22 @@ use holdfast_types::{AccountId, Caller, Realm, Role};
 use holdfast_wire::convert::secrets;
 use holdfast_wire::v1;
 
-/// Reads the secrets of a realm for a caller that may have them.
+/// Reads the credentials and consents of a realm's accounts, for a caller with the role to see
+/// them.
 #[derive(Clone)]
-pub(super) struct Secrets {
+pub(super) struct SecretReader {
     ring: Arc<Keyring>,
     realm: Arc<Versioned<Realm>>,
     caller: Caller,
 }
 
-impl Secrets {
+impl SecretReader {
     pub(super) fn open(
         shard: &Shard,
         realm: &Arc<Versioned<Realm>>,
         caller: &Caller,
     ) -> Result<Self, Failure> {
-        let secrets = Secrets {
+        let secrets = SecretReader {
             ring: shard.keys.ring.clone(),
             realm: realm.clone(),
             caller: caller.clone(),

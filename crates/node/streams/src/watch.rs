@@ -16,11 +16,12 @@
 //! have delivered, because they deliver only committed changes. So a consumer never gets an older
 //! state of an account than before, and a cursor beyond the view cannot be from this cluster.
 //!
-//! `opening` decides where a stream begins. `ending` takes over once its realm is purged.
+//! `subscription` decides where a stream begins. `purged_realm` takes over once its realm is
+//! purged.
 
-mod ending;
 mod feed;
-mod opening;
+mod purged_realm;
+mod subscription;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -48,20 +49,21 @@ use tonic::Status;
 use tracing::Instrument;
 
 use self::feed::{Feed, FeedState};
-use self::opening::{StreamStart, Subscription, expired};
+use self::purged_realm::send_purges;
+use self::subscription::{StreamStart, Subscription, cursor_expired};
 use super::outbox::Outbox;
-use super::pace::Pace;
+use super::priority::LagTracker;
 use crate::Streams;
 
-/// The stream of messages.
-pub type Answers = Pin<Box<dyn Stream<Item = Result<v1::WatchAccountsResponse, Status>> + Send>>;
+/// The response stream of WatchAccounts.
+pub type ChangeStream = Pin<Box<dyn Stream<Item = Result<v1::WatchAccountsResponse, Status>> + Send>>;
 
 /// Maximum number of unread messages.
-const UNREAD_MAX: usize = 2;
+const UNREAD_MESSAGES_MAX: usize = 2;
 /// How long a caller may take to read one message.
 const READ_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long the first view may take to become fresh.
-const BEGIN_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a stream waits for a first view that is fresh enough.
+const VIEW_TIMEOUT: Duration = Duration::from_secs(15);
 /// An idle stream sends a message this often.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// Changes that happen within this time are sent together.
@@ -76,16 +78,16 @@ pub async fn start(
     watch: WatchAccounts,
     call: &Call,
     permit: Option<Permit>,
-) -> Result<Answers, Failure> {
+) -> Result<ChangeStream, Failure> {
     let fresh = fresh_view(
         &streams.shard,
         &Freshness::default(),
-        call.deadline.at_most(BEGIN_TIMEOUT),
+        call.deadline.at_most(VIEW_TIMEOUT),
     )
     .await?;
     let (first, subscription) = Subscription::open(&streams.shard, &fresh, watch, call)?;
     drop(fresh);
-    let outbox = Outbox::new(UNREAD_MAX, READ_TIMEOUT);
+    let outbox = Outbox::new(UNREAD_MESSAGES_MAX, READ_TIMEOUT);
     let answers = outbox.answers(streams.shard.clone());
     let work = {
         let (streams, call) = (streams.clone(), call.clone());
@@ -97,14 +99,14 @@ pub async fn start(
                     }
                     StreamStart::Ending(position) => position,
                 };
-                Box::pin(ending::send(&streams, &subscription, position, &call, &outbox)).await
+                Box::pin(send_purges(&streams, &subscription, position, &call, &outbox)).await
             };
             let allowed = || {
                 access::check_identity(&streams.shard, &call)?;
                 subscription.realm(&streams.shard, &call).map(drop)
             };
             let feeding = access::until_refused(allowed, feeding);
-            let ended = outbox.filled(&streams.shard, feeding).await;
+            let ended = outbox.fill_and_drain(&streams.shard, feeding).await;
             outbox.end(ended);
             drop(permit);
         }
@@ -113,7 +115,8 @@ pub async fn start(
     Ok(Box::pin(answers))
 }
 
-/// Sends changes until the realm is purged. Returns the position at which the ending begins.
+/// Sends changes until the realm is purged. Returns the position from which the purges of its
+/// accounts are sent.
 async fn send_all(
     streams: &Streams,
     mut feed: Feed,
@@ -124,7 +127,7 @@ async fn send_all(
     let watcher = streams
         .watchers
         .begin(consumer, streams.shard.group.state().stamp.millis());
-    let mut pace = Pace::new();
+    let mut pace = LagTracker::new();
     // The first message is sent at once.
     let mut due = Instant::now();
     // Tell the caller as soon as it has caught up, even if its filter matched none of the last
@@ -140,18 +143,18 @@ async fn send_all(
         if has_all || feed.is_full() || due <= Instant::now() {
             let applied = streams.shard.group.applied_index();
             // A diverged node must not move the cursor past entries that only it has skipped.
-            holdfast_node_shard::reads::confirmed(&streams.shard, deadline).await?;
+            holdfast_node_shard::reads::wait_confirmed(&streams.shard, deadline).await?;
             feed.secrets
                 .iter()
                 .try_for_each(|secrets| secrets.require_role(&streams.shard))?;
-            outbox.send(feed.message(&streams.shard)).await?;
+            outbox.send(feed.take_message(&streams.shard)).await?;
             pace.waited_for_consumer(streams.shard.group.changes_after(applied));
             due = Instant::now() + HEARTBEAT_INTERVAL;
         }
         if let Some(watcher) = &watcher
             && feed.changes.is_empty()
         {
-            watcher.complete(feed.complete);
+            watcher.record_sent(feed.complete);
         }
         if deadline.passed() {
             return Err(Problem::deadline(OutcomeView::NotApplied).into());
@@ -169,7 +172,11 @@ async fn send_all(
 }
 
 /// Reads one step. Returns the feed, and whether it has caught up. `None`: the realm is purged.
-async fn read_more(streams: &Streams, feed: Feed, pace: &mut Pace) -> Result<Option<(Feed, bool)>, Failure> {
+async fn read_more(
+    streams: &Streams,
+    feed: Feed,
+    pace: &mut LagTracker,
+) -> Result<Option<(Feed, bool)>, Failure> {
     let unreadable = |error: EngineError| streams.shard.stop_on_unreadable_row(&error);
     let (view, applied) = streams.shard.group.view_at().map_err(unreadable)?;
     let realm = streams.shard.realms.read(&view, feed.realm.value.number);
@@ -194,7 +201,7 @@ async fn read_more(streams: &Streams, feed: Feed, pace: &mut Pace) -> Result<Opt
         FeedState::CaughtUp => Ok(Some((feed, true))),
         FeedState::Expired => {
             let log = ChangeLog::open(&*view, SHARD, applied).map_err(unreadable)?;
-            Err(expired(&streams.shard, &log))
+            Err(cursor_expired(&streams.shard, &log))
         }
     }
 }
@@ -205,10 +212,10 @@ async fn wait_for_more(shard: &Shard, index: u64, due: Instant) -> Result<(), Fa
         tokio::time::sleep(BATCH_WINDOW).await;
         return Ok(());
     }
-    require_contact(shard)
+    require_recent_quorum(shard)
 }
 
-fn require_contact(shard: &Shard) -> Result<(), Failure> {
+fn require_recent_quorum(shard: &Shard) -> Result<(), Failure> {
     if shard.group.staleness().is_none_or(|age| age > STALENESS_MAX) {
         let why = "this node has lost contact with the others; continue on another node";
         return Err(Failure::new(Reason::TooStale, why));

@@ -6,24 +6,24 @@ use std::time::Duration;
 
 use holdfast_node_base::metric_definitions::{WATCH_LAG_SECONDS, WATCH_STREAMS};
 use holdfast_types::Millis;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// Maximum number of names in the metrics. A series stays until the process ends, and callers
 /// choose the names.
-const NAMES_MAX: usize = 100;
+const METRIC_NAMES_MAX: usize = 100;
 /// The label for all consumers beyond that limit.
 const OTHERS_LABEL: &str = "others";
 
 /// All streams with a named consumer.
 #[derive(Debug, Clone, Default)]
-pub struct Watchers(Arc<Mutex<State>>);
+pub struct Watchers(Arc<Mutex<WatcherTable>>);
 
 #[derive(Debug, Default)]
-struct State {
+struct WatcherTable {
     streams: BTreeMap<u64, StreamState>,
     /// The number of the next stream.
     next: u64,
-    /// Names that are in the metrics.
+    /// The consumer names that have a metric series.
     series: BTreeSet<String>,
 }
 
@@ -48,7 +48,7 @@ impl Watchers {
         if consumer.is_empty() {
             return None;
         }
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let stream = state.next;
         state.next += 1;
         let watched = StreamState {
@@ -66,7 +66,7 @@ impl Watchers {
     /// that is furthest behind counts.
     pub fn lags(&self, log_clock: Millis) -> BTreeMap<String, Duration> {
         let mut lags = BTreeMap::new();
-        for StreamState { consumer, complete } in self.lock().streams.values() {
+        for StreamState { consumer, complete } in self.0.lock().streams.values() {
             let lag = Duration::from_millis(log_clock.0.saturating_sub(complete.0));
             let longest = lags.entry(consumer.clone()).or_insert(lag);
             *longest = lag.max(*longest);
@@ -77,9 +77,9 @@ impl Watchers {
     /// Sets the gauges. A consumer that has left this node has no streams and no lag.
     pub fn record(&self, log_clock: Millis) {
         let lags = self.lags(log_clock);
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         for name in lags.keys() {
-            if state.series.len() < NAMES_MAX {
+            if state.series.len() < METRIC_NAMES_MAX {
                 state.series.insert(name.clone());
             }
         }
@@ -87,7 +87,7 @@ impl Watchers {
         for name in &state.series {
             shown.insert(name, Default::default());
         }
-        if state.series.len() == NAMES_MAX {
+        if state.series.len() == METRIC_NAMES_MAX {
             shown.insert(OTHERS_LABEL, Default::default());
         }
         for StreamState { consumer, .. } in state.streams.values() {
@@ -104,16 +104,12 @@ impl Watchers {
             metrics::gauge!(WATCH_LAG_SECONDS, "consumer" => name.to_owned()).set(lag.as_secs_f64());
         }
     }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
-    }
 }
 
 impl Watcher {
     /// Records that all changes before this time were sent.
-    pub(crate) fn complete(&self, time: Millis) {
-        if let Some(watched) = self.watchers.lock().streams.get_mut(&self.stream) {
+    pub(crate) fn record_sent(&self, time: Millis) {
+        if let Some(watched) = self.watchers.0.lock().streams.get_mut(&self.stream) {
             watched.complete = time;
         }
     }
@@ -121,7 +117,7 @@ impl Watcher {
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        self.watchers.lock().streams.remove(&self.stream);
+        self.watchers.0.lock().streams.remove(&self.stream);
     }
 }
 
@@ -135,7 +131,7 @@ mod tests {
         assert!(watchers.begin("", Millis(1)).is_none());
         let slow = watchers.begin("lake", Millis(1_000));
         let fast = watchers.begin("lake", Millis(1_000)).unwrap();
-        fast.complete(Millis(9_000));
+        fast.record_sent(Millis(9_000));
         let lag = || watchers.lags(Millis(10_000)).get("lake").copied();
         assert_eq!(lag(), Some(Duration::from_secs(9)));
         drop(slow);
@@ -151,7 +147,7 @@ mod tests {
     fn further_consumers_that_have_left_are_not_counted() {
         let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
         let watchers = Watchers::default();
-        let streams: Vec<_> = (0..=NAMES_MAX)
+        let streams: Vec<_> = (0..=METRIC_NAMES_MAX)
             .map(|at| watchers.begin(&format!("consumer-{at}"), Millis(1)))
             .collect();
         let others = |count| format!("\nholdfast_watch_streams{{consumer=\"others\"}} {count}\n");

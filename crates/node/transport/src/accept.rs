@@ -26,10 +26,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 use tonic::write_coalescing::Gathered;
 
-use super::buffers::{Buffers, Pool};
+use super::buffers::{ConnectionBuffers, Pool};
 
-/// The pause after an accept that failed.
-const PAUSE: Duration = Duration::from_millis(200);
+/// The pause after a failed accept.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The limit of unsent data in the kernel (`TCP_NOTSENT_LOWAT`). By default the kernel buffers
 /// megabytes per connection, which count against a container's memory but not against any pool.
@@ -50,7 +50,7 @@ pub(super) struct Connections {
     socket: TcpListener,
     port: &'static str,
     slots: Arc<Semaphore>,
-    patience: IdleTimeouts,
+    timeouts: IdleTimeouts,
     pool: Arc<Pool>,
     /// Whether the last accept failed. Only the first of several failures in a row is logged.
     failing: bool,
@@ -61,14 +61,14 @@ impl Connections {
         socket: TcpListener,
         port: &'static str,
         connections_max: usize,
-        patience: IdleTimeouts,
+        timeouts: IdleTimeouts,
         pool: Arc<Pool>,
     ) -> Self {
         Connections {
             socket,
             port,
             slots: Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS))),
-            patience,
+            timeouts,
             pool,
             failing: false,
         }
@@ -80,7 +80,7 @@ impl Connections {
             let (stream, from) = match self.socket.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    self.failed(&error).await;
+                    self.handle_error(&error).await;
                     continue;
                 }
             };
@@ -97,7 +97,7 @@ impl Connections {
         }
     }
 
-    async fn failed(&mut self, error: &io::Error) {
+    async fn handle_error(&mut self, error: &io::Error) {
         metrics::counter!(ACCEPT_ERRORS_TOTAL, "port" => self.port).increment(1);
         // The client disconnected before it was accepted.
         if matches!(
@@ -114,7 +114,7 @@ impl Connections {
             );
         }
         self.failing = true;
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(ACCEPT_BACKOFF).await;
     }
 }
 
@@ -128,21 +128,21 @@ pub(super) struct Connection {
     /// reset when it fires.
     pub(super) due: Instant,
     timer: Pin<Box<Sleep>>,
-    pub(super) calls: Calls,
-    pub(super) buffers: Arc<Buffers>,
+    pub(super) calls: WaitingCalls,
+    pub(super) buffers: Arc<ConnectionBuffers>,
     _slot: OwnedSemaphorePermit,
 }
 
 impl Connection {
     fn new(stream: TcpStream, slot: OwnedSemaphorePermit, of: &Connections) -> Self {
-        let due = Instant::now() + of.patience.first;
+        let due = Instant::now() + of.timeouts.first;
         Connection {
             stream: Gathered::new(stream),
             port: of.port,
-            silence: of.patience.silence,
+            silence: of.timeouts.silence,
             due,
             timer: Box::pin(tokio::time::sleep_until(due)),
-            calls: Calls::default(),
+            calls: WaitingCalls::default(),
             buffers: of.pool.connect(),
             _slot: slot,
         }
@@ -213,9 +213,9 @@ impl AsyncWrite for Connection {
 
 /// The number of calls on a connection that are waiting for their responses.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Calls(Arc<AtomicUsize>);
+pub(super) struct WaitingCalls(Arc<AtomicUsize>);
 
-impl Calls {
+impl WaitingCalls {
     /// Counts a call until the result is dropped.
     pub(super) fn wait(&self) -> WaitingCall {
         self.0.fetch_add(1, Ordering::Relaxed);
@@ -228,7 +228,7 @@ impl Calls {
 }
 
 /// A drop guard for a call that is waiting for its response.
-pub(super) struct WaitingCall(Calls);
+pub(super) struct WaitingCall(WaitingCalls);
 
 impl Drop for WaitingCall {
     fn drop(&mut self) {
@@ -242,12 +242,12 @@ mod tests {
 
     use super::*;
 
-    const SHORT: IdleTimeouts = IdleTimeouts {
+    const SHORT_TIMEOUTS: IdleTimeouts = IdleTimeouts {
         first: Duration::from_millis(50),
         silence: Duration::from_millis(200),
     };
 
-    async fn port(connections_max: usize, patience: IdleTimeouts) -> (Connections, SocketAddr) {
+    async fn bind_port(connections_max: usize, timeouts: IdleTimeouts) -> (Connections, SocketAddr) {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
         (
@@ -255,7 +255,7 @@ mod tests {
                 socket,
                 "test",
                 connections_max,
-                patience,
+                timeouts,
                 Pool::new("test", 1 << 20),
             ),
             address,
@@ -264,7 +264,7 @@ mod tests {
 
     #[tokio::test]
     async fn silent_connections_are_closed() {
-        let (mut connections, address) = port(8, SHORT).await;
+        let (mut connections, address) = bind_port(8, SHORT_TIMEOUTS).await;
         let _silent = TcpStream::connect(address).await.unwrap();
         let (mut connection, _) = connections.next().await;
         let error = connection.read_u8().await.unwrap_err();
@@ -278,18 +278,18 @@ mod tests {
         let from = Instant::now();
         let error = connection.read_u8().await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        assert!(from.elapsed() >= SHORT.silence - Duration::from_millis(20));
+        assert!(from.elapsed() >= SHORT_TIMEOUTS.silence - Duration::from_millis(20));
     }
 
     #[tokio::test]
     async fn a_client_may_be_silent_while_it_waits_for_an_answer() {
-        let (mut connections, address) = port(8, SHORT).await;
+        let (mut connections, address) = bind_port(8, SHORT_TIMEOUTS).await;
         let mut client = TcpStream::connect(address).await.unwrap();
         let (mut connection, _) = connections.next().await;
         client.write_u8(7).await.unwrap();
         assert_eq!(connection.read_u8().await.unwrap(), 7);
         let waiting = connection.calls.wait();
-        let closed = tokio::time::timeout(SHORT.silence * 3, connection.read_u8()).await;
+        let closed = tokio::time::timeout(SHORT_TIMEOUTS.silence * 3, connection.read_u8()).await;
         assert!(closed.is_err(), "its call has not been answered");
         drop(waiting);
         let error = connection.read_u8().await.unwrap_err();
@@ -302,7 +302,7 @@ mod tests {
             first: Duration::from_secs(60),
             silence: Duration::from_secs(60),
         };
-        let (mut connections, address) = port(1, long).await;
+        let (mut connections, address) = bind_port(1, long).await;
         let _inside = TcpStream::connect(address).await.unwrap();
         let (held, _) = connections.next().await;
         let mut outside = TcpStream::connect(address).await.unwrap();

@@ -1,18 +1,18 @@
 //! Limits the memory of requests that are still arriving, and of responses that are not yet read.
 //!
 //! Callers decide how long these bytes stay in memory, so each port accounts for them in a
-//! [`Pool`]. A request is charged until its handler has it ([`arriving`]). A response is charged
-//! until HTTP has passed it to the connection ([`leaving`]). This is the outermost layer, so it
-//! sees the bytes on the wire, whatever the method and the protocol. While the pool has room, a
-//! caller may be as slow as it likes. [`pool`] decides what is evicted when it is full.
+//! [`Pool`]. A request is charged until its handler has it ([`request_body`]). A response is
+//! charged until HTTP has passed it to the connection ([`response_body`]). This is the outermost
+//! layer, so it sees the bytes on the wire, whatever the method and the protocol. While the pool
+//! has room, a caller may be as slow as it likes. [`pool`] decides what is evicted when it is full.
 //!
 //! Each port has its own pool, so clients cannot take the memory of operators or of Raft.
 
-mod arriving;
-mod heads;
+mod header_limit;
 mod holder;
-mod leaving;
 mod pool;
+mod request_body;
+mod response_body;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -26,14 +26,14 @@ use tonic::codegen::Service;
 use tonic::codegen::http::{Request, Response};
 use tower_layer::Layer;
 
-use self::arriving::ArrivingBody;
-pub(super) use self::arriving::WINDOW_BYTES;
 pub use self::holder::Charge;
 use self::holder::{Holder, Size};
-pub(super) use self::leaving::counted;
-pub(super) use self::pool::{Buffers, Pool};
+pub(super) use self::pool::{ConnectionBuffers, Pool};
+use self::request_body::RequestBody;
+pub(super) use self::request_body::WINDOW_BYTES;
+pub(super) use self::response_body::charge_response;
 use super::connect_protocol::is_served_as_grpc;
-use super::ready_connection::Client;
+use super::ready_connection::ClientInfo;
 
 /// The protocol of a call, which decides how errors are reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,18 +42,18 @@ pub(super) enum Protocol {
     Http,
 }
 
-/// Wraps all services of a port in [`Counting`].
+/// Wraps all services of a port in [`BufferAccounting`].
 #[derive(Debug, Clone, Copy)]
-pub struct CountingLayer {
+pub struct AccountingLayer {
     /// The largest message of a client, bytes. `None` on the peer port, which serves only gRPC.
     pub(super) message_bytes_max: Option<usize>,
 }
 
-impl<S> Layer<S> for CountingLayer {
-    type Service = Counting<S>;
+impl<S> Layer<S> for AccountingLayer {
+    type Service = BufferAccounting<S>;
 
-    fn layer(&self, inner: S) -> Counting<S> {
-        Counting {
+    fn layer(&self, inner: S) -> BufferAccounting<S> {
+        BufferAccounting {
             inner,
             message_bytes_max: self.message_bytes_max,
         }
@@ -62,12 +62,12 @@ impl<S> Layer<S> for CountingLayer {
 
 /// A service whose requests and responses are charged to the pool of its port.
 #[derive(Debug, Clone)]
-pub struct Counting<S> {
+pub struct BufferAccounting<S> {
     inner: S,
     message_bytes_max: Option<usize>,
 }
 
-impl<S> Service<Request<Body>> for Counting<S>
+impl<S> Service<Request<Body>> for BufferAccounting<S>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     S::Future: Send + 'static,
@@ -82,23 +82,23 @@ where
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let buffers = buffers_of(request.extensions()).clone();
-        buffers.heads.taken();
+        buffers.heads.reset();
         let bytes_max = self.message_bytes_max;
         let protocol = if bytes_max.is_none() || is_served_as_grpc(&request) {
             Protocol::Grpc
         } else {
             Protocol::Http
         };
-        let request = request.map(|body| Body::new(ArrivingBody::new(body, &buffers, protocol, bytes_max)));
+        let request = request.map(|body| Body::new(RequestBody::new(body, &buffers, protocol, bytes_max)));
         let answer = self.inner.call(request);
         answer
-            .map_ok(move |response| counted(response, &buffers, protocol))
+            .map_ok(move |response| charge_response(response, &buffers, protocol))
             .boxed()
     }
 }
 
-fn buffers_of(extensions: &Extensions) -> &Arc<Buffers> {
-    let client = extensions.get::<Client>();
+fn buffers_of(extensions: &Extensions) -> &Arc<ConnectionBuffers> {
+    let client = extensions.get::<ClientInfo>();
     &client.expect("each request comes over a connection").buffers
 }
 
@@ -108,14 +108,14 @@ fn buffers_of(extensions: &Extensions) -> &Arc<Buffers> {
 pub struct Backlog(Arc<Holder>);
 
 impl Backlog {
-    /// The backlog of the call with these extensions.
+    /// Creates the backlog for the call with these extensions.
     pub fn of(extensions: &Extensions) -> Self {
         Backlog(Holder::new(buffers_of(extensions)))
     }
 
     /// Charges a response until the result is dropped. `None`: the pool is full. A small response
     /// may use the pool's reserve, however large the others in the stream are.
-    pub fn room_for(&self, bytes: usize, is_small: bool) -> Option<Charge> {
+    pub fn try_charge(&self, bytes: usize, is_small: bool) -> Option<Charge> {
         let size = if is_small { Size::Small } else { Size::Large };
         let mut charge = Charge::new(&self.0);
         if charge.grow_to(bytes, size) {
@@ -125,7 +125,7 @@ impl Backlog {
         None
     }
 
-    /// Makes this the backlog of `response`.
+    /// Attaches this backlog to `response`, so that both are charged and evicted together.
     pub fn attach<T>(self, mut response: tonic::Response<T>) -> tonic::Response<T> {
         response.extensions_mut().insert(self);
         response

@@ -11,9 +11,9 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::Expiry;
 
-/// An expiry alarm is raised only in the last quarter of a certificate's validity. cert-manager and
-/// SPIRE renew earlier.
-pub(super) const LAST_PART: u32 = 4;
+/// An expiry alarm is raised only once the remaining validity is the whole period divided by this.
+/// cert-manager and SPIRE renew earlier.
+pub(super) const WARNING_DIVISOR: u32 = 4;
 /// The alarm for a node's certificate is raised at most 30 days before its expiry.
 const WARNING_S_MAX: i64 = 30 * 86_400;
 
@@ -67,7 +67,7 @@ impl Certificates {
         match self.chain.iter().position(belongs) {
             Some(0) => Ok(der),
             Some(_) => Err(format!(
-                "{}: the node's own certificate must come first, followed by those of authorities",
+                "{}: the node's own certificate must come first, followed by CA certificates",
                 self.what
             )),
             None => Err(format!(
@@ -78,7 +78,7 @@ impl Certificates {
     }
 
     /// A message for each certificate that is not valid at `now`.
-    fn out_of_date(&self, now: UnixTime) -> Vec<String> {
+    fn validity_errors(&self, now: UnixTime) -> Vec<String> {
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         let mut found = Vec::new();
         for certificate in &self.chain {
@@ -114,7 +114,7 @@ impl Certificates {
             Some(Expiry {
                 setting,
                 at_s: end.timestamp(),
-                warning_s: (life_s / i64::from(LAST_PART)).clamp(0, WARNING_S_MAX),
+                warning_s: (life_s / i64::from(WARNING_DIVISOR)).clamp(0, WARNING_S_MAX),
                 what: format!("{}: the certificate of {}", self.what, certificate.subject()),
                 date: end.to_string(),
             })
@@ -125,8 +125,8 @@ impl Certificates {
             .min_by_key(|expiry| expiry.at_s)
     }
 
-    /// Whether one of these certificates has the key of one of the `others`, or has signed it.
-    pub(super) fn vouches_for(&self, others: &Certificates) -> bool {
+    /// Whether one of these certificates has the same key as one of the `others`, or has signed it.
+    pub(super) fn signs_or_matches(&self, others: &Certificates) -> bool {
         fn parsed(all: &Certificates) -> impl Iterator<Item = X509Certificate<'_>> {
             all.chain
                 .iter()
@@ -138,8 +138,8 @@ impl Certificates {
         })
     }
 
-    /// The hosts for which the first certificate has no name.
-    fn without<'a>(&self, hosts: &'a [String]) -> Vec<&'a str> {
+    /// The hosts that the first certificate does not name.
+    fn uncovered<'a>(&self, hosts: &'a [String]) -> Vec<&'a str> {
         let Ok(first) = EndEntityCert::try_from(&self.chain[0]) else {
             return Vec::new();
         };
@@ -152,7 +152,7 @@ impl Certificates {
 
     /// A warning for each advertised host that the first certificate does not name. This is not an
     /// error if clients expect another name.
-    pub(super) fn unnamed(&self, needs: &Requirements) -> Vec<String> {
+    pub(super) fn host_warnings(&self, needs: &CertRequirements) -> Vec<String> {
         let message = |host: &str| {
             format!(
                 "{} has no name for {host}, where clients are told to connect; they will reject it unless they expect \
@@ -160,12 +160,12 @@ impl Certificates {
                 self.what, needs.peer_name
             )
         };
-        self.without(&needs.hosts).into_iter().map(message).collect()
+        self.uncovered(&needs.hosts).into_iter().map(message).collect()
     }
 }
 
-/// What others require of a node's certificate.
-pub(super) struct Requirements {
+/// What other nodes and clients require of this node's certificate.
+pub(super) struct CertRequirements {
     /// Whether there are other nodes, or may be.
     pub(super) peers: bool,
     /// The name that each node's certificate has.
@@ -175,14 +175,14 @@ pub(super) struct Requirements {
 }
 
 /// Why other nodes and clients will reject this node's certificate, one sentence per reason.
-pub(super) fn objections(
+pub(super) fn certificate_errors(
     own: &Certificates,
     authority: Option<&Certificates>,
-    needs: &Requirements,
+    needs: &CertRequirements,
     now: UnixTime,
 ) -> Vec<String> {
-    let mut found = own.out_of_date(now);
-    found.extend(authority.iter().flat_map(|authority| authority.out_of_date(now)));
+    let mut found = own.validity_errors(now);
+    found.extend(authority.iter().flat_map(|ca| ca.validity_errors(now)));
     let in_date = found.is_empty();
     let Ok(first) = EndEntityCert::try_from(&own.chain[0]) else {
         return found;
@@ -193,7 +193,7 @@ pub(super) fn objections(
     let what = &own.what;
     if needs.peers && parsed.is_ca() {
         found.push(format!(
-            "{what} is the certificate of an authority; a node needs its own certificate, signed by an authority"
+            "{what} is a CA certificate; a node needs its own certificate, signed by a CA"
         ));
     }
     if let Ok(Some(usages)) = parsed.extended_key_usage() {
@@ -220,7 +220,7 @@ pub(super) fn objections(
     }
     if !needs.peers
         && !has_peer_name
-        && let Some(host) = own.without(&needs.hosts).first()
+        && let Some(host) = own.uncovered(&needs.hosts).first()
     {
         found.push(format!(
             "{what} is not valid for {host}, where clients are told to connect; its DNS names are {names:?}"
@@ -230,7 +230,7 @@ pub(super) fn objections(
         && !is_signed_by(&first, own, authority, now)
     {
         found.push(format!(
-            "{what} was not signed by an authority in {}; if an intermediate authority signed it, add that authority's \
+            "{what} was not signed by a CA in {}; if an intermediate CA signed it, add that CA's \
              certificate to the first file",
             authority.what
         ));
@@ -251,7 +251,7 @@ fn is_signed_by(
         .collect();
     let algorithms = ring::default_provider().signature_verification_algorithms.all;
     let usages = [KeyUsage::server_auth(), KeyUsage::client_auth()];
-    // `objections` reports missing usages separately, so one of the two is enough here.
+    // `certificate_errors` reports missing usages separately, so one of the two is enough here.
     usages.into_iter().any(|usage| {
         let between = &own.chain[1..];
         certificate
@@ -273,7 +273,7 @@ mod tests {
 
     const PEER: &str = "node.holdfast.internal";
 
-    fn authority() -> CertifiedIssuer<'static, KeyPair> {
+    fn test_ca() -> CertifiedIssuer<'static, KeyPair> {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
@@ -294,8 +294,8 @@ mod tests {
     }
 
     /// Signs a node's certificate after `change`, and returns the objections to it.
-    fn held_against(change: fn(&mut CertificateParams), peers: bool) -> Vec<String> {
-        let authority = authority();
+    fn errors_after(change: fn(&mut CertificateParams), peers: bool) -> Vec<String> {
+        let authority = test_ca();
         let mut params = named(vec![dns(PEER), dns("hf1.internal")], "hf1");
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,
@@ -307,14 +307,14 @@ mod tests {
         let own = Certificates::read("tls.cert".into(), &certificate.pem()).unwrap();
         own.key("tls.key", &key.serialize_pem()).unwrap();
         let authority = Certificates::read("tls.ca".into(), &authority.pem()).unwrap();
-        let needs = Requirements {
+        let needs = CertRequirements {
             peers,
             peer_name: PEER.into(),
             hosts: vec!["hf1.internal".into()],
         };
-        // A time in 2026.
+        // A time in 2026, at which the certificates are valid.
         let now = UnixTime::since_unix_epoch(Duration::from_secs(1_780_000_000));
-        objections(&own, Some(&authority), &needs, now)
+        certificate_errors(&own, Some(&authority), &needs, now)
     }
 
     #[test]
@@ -343,25 +343,25 @@ mod tests {
             ),
             (
                 |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained),
-                "certificate of an authority",
+                "is a CA certificate",
             ),
         ];
-        assert_eq!(held_against(|_| {}, true), Vec::<String>::new());
+        assert_eq!(errors_after(|_| {}, true), Vec::<String>::new());
         for (change, words) in table {
-            let problems = held_against(change, true);
+            let problems = errors_after(change, true);
             assert_eq!(problems.len(), 1, "{problems:?}");
             assert!(problems[0].contains(words), "{words}: {problems:?}");
         }
         // The certificate of a single node needs no peer name, but it needs the name that clients
         // use.
         assert_eq!(
-            held_against(
+            errors_after(
                 |params| params.subject_alt_names = vec![dns("hf1.internal")],
                 false
             ),
             Vec::<String>::new()
         );
-        let problems = held_against(|params| params.subject_alt_names = vec![dns("other")], false);
+        let problems = errors_after(|params| params.subject_alt_names = vec![dns("other")], false);
         assert!(
             problems[0].contains("is not valid for hf1.internal"),
             "{problems:?}"
@@ -381,26 +381,26 @@ mod tests {
         assert_eq!(expiry.at_s, date_time_ymd(2028, 1, 1).unix_timestamp());
         assert_eq!(expiry.what, "tls.cert: the certificate of CN=hf1");
 
-        let needs = Requirements {
+        let needs = CertRequirements {
             peers: true,
             peer_name: PEER.into(),
             hosts: vec!["hf1.internal".into(), "10.0.0.11".into()],
         };
-        let unnamed = own.unnamed(&needs);
+        let unnamed = own.host_warnings(&needs);
         assert_eq!(unnamed.len(), 1, "{unnamed:?}");
         assert!(unnamed[0].contains("no name for 10.0.0.11"), "{unnamed:?}");
     }
 
     #[test]
     fn a_chain_with_an_intermediate_authority_is_accepted() {
-        let root = authority();
+        let root = test_ca();
         let mut params = named(vec![], "between");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let between = CertifiedIssuer::signed_by(params, KeyPair::generate().unwrap(), &root).unwrap();
         let key = KeyPair::generate().unwrap();
         let node = named(vec![dns(PEER)], "").signed_by(&key, &between).unwrap();
         let root = Certificates::read("tls.ca".into(), &root.pem()).unwrap();
-        let needs = Requirements {
+        let needs = CertRequirements {
             peers: true,
             peer_name: PEER.into(),
             hosts: Vec::new(),
@@ -408,13 +408,13 @@ mod tests {
         let problems = |pem: String| {
             let own = Certificates::read("tls.cert".into(), &pem).unwrap();
             let now = UnixTime::since_unix_epoch(Duration::from_secs(1_780_000_000));
-            objections(&own, Some(&root), &needs, now)
+            certificate_errors(&own, Some(&root), &needs, now)
         };
         assert_eq!(
             problems(format!("{}{}", node.pem(), between.pem())),
             Vec::<String>::new()
         );
-        assert!(problems(node.pem())[0].contains("was not signed by an authority in tls.ca"));
+        assert!(problems(node.pem())[0].contains("was not signed by a CA in tls.ca"));
 
         let upside_down = format!("{}{}", between.pem(), node.pem());
         let own = Certificates::read("tls.cert".into(), &upside_down).unwrap();

@@ -6,24 +6,24 @@ use std::time::{Duration, Instant};
 
 use holdfast_types::{Millis, SerialNumber};
 use holdfast_wire::convert::time;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::PeerCertificate;
-use super::certificates::LAST_PART;
+use super::certificates::WARNING_DIVISOR;
 
 const DAY_MS: u64 = 86_400_000;
 /// A certificate is forgotten this long after its last call.
 const UNUSED_MS: u64 = DAY_MS;
-/// How long it is remembered once its client has presented a newer one. Other processes of that
-/// client may still use the old one.
+/// How long a certificate is remembered once its client has presented a newer one. Other processes
+/// of that client may still use the old one.
 const RENEWED_MS: u64 = 60_000;
-/// Maximum number of certificates, and of causes, that are remembered.
+/// Maximum number of certificates, and of refusal causes, that are remembered.
 const REMEMBERED_MAX: usize = 1_000;
 /// Minimum time between two log lines with the same cause.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The certificates that expire soon and are in use.
-pub(super) struct Expiring {
+pub(super) struct ExpiringCerts {
     warning_ms: u64,
     /// Whether `used` has entries. This lets most calls skip the lock.
     any: AtomicBool,
@@ -37,9 +37,9 @@ struct CertificateUse {
     is_renewed: bool,
 }
 
-impl Expiring {
+impl ExpiringCerts {
     pub(super) fn new(warning_days: u32) -> Self {
-        Expiring {
+        ExpiringCerts {
             warning_ms: u64::from(warning_days) * DAY_MS,
             any: AtomicBool::new(false),
             used: Mutex::default(),
@@ -47,16 +47,16 @@ impl Expiring {
     }
 
     /// Records a call with a valid certificate.
-    pub(super) fn note(&self, name: &str, certificate: &PeerCertificate, now: Millis) {
+    pub(super) fn record_use(&self, name: &str, certificate: &PeerCertificate, now: Millis) {
         let valid_until = certificate.valid_until;
         let life_ms = valid_until.0.saturating_sub(certificate.valid_from.0);
-        let is_soon = valid_until < now.plus(self.warning_ms.min(life_ms / u64::from(LAST_PART)));
+        let is_soon = valid_until < now.plus(self.warning_ms.min(life_ms / u64::from(WARNING_DIVISOR)));
         // A forwarded call has no dates. The forwarding node tracks its certificate.
         let is_forwarded = valid_until == Millis(u64::MAX);
         if is_forwarded || !(is_soon || self.any.load(Ordering::Relaxed)) {
             return;
         }
-        let mut used = self.lock();
+        let mut used = self.used.lock();
         for older in used.values_mut() {
             older.is_renewed |= older.valid_until < valid_until && older.name == name;
         }
@@ -76,7 +76,7 @@ impl Expiring {
 
     /// A warning for each certificate, earliest expiry first.
     pub(super) fn warnings(&self, now: Millis, is_revoked: impl Fn(&SerialNumber) -> bool) -> Vec<String> {
-        let mut used = self.lock();
+        let mut used = self.used.lock();
         used.retain(|serial, used| {
             let kept_ms = if used.is_renewed { RENEWED_MS } else { UNUSED_MS };
             now < used.last.plus(kept_ms) && !is_revoked(serial)
@@ -95,10 +95,6 @@ impl Expiring {
         };
         sorted.into_iter().map(message).collect()
     }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<SerialNumber, CertificateUse>> {
-        self.used.lock()
-    }
 }
 
 /// Rate-limits the log lines about refusals by their cause, because a refused client keeps
@@ -108,7 +104,7 @@ pub(super) struct LogLimiter(Mutex<BTreeMap<String, Instant>>);
 
 impl LogLimiter {
     /// Whether this cause should be logged now.
-    pub(super) fn is_new(&self, why: &str, now: Instant) -> bool {
+    pub(super) fn should_log(&self, why: &str, now: Instant) -> bool {
         let mut logged = self.0.lock();
         logged.retain(|_, at| now < *at + LOG_INTERVAL);
         let is_new = !logged.contains_key(why) && logged.len() < REMEMBERED_MAX;
@@ -123,10 +119,10 @@ impl LogLimiter {
 mod tests {
     use super::*;
 
-    /// The certificates are a year old by then.
+    /// The current time in these tests, a year after the certificates became valid.
     const NOW: u64 = 365 * DAY_MS;
 
-    fn until_day(day: u8) -> PeerCertificate {
+    fn expiring_on_day(day: u8) -> PeerCertificate {
         PeerCertificate {
             serial: SerialNumber::from_bytes(&[day]),
             valid_from: Millis(0),
@@ -136,22 +132,22 @@ mod tests {
 
     #[test]
     fn a_warning_lasts_until_the_certificate_is_renewed_revoked_or_unused() {
-        let expiring = Expiring::new(30);
+        let expiring = ExpiringCerts::new(30);
         let warnings = |now| expiring.warnings(Millis(NOW + now), |_| false);
-        expiring.note("shop", &until_day(30), Millis(NOW));
+        expiring.record_use("shop", &expiring_on_day(30), Millis(NOW));
         let short_lived = PeerCertificate {
             valid_from: Millis(NOW),
-            ..until_day(1)
+            ..expiring_on_day(1)
         };
-        expiring.note("cart", &short_lived, Millis(NOW + DAY_MS * 2 / 3));
+        expiring.record_use("cart", &short_lived, Millis(NOW + DAY_MS * 2 / 3));
         assert_eq!(warnings(0), [""; 0]);
         for (name, day) in [("crm", 20), ("lake", 10), ("desk", 25)] {
-            expiring.note(name, &until_day(day), Millis(NOW));
+            expiring.record_use(name, &expiring_on_day(day), Millis(NOW));
         }
         let first = "the certificate of \"lake\" with the serial number 0a expires on 1971-01-11T00:00:00Z";
         assert_eq!((warnings(0).len(), warnings(0)[0].as_str()), (3, first));
 
-        expiring.note("crm", &until_day(200), Millis(NOW + 1));
+        expiring.record_use("crm", &expiring_on_day(200), Millis(NOW + 1));
         assert_eq!(warnings(1).len(), 3, "another process may still use the old one");
         assert_eq!(warnings(RENEWED_MS).len(), 2);
         let without_lake = expiring.warnings(Millis(NOW + RENEWED_MS), |serial| serial.as_str() == "0a");
@@ -162,8 +158,8 @@ mod tests {
     #[test]
     fn a_cause_is_logged_once_a_minute() {
         let (logged, now) = (LogLimiter::default(), Instant::now());
-        assert!(logged.is_new("expired", now) && logged.is_new("revoked", now));
-        assert!(!logged.is_new("expired", now + LOG_INTERVAL / 2));
-        assert!(logged.is_new("expired", now + LOG_INTERVAL));
+        assert!(logged.should_log("expired", now) && logged.should_log("revoked", now));
+        assert!(!logged.should_log("expired", now + LOG_INTERVAL / 2));
+        assert!(logged.should_log("expired", now + LOG_INTERVAL));
     }
 }

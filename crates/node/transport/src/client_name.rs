@@ -12,11 +12,11 @@ use webpki::EndEntityCert;
 use x509_parser::asn1_rs::Any;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-const NAMELESS: &str = "must have a DNS name, a URI, an email or IP address, or a common name";
-const AMBIGUOUS: &str = "has a common name that other holders may share; give it a name of its own, or set \
+const NO_NAME: &str = "must have a DNS name, a URI, an email or IP address, or a common name";
+const AMBIGUOUS_ERROR: &str = "has a common name that other holders may share; give it a name of its own, or set \
                          tls.client_name = \"upn\" for certificates from Active Directory";
 /// The OID of a user principal name in Active Directory.
-const UPN: &str = "1.3.6.1.4.1.311.20.2.3";
+const UPN_OID: &str = "1.3.6.1.4.1.311.20.2.3";
 
 /// The name of the holder of this certificate: the alphabetically first of its DNS names. If it has
 /// none, its URIs, email addresses, IP addresses and common name are tried in this order. `first`
@@ -30,7 +30,7 @@ pub(super) fn client_name(
     first: ClientName,
 ) -> Result<String, &'static str> {
     // The handshake has checked signature and validity.
-    let names = EndEntityCert::try_from(certificate).map_err(|_| NAMELESS)?;
+    let names = EndEntityCert::try_from(certificate).map_err(|_| NO_NAME)?;
     let dns = || names.valid_dns_names().map(str::to_ascii_lowercase);
     // Nodes may share the peer name, and access rules may refer to them by it.
     let is_node = dns().any(|name| name == peer_name);
@@ -43,14 +43,14 @@ pub(super) fn client_name(
         ClientName::Dns => host().or_else(uri),
         ClientName::Uri => uri().or_else(host),
         ClientName::Upn => {
-            let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| NAMELESS)?;
-            principal(&parsed).or_else(host).or_else(uri)
+            let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| NO_NAME)?;
+            principal_name(&parsed).or_else(host).or_else(uri)
         }
     };
     usual.map_or_else(|| fallback_name(certificate, dns().min()), Ok)
 }
 
-/// Whether every machine has this name or address.
+/// Whether this is a loopback or wildcard name or address, which every machine has.
 fn is_local(name: &str) -> bool {
     let is_address = name
         .parse()
@@ -59,16 +59,16 @@ fn is_local(name: &str) -> bool {
     is_address || name.ends_with(".localhost") || ["localhost", "ip6-localhost"].contains(&name)
 }
 
-fn other_names<'c>(certificate: &'c X509Certificate<'_>) -> impl Iterator<Item = &'c GeneralName<'c>> {
+fn alt_names<'c>(certificate: &'c X509Certificate<'_>) -> impl Iterator<Item = &'c GeneralName<'c>> {
     let extension = certificate.subject_alternative_name().ok().flatten();
     extension.into_iter().flat_map(|names| &names.value.general_names)
 }
 
 /// The user principal name. Its prefix, like `CN=`, keeps it apart from other kinds of names,
 /// because a CA that has checked one kind may not have checked the other.
-fn principal(certificate: &X509Certificate<'_>) -> Option<String> {
-    let names = other_names(certificate).filter_map(|name| match name {
-        GeneralName::OtherName(kind, tagged) if kind.to_id_string() == UPN => {
+fn principal_name(certificate: &X509Certificate<'_>) -> Option<String> {
+    let names = alt_names(certificate).filter_map(|name| match name {
+        GeneralName::OtherName(kind, tagged) if kind.to_id_string() == UPN_OID => {
             let (_, text) = <&str>::from_der(Any::from_der(tagged).ok()?.1.data).ok()?;
             Some(format!("UPN={}", text.to_ascii_lowercase()))
         }
@@ -80,13 +80,13 @@ fn principal(certificate: &X509Certificate<'_>) -> Option<String> {
 /// The fallback name: the certificate's email address, IP address or common name. `local` is its
 /// loopback DNS name, if any.
 fn fallback_name(certificate: &CertificateDer<'_>, local: Option<String>) -> Result<String, &'static str> {
-    let (_, certificate) = X509Certificate::from_der(certificate).map_err(|_| NAMELESS)?;
-    let emails = other_names(&certificate).filter_map(|name| match name {
+    let (_, certificate) = X509Certificate::from_der(certificate).map_err(|_| NO_NAME)?;
+    let emails = alt_names(&certificate).filter_map(|name| match name {
         GeneralName::RFC822Name(email) => Some((*email).to_owned()),
         _ => None,
     });
-    let addresses = other_names(&certificate).filter_map(|name| match name {
-        GeneralName::IPAddress(bytes) => ip(bytes).map(|ip| ip.to_string()),
+    let addresses = alt_names(&certificate).filter_map(|name| match name {
+        GeneralName::IPAddress(bytes) => parse_ip(bytes).map(|ip| ip.to_string()),
         _ => None,
     });
     let (shared, own): (Vec<String>, Vec<String>) = addresses.partition(|address| is_local(address));
@@ -96,15 +96,15 @@ fn fallback_name(certificate: &CertificateDer<'_>, local: Option<String>) -> Res
     let mut all = certificate.subject().iter_common_name();
     let common = all.next().and_then(|name| name.as_str().ok());
     // In Active Directory, a common name is unique only in its container.
-    if all.next().is_some() || principal(&certificate).is_some() {
-        return Err(AMBIGUOUS);
+    if all.next().is_some() || principal_name(&certificate).is_some() {
+        return Err(AMBIGUOUS_ERROR);
     }
     let local = local.or(shared.into_iter().min());
     let common = common.filter(|name| local.is_none() || !is_local(name));
-    common.map(|name| format!("CN={name}")).or(local).ok_or(NAMELESS)
+    common.map(|name| format!("CN={name}")).or(local).ok_or(NO_NAME)
 }
 
-fn ip(bytes: &[u8]) -> Option<IpAddr> {
+fn parse_ip(bytes: &[u8]) -> Option<IpAddr> {
     <[u8; 4]>::try_from(bytes)
         .map(IpAddr::from)
         .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn a_certificate_from_active_directory_is_named_only_by_its_principal() {
-        let kind = Vec::from_iter(UPN.split('.').map(|number| number.parse().unwrap()));
+        let kind = Vec::from_iter(UPN_OID.split('.').map(|number| number.parse().unwrap()));
         for (container, has_principal) in [
             (DnType::CustomDnType(vec![2, 5, 4, 3]), true),
             (DnType::CustomDnType(vec![2, 5, 4, 3]), false),
@@ -205,7 +205,7 @@ mod tests {
                 .extend(has_principal.then_some(principal));
             let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
             let name = |first| client_name(certificate.der(), PEER, first);
-            assert_eq!(name(ClientName::Dns), Err(AMBIGUOUS));
+            assert_eq!(name(ClientName::Dns), Err(AMBIGUOUS_ERROR));
             assert_eq!(
                 name(ClientName::Upn).ok().as_deref(),
                 has_principal.then_some("UPN=ann.lee@corp.example")

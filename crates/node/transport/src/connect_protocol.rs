@@ -27,21 +27,21 @@ use tonic::codegen::http::{
 use tonic::{Code, Status};
 use tower_layer::Layer;
 
-use super::ready_connection::Client;
-use super::tonic_errors::counted;
+use super::ready_connection::ClientInfo;
+use super::tonic_errors::count_rejection;
 
 /// The header with a caller's deadline, milliseconds.
-const TIMEOUT: &str = "connect-timeout-ms";
-/// The header with the version of the protocol. It may be missing.
-const VERSION: &str = "connect-protocol-version";
-/// How long a request may take to arrive, if its caller allows more.
+const TIMEOUT_HEADER: &str = "connect-timeout-ms";
+/// The optional header with the version of the Connect protocol.
+const VERSION_HEADER: &str = "connect-protocol-version";
+/// The most time that a request body may take to arrive, whatever its caller's timeout.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The idle timeout while the body of a refused request is drained.
 const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size of gRPC's message prefix (flag and length), in bytes.
-pub(super) const PREFIX: usize = 5;
+pub(super) const PREFIX_BYTES: usize = 5;
 
-type Answered = Result<Response<Body>, Infallible>;
+type HttpResult = Result<Response<Body>, Infallible>;
 
 /// Wraps all services of a port in [`Connect`].
 #[derive(Debug, Clone, Copy)]
@@ -74,14 +74,14 @@ where
             Request<Body>,
             Response = Response<Body>,
             Error = Infallible,
-            Future = BoxFuture<'static, Answered>,
+            Future = BoxFuture<'static, HttpResult>,
         > + Clone
         + Send
         + 'static,
 {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = BoxFuture<'static, Answered>;
+    type Future = BoxFuture<'static, HttpResult>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         self.inner.poll_ready(context)
@@ -117,20 +117,20 @@ where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
 {
     let (mut head, mut body) = request.into_parts();
-    let call = match Call::of(&head) {
+    let call = match ConnectCall::of(&head) {
         Ok(call) => call,
         Err(refusal) => {
             if !head.headers.contains_key(header::EXPECT) {
-                drain(body, head.version).await;
+                drain_body(body, head.version).await;
             }
             return refusal.into_response();
         }
     };
     let began = Instant::now();
-    let patience = call
+    let time_left = call
         .limit
         .map_or(ARRIVAL_TIMEOUT, |limit| limit.min(ARRIVAL_TIMEOUT));
-    let message = match timeout(patience, read(&mut body, bytes_max)).await {
+    let message = match timeout(time_left, read_body(&mut body, bytes_max)).await {
         Ok(body) => body.and_then(|body| call.to_message(body)),
         Err(_) => Err(incomplete_request()),
     };
@@ -138,14 +138,14 @@ where
         Ok(message) => message,
         Err(problem) => {
             if problem.reason == Reason::Overloaded {
-                drain(body, head.version).await;
+                drain_body(body, head.version).await;
             }
-            return Refusal::from(problem).into_response();
+            return HttpRefusal::from(problem).into_response();
         }
     };
     // The request is charged to the pool until its body is dropped.
     drop(body);
-    let _waiting = head.extensions.get::<Client>().map(|client| client.calls.wait());
+    let _waiting = head.extensions.get::<ClientInfo>().map(|info| info.calls.wait());
     call.to_grpc(&mut head, began.elapsed());
     let Ok(response) = services
         .call(Request::from_parts(head, Body::new(Full::new(message))))
@@ -155,7 +155,7 @@ where
 
 /// Drains the body of a refused request. Many HTTP/1.1 clients read no response before they have
 /// sent everything, so a slow one gets as much time as an accepted request.
-async fn drain(mut body: Body, version: Version) {
+async fn drain_body(mut body: Body, version: Version) {
     if version < Version::HTTP_2 {
         let rest = async { while let Ok(Some(Ok(_))) = timeout(DRAIN_IDLE_TIMEOUT, body.frame()).await {} };
         drop(timeout(ARRIVAL_TIMEOUT, rest).await);
@@ -163,7 +163,7 @@ async fn drain(mut body: Body, version: Version) {
 }
 
 /// Reads a body of at most `bytes_max`. A larger one is read to its end, but not kept.
-async fn read(body: &mut Body, bytes_max: usize) -> Result<Bytes, Problem> {
+async fn read_body(body: &mut Body, bytes_max: usize) -> Result<Bytes, Problem> {
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     let mut kept = BytesMut::with_capacity(announced.min(bytes_max));
     let mut too_large = false;
@@ -222,20 +222,20 @@ impl Codec {
 }
 
 /// A unary call in the Connect protocol.
-struct Call {
+struct ConnectCall {
     method: json::Method,
     codec: Codec,
     /// The caller's timeout.
     limit: Option<Duration>,
 }
 
-impl Call {
+impl ConnectCall {
     /// Parses the request line and the headers.
-    fn of(head: &Parts) -> Result<Self, Refusal> {
+    fn of(head: &Parts) -> Result<Self, HttpRefusal> {
         let headers = &head.headers;
         if is_grpc(headers) {
             let why = "gRPC needs HTTP/2; if the client uses it, a proxy in between does not pass it on";
-            return Err(Refusal {
+            return Err(HttpRefusal {
                 status: StatusCode::HTTP_VERSION_NOT_SUPPORTED,
                 problem: Problem::new(Reason::Unimplemented, why),
             });
@@ -243,13 +243,13 @@ impl Call {
         let Some(method) = json::Method::at(head.uri.path()) else {
             let why =
                 "no method has this path; call one with POST, as in /holdfast.v1.AccountService/GetAccount";
-            return Err(Refusal {
+            return Err(HttpRefusal {
                 status: StatusCode::NOT_FOUND,
                 problem: Problem::new(Reason::Unimplemented, why),
             });
         };
         if head.method != Method::POST {
-            return Err(Refusal {
+            return Err(HttpRefusal {
                 status: StatusCode::METHOD_NOT_ALLOWED,
                 problem: Problem::new(Reason::Unimplemented, "methods are called with POST"),
             });
@@ -260,13 +260,13 @@ impl Call {
         }
         let Some(codec) = Codec::of(headers) else {
             let otherwise = "must be application/json or application/proto, or application/grpc with HTTP/2";
-            return Err(Refusal {
+            return Err(HttpRefusal {
                 status: StatusCode::UNSUPPORTED_MEDIA_TYPE,
                 problem: invalid(header::CONTENT_TYPE.as_str(), otherwise),
             });
         };
-        if headers.get(VERSION).is_some_and(|version| version != "1") {
-            return Err(invalid(VERSION, "must be 1").into());
+        if headers.get(VERSION_HEADER).is_some_and(|version| version != "1") {
+            return Err(invalid(VERSION_HEADER, "must be 1").into());
         }
         if headers
             .get(header::CONTENT_ENCODING)
@@ -275,10 +275,10 @@ impl Call {
             let why = "compressed requests are not supported; the only content-encoding is identity";
             return Err(Problem::new(Reason::Unimplemented, why).into());
         }
-        Ok(Call {
+        Ok(ConnectCall {
             method,
             codec,
-            limit: limit(headers)?,
+            limit: parse_timeout(headers)?,
         })
     }
 
@@ -288,7 +288,7 @@ impl Call {
             Codec::Json => self.method.request_from_json(&body)?.into(),
             Codec::Protobuf => body,
         };
-        let mut framed = BytesMut::with_capacity(PREFIX + message.len());
+        let mut framed = BytesMut::with_capacity(PREFIX_BYTES + message.len());
         // Not compressed.
         framed.put_u8(0);
         framed.put_u32(message.len() as u32);
@@ -324,29 +324,29 @@ impl Call {
         let (head, body) = response.into_parts();
         let (trailers, message) = match body.collect().await {
             Ok(body) => (body.trailers().cloned().unwrap_or_default(), body.to_bytes()),
-            Err(status) => return failed(&status),
+            Err(status) => return error_response(&status),
         };
         let status = Status::from_header_map(&head.headers)
             .or_else(|| Status::from_header_map(&trailers))
             .unwrap_or_else(|| Status::unknown("the answer has no status"));
         let mut response = match status.code() {
-            Code::Ok => self.succeeded(&message),
-            _ => failed(&status),
+            Code::Ok => self.success_response(&message),
+            _ => error_response(&status),
         };
         copy_metadata(&head.headers, "", response.headers_mut());
         copy_metadata(&trailers, "trailer-", response.headers_mut());
         response
     }
 
-    fn succeeded(&self, framed: &Bytes) -> Response<Body> {
-        let message = framed.slice(PREFIX.min(framed.len())..);
+    fn success_response(&self, framed: &Bytes) -> Response<Body> {
+        let message = framed.slice(PREFIX_BYTES.min(framed.len())..);
         let written = match self.codec {
             Codec::Json => self.method.response_to_json(&message).map(Bytes::from),
             Codec::Protobuf => Ok(message),
         };
         match written {
             Ok(written) => with_content(self.codec, written),
-            Err(problem) => failed(&problem.to_status()),
+            Err(problem) => error_response(&problem.to_status()),
         }
     }
 }
@@ -356,8 +356,8 @@ fn invalid(field: &str, otherwise: &str) -> Problem {
 }
 
 /// Parses the timeout header of a request.
-fn limit(headers: &HeaderMap) -> Result<Option<Duration>, Problem> {
-    let Some(value) = headers.get(TIMEOUT) else {
+fn parse_timeout(headers: &HeaderMap) -> Result<Option<Duration>, Problem> {
+    let Some(value) = headers.get(TIMEOUT_HEADER) else {
         return Ok(None);
     };
     let digits = value
@@ -366,7 +366,10 @@ fn limit(headers: &HeaderMap) -> Result<Option<Duration>, Problem> {
         .filter(|text| (1..=10).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit()));
     match digits.and_then(|digits| digits.parse().ok()) {
         Some(ms) => Ok(Some(Duration::from_millis(ms))),
-        None => Err(invalid(TIMEOUT, "must be milliseconds, with at most ten digits")),
+        None => Err(invalid(
+            TIMEOUT_HEADER,
+            "must be milliseconds, with at most ten digits",
+        )),
     }
 }
 
@@ -380,25 +383,25 @@ fn grpc_timeout(limit: Duration) -> HeaderValue {
 }
 
 /// Why a request is refused, and its HTTP status.
-struct Refusal {
+struct HttpRefusal {
     status: StatusCode,
     problem: Problem,
 }
 
-impl From<Problem> for Refusal {
+impl From<Problem> for HttpRefusal {
     fn from(problem: Problem) -> Self {
-        Refusal {
+        HttpRefusal {
             status: http_status(problem.code()),
             problem,
         }
     }
 }
 
-impl Refusal {
+impl HttpRefusal {
     fn into_response(self) -> Response<Body> {
         let status = self.problem.to_status();
-        counted(&status);
-        let mut response = failed(&status);
+        count_rejection(&status);
+        let mut response = error_response(&status);
         *response.status_mut() = self.status;
         if self.status == StatusCode::METHOD_NOT_ALLOWED {
             let allowed = HeaderValue::from_static("POST");
@@ -421,7 +424,7 @@ fn with_content(codec: Codec, content: Bytes) -> Response<Body> {
 }
 
 /// The response for a call that failed. Errors are always JSON.
-pub(super) fn failed(status: &Status) -> Response<Body> {
+pub(super) fn error_response(status: &Status) -> Response<Body> {
     let mut response = with_content(Codec::Json, json::error(status).into());
     *response.status_mut() = http_status(status.code());
     let pushback = status.metadata().get("grpc-retry-pushback-ms");
@@ -459,7 +462,7 @@ mod tests {
                 Ok::<_, Status>(http_body::Frame::data(Bytes::from_static(b" ")))
             });
             let began = Instant::now();
-            drain(
+            drain_body(
                 Body::new(http_body_util::StreamBody::new(frames)),
                 Version::HTTP_11,
             )
@@ -471,9 +474,11 @@ mod tests {
     #[test]
     fn time_limits_are_passed_on_in_grpcs_form() {
         let limit = |text: &'static str| {
-            let headers =
-                HeaderMap::from_iter([(HeaderName::from_static(TIMEOUT), HeaderValue::from_static(text))]);
-            limit(&headers)
+            let headers = HeaderMap::from_iter([(
+                HeaderName::from_static(TIMEOUT_HEADER),
+                HeaderValue::from_static(text),
+            )]);
+            parse_timeout(&headers)
         };
         for (given, passed_on) in [
             ("0", "0m"),
@@ -485,7 +490,11 @@ mod tests {
             assert_eq!(grpc_timeout(read), passed_on, "{given}");
         }
         for bad in ["", "-1", "1s", "12345678901"] {
-            assert_eq!(limit(bad).unwrap_err().violations[0].field, TIMEOUT, "{bad:?}");
+            assert_eq!(
+                limit(bad).unwrap_err().violations[0].field,
+                TIMEOUT_HEADER,
+                "{bad:?}"
+            );
         }
     }
 }

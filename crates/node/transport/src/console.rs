@@ -11,7 +11,7 @@ use axum::routing::get;
 use super::Probe;
 
 /// The files of the page: path, media type and content.
-const FILES: [(&str, &str, &str); 5] = [
+const PAGE_FILES: [(&str, &str, &str); 5] = [
     (
         "/",
         "text/html; charset=utf-8",
@@ -40,7 +40,7 @@ const FILES: [(&str, &str, &str); 5] = [
 ];
 
 /// The content security policy: only this node's scripts run, and no other site may frame the page.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
+const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// The routes of the console.
@@ -49,37 +49,37 @@ pub(super) fn router<P: Probe>(probe: P) -> Router {
         let probe = probe.clone();
         get(move || async move { overview(&probe, with_history).await })
     };
-    FILES
+    PAGE_FILES
         .into_iter()
         .fold(Router::new(), |router, (path, media_type, content)| {
-            router.route(path, get(move || async move { file(media_type, content) }))
+            router.route(path, get(move || async move { asset(media_type, content) }))
         })
         .route("/overview.json", data(false))
         .route("/history.json", data(true))
 }
 
-fn file(media_type: &'static str, content: &'static str) -> Response {
-    (headers(media_type), content).into_response()
+fn asset(media_type: &'static str, content: &'static str) -> Response {
+    (page_headers(media_type), content).into_response()
 }
 
 /// What the page shows: the response of GetOverview as JSON.
 async fn overview(probe: &impl Probe, with_history: bool) -> Response {
     match probe.overview(with_history).await {
-        Ok(json) => (headers("application/json"), json).into_response(),
+        Ok(json) => (page_headers("application/json"), json).into_response(),
         Err(why) => (
             StatusCode::SERVICE_UNAVAILABLE,
-            headers("text/plain; charset=utf-8"),
+            page_headers("text/plain; charset=utf-8"),
             format!("{why}\n"),
         )
             .into_response(),
     }
 }
 
-fn headers(media_type: &'static str) -> [(HeaderName, &'static str); 5] {
+fn page_headers(media_type: &'static str) -> [(HeaderName, &'static str); 5] {
     [
         (header::CONTENT_TYPE, media_type),
         (header::CACHE_CONTROL, "no-store"),
-        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::CONTENT_SECURITY_POLICY, CONTENT_POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),
     ]
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn the_page_loads_only_its_own_files() {
-        for (path, _, content) in FILES {
+        for (path, _, content) in PAGE_FILES {
             for foreign in ["http:", "https:", "src=\"//", "url(", "@import"] {
                 assert!(!content.contains(foreign), "{path} contains {foreign}");
             }
@@ -100,7 +100,7 @@ mod tests {
                 assert!(!content.contains(markup), "{path} contains {markup}");
             }
         }
-        let page = FILES[0].2;
+        let page = PAGE_FILES[0].2;
         assert!(page.contains("/console.js") && page.contains("/console.css"));
     }
 }

@@ -26,14 +26,14 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::accept::{Connection, Connections};
-use super::ready_connection::{Encrypted, ReadyConnection, address_of};
+use super::ready_connection::{ReadyConnection, TlsConnection, address_of};
 use super::tls::{Audience, Tls};
-use super::verifiers::presented;
+use super::verifiers::parse_cert;
 
 /// The first byte of a TLS handshake.
-const HANDSHAKE: [u8; 1] = [0x16];
+const TLS_FIRST_BYTE: [u8; 1] = [0x16];
 /// The first bytes of a plaintext HTTP/2 client.
-const HTTP2: &[u8] = b"PRI * HTTP/2";
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2";
 /// The response to any other plaintext client.
 const HTTP1_REFUSAL: &[u8] = b"HTTP/1.1 400 Bad Request\r\n\
     content-type: text/plain\r\n\
@@ -43,12 +43,12 @@ const HTTP1_REFUSAL: &[u8] = b"HTTP/1.1 400 Bad Request\r\n\
 
 /// The TLS settings of a port.
 #[derive(Clone)]
-pub(super) struct Security {
+pub(super) struct PortTls {
     pub(super) tls: Tls,
     pub(super) audience: Audience,
 }
 
-impl Security {
+impl PortTls {
     /// Performs the handshake with the current certificates.
     async fn accept(self, connection: Connection) -> io::Result<ReadyConnection> {
         let from = address_of(&connection);
@@ -60,14 +60,14 @@ impl Security {
                     self.tls.log_refusal(from, &why);
                 }
                 // The client learns the cause from the alert that is waiting to be sent.
-                close_gently(connection).await?;
+                linger_and_close(connection).await?;
                 return Err(error);
             }
         };
         stream.fill_buf().await?;
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let presented = shown.map(presented).transpose().map_err(io::Error::other)?;
-        Ok(ReadyConnection::Encrypted(Box::new(Encrypted {
+        let presented = shown.map(parse_cert).transpose().map_err(io::Error::other)?;
+        Ok(ReadyConnection::Encrypted(Box::new(TlsConnection {
             stream,
             presented: presented.map(Arc::new),
             security: self,
@@ -85,16 +85,15 @@ fn certificate_problem(error: &io::Error) -> Option<String> {
         Error::NoCertificatesPresented => "it has shown none, but this port requires one".into(),
         Error::InvalidCertificate(problem) => match problem {
             CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-                "no authority in tls.ca has signed it, and none in tls.client_ca that may give its name"
-                    .into()
+                "no CA in tls.ca has signed it, and none in tls.client_ca that may give its name".into()
             }
             CertificateError::ExpiredContext { not_after, .. } => {
                 let date = time::timestamp(Millis(not_after.as_secs() * 1_000));
-                format!("it, or the certificate of its authority, expired on {date}")
+                format!("it, or the certificate of its CA, expired on {date}")
             }
             CertificateError::NotValidYetContext { not_before, .. } => {
                 let date = time::timestamp(Millis(not_before.as_secs() * 1_000));
-                format!("it, or the certificate of its authority, is not valid before {date}")
+                format!("it, or the certificate of its CA, is not valid before {date}")
             }
             other => other.to_string(),
         },
@@ -106,13 +105,13 @@ fn certificate_problem(error: &io::Error) -> Option<String> {
 /// Produces the connections of a port that are ready to be served.
 pub(super) struct Handshakes {
     connections: Connections,
-    security: Option<Security>,
+    security: Option<PortTls>,
     /// Connections that are not ready yet.
     begun: JoinSet<io::Result<ReadyConnection>>,
 }
 
 impl Handshakes {
-    pub(super) fn new(connections: Connections, security: Option<Security>) -> Self {
+    pub(super) fn new(connections: Connections, security: Option<PortTls>) -> Self {
         Handshakes {
             connections,
             security,
@@ -138,7 +137,7 @@ impl Handshakes {
         }
     }
 
-    /// All connections, one after the other.
+    /// The stream of connections that are ready to be served.
     pub(super) fn into_stream(self) -> impl Stream<Item = io::Result<ReadyConnection>> {
         futures::stream::unfold(self, async |mut handshakes| {
             let ready = handshakes.next().await;
@@ -164,7 +163,7 @@ impl axum::serve::Listener for Handshakes {
 /// New connections for one of several servers that use the same port in turn. A server accepts
 /// connections until it drops this stream. Then the next server continues, also with the handshakes
 /// that have begun.
-pub(super) fn shared(
+pub(super) fn shared_incoming(
     handshakes: Arc<Mutex<Handshakes>>,
 ) -> impl Stream<Item = io::Result<ReadyConnection>> + Send + 'static {
     futures::stream::unfold(handshakes, async |handshakes| {
@@ -174,7 +173,7 @@ pub(super) fn shared(
 }
 
 /// Waits until the connection can be served, up to the timeout for its first byte.
-async fn make_ready(connection: Connection, security: Option<Security>) -> io::Result<ReadyConnection> {
+async fn make_ready(connection: Connection, security: Option<PortTls>) -> io::Result<ReadyConnection> {
     let (due, port) = (connection.due, connection.port);
     let preparing = async {
         let mut first = [0];
@@ -183,7 +182,7 @@ async fn make_ready(connection: Connection, security: Option<Security>) -> io::R
         }
         match security {
             None => Ok(ReadyConnection::Plain(connection)),
-            Some(_) if first != HANDSHAKE => refuse_plain_text(connection).await,
+            Some(_) if first != TLS_FIRST_BYTE => refuse_plain_text(connection).await,
             Some(security) => security.accept(connection).await,
         }
     };
@@ -200,18 +199,18 @@ async fn make_ready(connection: Connection, security: Option<Security>) -> io::R
 async fn refuse_plain_text(mut connection: Connection) -> io::Result<ReadyConnection> {
     let mut received = [0; 4096];
     let length = connection.read(&mut received).await?;
-    if received[..length].starts_with(HTTP2) {
+    if received[..length].starts_with(HTTP2_PREFACE) {
         connection.write_all(&http2_refusal()).await?;
     } else {
         connection.write_all(HTTP1_REFUSAL).await?;
     }
-    close_gently(connection).await?;
+    linger_and_close(connection).await?;
     Err(io::ErrorKind::InvalidData.into())
 }
 
 /// Sends what was written, and waits until the client has closed the connection. If the rest of its
 /// request were not read, closing the connection could discard the answer.
-async fn close_gently(mut connection: Connection) -> io::Result<()> {
+async fn linger_and_close(mut connection: Connection) -> io::Result<()> {
     connection.shutdown().await?;
     let mut received = [0; 4096];
     while connection.read(&mut received).await? > 0 {}

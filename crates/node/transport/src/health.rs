@@ -15,7 +15,7 @@ use tonic_health::pb::health_server::{Health as Service, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 /// The names of services that can be checked. The first is the node as a whole.
-const SERVICES: [&str; 14] = [
+const SERVICE_NAMES: [&str; 14] = [
     "",
     "holdfast.v1.AccessService",
     "holdfast.v1.AccountService",
@@ -33,23 +33,23 @@ const SERVICES: [&str; 14] = [
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum HealthState {
     NotServing,
     Serving,
-    /// Not serving, and this will not change.
+    /// Not serving, and never will again: the node is shutting down.
     Over,
 }
 
 /// Whether clients should use this node. The answer is no until it is set.
 #[derive(Debug, Clone)]
 pub struct Health {
-    state: Arc<watch::Sender<State>>,
+    state: Arc<watch::Sender<HealthState>>,
 }
 
 impl Default for Health {
     fn default() -> Self {
         Health {
-            state: Arc::new(watch::channel(State::NotServing).0),
+            state: Arc::new(watch::channel(HealthState::NotServing).0),
         }
     }
 }
@@ -58,19 +58,19 @@ impl Health {
     /// Sets whether all services are reported as serving, and notifies watches.
     pub fn set(&self, serving: bool) {
         let state = if serving {
-            State::Serving
+            HealthState::Serving
         } else {
-            State::NotServing
+            HealthState::NotServing
         };
-        self.change(state);
+        self.set_state(state);
     }
 
     /// Reports not serving and ends all watches, because a watch keeps its connection open.
     pub fn end(&self) {
-        self.change(State::Over);
+        self.set_state(HealthState::Over);
     }
 
-    fn change(&self, state: State) {
+    fn set_state(&self, state: HealthState) {
         self.state
             .send_if_modified(|current| std::mem::replace(current, state) != state);
     }
@@ -80,11 +80,11 @@ impl Health {
     }
 }
 
-fn answer(service: &str, state: State) -> HealthCheckResponse {
+fn health_response(service: &str, state: HealthState) -> HealthCheckResponse {
     let status = match state {
-        _ if !SERVICES.contains(&service) => ServingStatus::ServiceUnknown,
-        State::Serving => ServingStatus::Serving,
-        State::NotServing | State::Over => ServingStatus::NotServing,
+        _ if !SERVICE_NAMES.contains(&service) => ServingStatus::ServiceUnknown,
+        HealthState::Serving => ServingStatus::Serving,
+        HealthState::NotServing | HealthState::Over => ServingStatus::NotServing,
     };
     HealthCheckResponse {
         status: status.into(),
@@ -98,10 +98,10 @@ impl Service for Health {
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<HealthCheckResponse>, Status> {
         let service = request.into_inner().service;
-        if !SERVICES.contains(&&*service) {
+        if !SERVICE_NAMES.contains(&&*service) {
             return Err(Status::not_found("this port has no such service"));
         }
-        Ok(Response::new(answer(&service, *self.state.borrow())))
+        Ok(Response::new(health_response(&service, *self.state.borrow())))
     }
 
     type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
@@ -120,8 +120,8 @@ impl Service for Health {
                 let mut states = states?;
                 states.changed().await.ok()?;
                 let state = *states.borrow_and_update();
-                let goes_on = (state != State::Over).then_some(states);
-                Some((Ok(answer(&service, state)), goes_on))
+                let goes_on = (state != HealthState::Over).then_some(states);
+                Some((Ok(health_response(&service, state)), goes_on))
             }
         });
         Ok(Response::new(news.boxed()))
@@ -134,7 +134,7 @@ mod tests {
 
     use super::*;
 
-    fn about(service: &str) -> Request<HealthCheckRequest> {
+    fn check_request(service: &str) -> Request<HealthCheckRequest> {
         Request::new(HealthCheckRequest {
             service: service.into(),
         })
@@ -143,19 +143,19 @@ mod tests {
     #[tokio::test]
     async fn a_service_is_not_serving_until_that_is_set() {
         let health = Health::default();
-        for service in SERVICES {
-            let answer = health.check(about(service)).await.unwrap().into_inner();
+        for service in SERVICE_NAMES {
+            let answer = health.check(check_request(service)).await.unwrap().into_inner();
             assert_eq!(answer.status(), ServingStatus::NotServing, "{service}");
         }
         health.set(true);
-        let answer = health.check(about("")).await.unwrap().into_inner();
+        let answer = health.check(check_request("")).await.unwrap().into_inner();
         assert_eq!(answer.status(), ServingStatus::Serving);
     }
 
     #[tokio::test]
     async fn a_watch_reports_each_change_and_the_end() {
         let health = Health::default();
-        let watch = async |service| health.watch(about(service)).await.unwrap().into_inner();
+        let watch = async |service| health.watch(check_request(service)).await.unwrap().into_inner();
         let (mut known, mut unknown) = (watch("holdfast.v1.AccountService").await, watch("x").await);
         let next = async |stream: &mut BoxStream<'static, Result<HealthCheckResponse, Status>>| {
             Some(stream.next().await?.unwrap().status())

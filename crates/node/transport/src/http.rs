@@ -12,7 +12,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use tonic::Code;
 
 use super::buffers::{self, Protocol};
-use super::ready_connection::Client;
+use super::ready_connection::ClientInfo;
 use super::{Probe, Readiness, console};
 
 /// The endpoint's routes.
@@ -29,21 +29,21 @@ pub(crate) fn router<P: Probe>(metrics: PrometheusHandle, probe: P) -> Router {
             }),
         )
         .route_layer(middleware::from_fn_with_state(probe.clone(), authorize::<P>))
-        .route("/healthz", get(move || async move { health(&probe) }))
+        .route("/healthz", get(move || async move { liveness(&probe) }))
         .route("/readyz", get(move || async move { readiness(&ready) }))
-        .layer(middleware::map_response(counted))
+        .layer(middleware::map_response(charge_response))
 }
 
 /// Charges a response to the pool until it is sent. No route reads a request body.
-async fn counted(ConnectInfo(client): ConnectInfo<Client>, response: Response) -> Response {
+async fn charge_response(ConnectInfo(client): ConnectInfo<ClientInfo>, response: Response) -> Response {
     let response = response.map(tonic::body::Body::new);
-    buffers::counted(response, &client.buffers, Protocol::Http).map(Body::new)
+    buffers::charge_response(response, &client.buffers, Protocol::Http).map(Body::new)
 }
 
 /// Middleware that authorizes requests for the console and the metrics.
 async fn authorize<P: Probe>(
     State(probe): State<P>,
-    ConnectInfo(client): ConnectInfo<Client>,
+    ConnectInfo(client): ConnectInfo<ClientInfo>,
     mut request: Request,
     next: Next,
 ) -> Response {
@@ -61,7 +61,7 @@ async fn authorize<P: Probe>(
 
 /// The answer of `/healthz`. It is OK until the node fails, because until then a restart would not
 /// help.
-fn health(probe: &impl Probe) -> (StatusCode, String) {
+fn liveness(probe: &impl Probe) -> (StatusCode, String) {
     match probe.fatal() {
         None => (StatusCode::OK, "ok\n".into()),
         Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("stopped: {reason}\n")),
@@ -88,9 +88,9 @@ mod tests {
     use super::*;
 
     #[derive(Clone)]
-    struct Fixed(Option<&'static str>, Readiness);
+    struct FixedProbe(Option<&'static str>, Readiness);
 
-    impl Probe for Fixed {
+    impl Probe for FixedProbe {
         fn fatal(&self) -> Option<String> {
             self.0.map(str::to_owned)
         }
@@ -108,20 +108,20 @@ mod tests {
     #[test]
     fn readiness_and_health_have_their_status_codes() {
         let table = [
-            (Fixed(None, Readiness::Ready), 200, 200, "ready\n"),
-            (Fixed(None, Readiness::NoLeader), 200, 503, "no leader\n"),
-            (Fixed(None, Readiness::NoQuorum), 200, 503, "no quorum\n"),
-            (Fixed(None, Readiness::Starting), 200, 503, "starting\n"),
-            (Fixed(None, Readiness::Draining), 200, 503, "draining\n"),
+            (FixedProbe(None, Readiness::Ready), 200, 200, "ready\n"),
+            (FixedProbe(None, Readiness::NoLeader), 200, 503, "no leader\n"),
+            (FixedProbe(None, Readiness::NoQuorum), 200, 503, "no quorum\n"),
+            (FixedProbe(None, Readiness::Starting), 200, 503, "starting\n"),
+            (FixedProbe(None, Readiness::Draining), 200, 503, "draining\n"),
             (
-                Fixed(Some("sync failed"), Readiness::Stopping),
+                FixedProbe(Some("sync failed"), Readiness::Stopping),
                 503,
                 503,
                 "stopped: sync failed\n",
             ),
         ];
         for (probe, healthy, ready, text) in table {
-            assert_eq!(health(&probe).0.as_u16(), healthy);
+            assert_eq!(liveness(&probe).0.as_u16(), healthy);
             let (code, body) = readiness(&probe);
             assert_eq!((code.as_u16(), body.as_str()), (ready, text));
         }

@@ -163,7 +163,7 @@ pub enum Reload {
 /// Whether clients should use this node, and if not, why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Readiness {
-    /// Clients should use it.
+    /// Clients should use this node.
     Ready,
     /// The node is replaying the log entries that were acknowledged before it started.
     Starting,
@@ -214,7 +214,7 @@ pub trait Probe: Clone + Send + Sync + 'static {
     fn readiness(&self) -> Readiness;
     /// Refuses a request for the console or the metrics, unless its caller may see them.
     fn admit(&self, extensions: &Extensions) -> Result<(), Status>;
-    /// What the console shows, as JSON.
+    /// The cluster overview that the console shows, as JSON.
     fn overview(&self, with_history: bool) -> impl Future<Output = Result<Bytes, String>> + Send;
 }
 
@@ -243,7 +243,7 @@ pub enum TransportError {
     Certificate {
         /// The setting or file that cannot be used.
         what: String,
-        /// Why it cannot be used.
+        /// Why the setting or file cannot be used.
         message: String,
     },
     /// The settings for traces cannot be used.

@@ -15,28 +15,28 @@ use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 use tonic::Code;
 
-/// The node that exports the spans.
+/// The OTLP resource, which describes this node.
 pub(super) fn resource(config: &Config) -> Resource {
     Resource {
         attributes: vec![
-            text("service.name", "holdfast"),
-            text("service.version", env!("CARGO_PKG_VERSION")),
-            text("service.instance.id", &config.node.id.to_string()),
-            text("holdfast.cluster.id", &config.cluster_id().to_string()),
+            text_attribute("service.name", "holdfast"),
+            text_attribute("service.version", env!("CARGO_PKG_VERSION")),
+            text_attribute("service.instance.id", &config.node.id.to_string()),
+            text_attribute("holdfast.cluster.id", &config.cluster_id().to_string()),
         ],
         ..Resource::default()
     }
 }
 
 /// The message with the spans of these requests.
-pub(super) fn message(resource: &Resource, requests: &[RequestSpans]) -> ExportTraceServiceRequest {
+pub(super) fn export_request(resource: &Resource, requests: &[RequestSpans]) -> ExportTraceServiceRequest {
     let scope = InstrumentationScope {
         name: "holdfast".to_owned(),
         ..InstrumentationScope::default()
     };
     let scope_spans = ScopeSpans {
         scope: Some(scope),
-        spans: requests.iter().flat_map(spans).collect(),
+        spans: requests.iter().flat_map(request_spans).collect(),
         ..ScopeSpans::default()
     };
     let resource_spans = ResourceSpans {
@@ -50,7 +50,7 @@ pub(super) fn message(resource: &Resource, requests: &[RequestSpans]) -> ExportT
 }
 
 /// The span of a request, and those of its stages.
-fn spans(request: &RequestSpans) -> Vec<Span> {
+fn request_spans(request: &RequestSpans) -> Vec<Span> {
     let trace_id = u128::from_str_radix(&request.trace_id, 16).unwrap_or_default();
     let ended = request.ended.duration_since(UNIX_EPOCH).unwrap_or_default();
     let began = ended.saturating_sub(request.duration);
@@ -65,8 +65,8 @@ fn spans(request: &RequestSpans) -> Vec<Span> {
     let of_request = Span {
         name: request.method.clone(),
         kind: SpanKind::Server.into(),
-        attributes: attributes(request),
-        status: is_fault_of_server(request.code).then(|| Status {
+        attributes: rpc_attributes(request),
+        status: is_server_error(request.code).then(|| Status {
             code: StatusCode::Error.into(),
             ..Status::default()
         }),
@@ -88,13 +88,13 @@ fn spans(request: &RequestSpans) -> Vec<Span> {
     std::iter::once(of_request).chain(of_steps).collect()
 }
 
-fn attributes(request: &RequestSpans) -> Vec<KeyValue> {
+fn rpc_attributes(request: &RequestSpans) -> Vec<KeyValue> {
     let name = request.method.as_str();
     let (service, method) = name.split_once('/').unwrap_or(("", name));
     let mut attributes = vec![
-        text("rpc.system", "grpc"),
-        text("rpc.service", service),
-        text("rpc.method", method),
+        text_attribute("rpc.system", "grpc"),
+        text_attribute("rpc.service", service),
+        text_attribute("rpc.method", method),
         attribute("rpc.grpc.status_code", Value::IntValue(request.code as i64)),
     ];
     if request.forwarded {
@@ -109,7 +109,7 @@ fn attributes(request: &RequestSpans) -> Vec<KeyValue> {
 
 /// Whether a status code is a server error. Other codes mean that the request was invalid, or that
 /// the data did not allow it.
-fn is_fault_of_server(code: Code) -> bool {
+fn is_server_error(code: Code) -> bool {
     matches!(
         code,
         Code::Unknown
@@ -125,7 +125,7 @@ fn nanos(since_epoch: Duration) -> u64 {
     u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX)
 }
 
-fn text(key: &str, value: &str) -> KeyValue {
+fn text_attribute(key: &str, value: &str) -> KeyValue {
     attribute(key, Value::StringValue(value.to_owned()))
 }
 
@@ -145,9 +145,9 @@ pub(super) mod tests {
     use holdfast_node_base::stages::Timeline;
     use holdfast_node_base::trace::SpanIds;
 
-    /// A create that this node has forwarded to the leader.
-    pub(crate) fn a_create() -> RequestSpans {
-        let timeline = Timeline::begun(Stage::Prepare, tokio::time::Instant::now(), true);
+    /// The spans of a CreateAccount call that this node has forwarded to the leader.
+    pub(crate) fn forwarded_create() -> RequestSpans {
+        let timeline = Timeline::starting_in(Stage::Prepare, tokio::time::Instant::now(), true);
         timeline.enter(Stage::Forward);
         RequestSpans {
             trace_id: "4bf92f3577b34da6a3ce929d0e0e4736".into(),
@@ -166,7 +166,7 @@ pub(super) mod tests {
 
     #[test]
     fn the_steps_of_a_request_are_within_its_span() {
-        let spans = spans(&a_create());
+        let spans = request_spans(&forwarded_create());
         let names: Vec<&str> = spans.iter().map(|span| span.name.as_str()).collect();
         assert_eq!(
             names,
@@ -189,9 +189,9 @@ pub(super) mod tests {
 
     #[test]
     fn a_request_that_the_data_does_not_allow_is_no_error_of_the_node() {
-        let mut request = a_create();
+        let mut request = forwarded_create();
         request.code = Code::AlreadyExists;
-        let spans = spans(&request);
+        let spans = request_spans(&request);
         assert_eq!(spans[0].status, None);
         let code = attribute("rpc.grpc.status_code", Value::IntValue(6));
         assert!(spans[0].attributes.contains(&code), "{spans:?}");

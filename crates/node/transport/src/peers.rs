@@ -16,11 +16,11 @@ use tonic::transport::Channel;
 use crate::Tls;
 
 /// The error metadata key with the cluster ID of the refusing node.
-pub const CLUSTER_ID: &str = "cluster_id";
+pub const CLUSTER_ID_KEY: &str = "cluster_id";
 /// The error metadata key with the ID of the answering node, if the call was for another one.
-pub const NODE_ID: &str = "node_id";
+pub const NODE_ID_KEY: &str = "node_id";
 /// Minimum time between two log lines about nodes of other clusters.
-const STRANGER_LOG_INTERVAL: Duration = Duration::from_secs(60);
+const FOREIGN_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Channels to the other nodes, one per address, created when first needed.
 pub struct Peers {
@@ -100,7 +100,7 @@ impl Peers {
                     self.me, header.to_node
                 ),
             )
-            .fact(NODE_ID, self.me)
+            .fact(NODE_ID_KEY, self.me)
             .into()),
             Some(header) => Ok(header.from_node),
             None => Err(Failure::new(
@@ -116,7 +116,7 @@ impl Peers {
         let theirs = uuid::Uuid::from_slice(&header.cluster_id)
             .map_or_else(|_| "with an unreadable id".to_owned(), |id| id.to_string());
         let mut logged = self.stranger_logged.lock();
-        if logged.is_none_or(|logged| logged.elapsed() >= STRANGER_LOG_INTERVAL) {
+        if logged.is_none_or(|logged| logged.elapsed() >= FOREIGN_LOG_INTERVAL) {
             *logged = Some(Instant::now());
             tracing::warn!(
                 own_cluster = %self.cluster,
@@ -133,7 +133,7 @@ impl Peers {
                 self.me, self.cluster
             ),
         )
-        .fact(CLUSTER_ID, self.cluster)
+        .fact(CLUSTER_ID_KEY, self.cluster)
         .into()
     }
 }

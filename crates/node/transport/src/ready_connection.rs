@@ -15,47 +15,48 @@ use tonic::Extensions;
 use tonic::transport::server::Connected;
 
 use super::PeerCertificate;
-use super::accept::{Calls, Connection};
-use super::buffers::Buffers;
-use super::handshake::{Handshakes, Security};
-use super::tls::{Audience, Port};
-use super::tokens::WrongSignatures;
-use super::verifiers::end_of;
+use super::accept::{Connection, WaitingCalls};
+use super::buffers::ConnectionBuffers;
+use super::handshake::{Handshakes, PortTls};
+use super::tls::{Audience, PortConfig};
+use super::tokens::BadSignatureCount;
+use super::verifiers::expiry;
 
-/// The most that one read returns. HTTP/1.1 doubles its buffer whenever a read fills it, up to 400
-/// KiB for each connection.
+/// The most bytes that one read returns. HTTP/1.1 doubles its buffer whenever a read fills it, up
+/// to 400 KiB for each connection.
 const READ_BYTES_MAX: u64 = 16 << 10;
 
 /// A connection that can be served.
 pub(super) enum ReadyConnection {
     Plain(Connection),
-    Encrypted(Box<Encrypted>),
+    Encrypted(Box<TlsConnection>),
 }
 
 /// A connection with TLS.
-pub(super) struct Encrypted {
+pub(super) struct TlsConnection {
     pub(super) stream: TlsStream<Connection>,
     /// The client's certificate.
     pub(super) presented: Option<Arc<PeerCertificate>>,
-    pub(super) security: Security,
+    pub(super) security: PortTls,
     /// The TLS configuration that last accepted the client's certificate. A reload drops it.
-    pub(super) checked_by: Weak<Port>,
-    /// The next expiry of a CA certificate on which that check may depend.
+    pub(super) checked_by: Weak<PortConfig>,
+    /// The next expiry of a CA certificate on which the check of the client's certificate may
+    /// depend.
     pub(super) checked_until: Option<UnixTime>,
     pub(super) began: UnixTime,
 }
 
-impl Encrypted {
+impl TlsConnection {
     /// Fails all I/O once the client's certificate is no longer trusted, even within a stream.
     fn check(&mut self) -> io::Result<()> {
         let is_trusted = self.is_trusted();
-        let (Some(presented), Security { tls, audience }) = (&self.presented, &self.security) else {
+        let (Some(presented), PortTls { tls, audience }) = (&self.presented, &self.security) else {
             return Ok(());
         };
         let what = if !is_trusted {
-            "is no longer accepted by the authorities in use"
+            "is no longer accepted by the CAs in use"
         } else if *audience == Audience::Peers && tls.is_revoked(&presented.serial) {
-            // Other ports check this for each call, so that its error can say so.
+            // The other ports check revocation for each call, so that the call's error can name it.
             "is revoked"
         } else {
             return Ok(());
@@ -89,7 +90,7 @@ impl Encrypted {
             if port.verifier.verify_client_cert(first, rest, at).is_err() {
                 return false;
             }
-            let ends = rest.iter().map(end_of).chain(port.authority_ends.iter().copied());
+            let ends = rest.iter().map(expiry).chain(port.authority_ends.iter().copied());
             self.checked_until = ends.filter(|end| *end >= now).min();
         }
         self.checked_by = Arc::downgrade(&port);
@@ -109,7 +110,7 @@ trait Io: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Io for T {}
 
 impl ReadyConnection {
-    fn buffers(&self) -> &Buffers {
+    fn buffers(&self) -> &ConnectionBuffers {
         match self {
             ReadyConnection::Plain(connection) => &connection.buffers,
             ReadyConnection::Encrypted(encrypted) => &encrypted.stream.get_ref().0.buffers,
@@ -135,7 +136,7 @@ impl AsyncRead for ReadyConnection {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.io()?.take(READ_BYTES_MAX)).poll_read(context, buffer))?;
-        Poll::Ready(self.buffers().heads.read(&buffer.filled()[before..]))
+        Poll::Ready(self.buffers().heads.count(&buffer.filled()[before..]))
     }
 }
 
@@ -174,7 +175,7 @@ impl AsyncWrite for ReadyConnection {
 
 /// The client at the other end of a connection. Each request has it in its extensions.
 #[derive(Clone)]
-pub(super) struct Client {
+pub(super) struct ClientInfo {
     /// The leaf certificate that the client presented.
     certificate: Option<Arc<CertificateDer<'static>>>,
     /// The serial number and the dates of that certificate.
@@ -182,33 +183,33 @@ pub(super) struct Client {
     /// The client's address. `None`: it disconnected before the address was read.
     address: Option<IpAddr>,
     /// The client's calls that are waiting for their responses.
-    pub(super) calls: Calls,
+    pub(super) calls: WaitingCalls,
     /// The pool memory of the client's requests and responses.
-    pub(super) buffers: Arc<Buffers>,
-    pub(super) wrong_signatures: Arc<WrongSignatures>,
+    pub(super) buffers: Arc<ConnectionBuffers>,
+    pub(super) wrong_signatures: Arc<BadSignatureCount>,
 }
 
-impl Client {
+impl ClientInfo {
     /// The leaf certificate that the client of this request presented.
     pub(super) fn certificate(extensions: &Extensions) -> Option<&CertificateDer<'static>> {
-        extensions.get::<Client>()?.certificate.as_deref()
+        extensions.get::<ClientInfo>()?.certificate.as_deref()
     }
 
     /// The serial number and the validity period of this request's client certificate.
     pub(super) fn presented(extensions: &Extensions) -> Option<Arc<PeerCertificate>> {
-        extensions.get::<Client>()?.presented.clone()
+        extensions.get::<ClientInfo>()?.presented.clone()
     }
 
     /// The address that this request comes from.
     pub(super) fn address(extensions: &Extensions) -> Option<IpAddr> {
-        extensions.get::<Client>()?.address
+        extensions.get::<ClientInfo>()?.address
     }
 }
 
 impl Connected for ReadyConnection {
-    type ConnectInfo = Client;
+    type ConnectInfo = ClientInfo;
 
-    fn connect_info(&self) -> Client {
+    fn connect_info(&self) -> ClientInfo {
         let (connection, certificates, presented) = match self {
             ReadyConnection::Plain(connection) => (connection, None, None),
             ReadyConnection::Encrypted(encrypted) => {
@@ -221,7 +222,7 @@ impl Connected for ReadyConnection {
             }
         };
         let first = certificates.and_then(|certificates| certificates.first());
-        Client {
+        ClientInfo {
             certificate: first.cloned().map(Arc::new),
             presented,
             address: address_of(connection),
@@ -232,8 +233,8 @@ impl Connected for ReadyConnection {
     }
 }
 
-impl connect_info::Connected<IncomingStream<'_, Handshakes>> for Client {
-    fn connect_info(stream: IncomingStream<'_, Handshakes>) -> Client {
+impl connect_info::Connected<IncomingStream<'_, Handshakes>> for ClientInfo {
+    fn connect_info(stream: IncomingStream<'_, Handshakes>) -> ClientInfo {
         stream.io().connect_info()
     }
 }

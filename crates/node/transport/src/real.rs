@@ -24,10 +24,10 @@ use tonic::{Extensions, Request, Status};
 use tower_layer::{Identity as Plain, Stack};
 
 use super::accept::{Connections, IdleTimeouts};
-use super::buffers::{CountingLayer, Pool, WINDOW_BYTES};
+use super::buffers::{AccountingLayer, Pool, WINDOW_BYTES};
 use super::connect_protocol::ConnectLayer;
-use super::handshake::{Handshakes, Security, shared};
-use super::ready_connection::Client;
+use super::handshake::{Handshakes, PortTls, shared_incoming};
+use super::ready_connection::ClientInfo;
 use super::tls::Audience;
 use super::tonic_errors::TonicErrorsLayer;
 use super::{Health, PeerCertificate, Probe, Tls, TransportError, http};
@@ -50,7 +50,7 @@ const METRICS_IDLE_TIMEOUTS: IdleTimeouts = IdleTimeouts {
 };
 /// How long a start waits for a listen address that this machine does not have yet. After a power
 /// cut, switches and DHCP servers may need more time than the node.
-const ADDRESS_WAIT: Duration = Duration::from_secs(60);
+const BIND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Approximate maximum age of a client's connection.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(1_800);
 /// How often clients that connect to a draining node are sent GOAWAY.
@@ -64,14 +64,14 @@ const PEER_WINDOW_BYTES: u32 = 16 << 20;
 const POOL_BYTES_MIN: u64 = 16 << 20;
 
 /// The layers around the services of a port.
-type PortLayers = Stack<TonicErrorsLayer, Stack<ConnectLayer, Stack<CountingLayer, Plain>>>;
+type PortLayers = Stack<TonicErrorsLayer, Stack<ConnectLayer, Stack<AccountingLayer, Plain>>>;
 
 /// A bound socket. It is bound before anything else starts, so that a port in use causes a clear
 /// error.
 pub struct Listener {
     connections: Connections,
-    /// `None`: plain text.
-    security: Option<Security>,
+    /// The port's TLS settings. `None`: plaintext.
+    security: Option<PortTls>,
     address: SocketAddr,
 }
 
@@ -88,17 +88,17 @@ impl Listener {
             address,
             message: error.to_string(),
         };
-        let socket = bind_when_available(port, address, ADDRESS_WAIT).await?;
+        let socket = bind_when_available(port, address, BIND_TIMEOUT).await?;
         let address = socket.local_addr().map_err(failed)?;
-        let patience = if port == "metrics" {
+        let timeout = if port == "metrics" {
             METRICS_IDLE_TIMEOUTS
         } else {
             IDLE_TIMEOUTS
         };
         let pool = Pool::new(port, pool_bytes(port, limits));
         Ok(Listener {
-            connections: Connections::new(socket, port, limits.max_connections, patience, pool),
-            security: tls.map(|tls| Security {
+            connections: Connections::new(socket, port, limits.max_connections, timeout, pool),
+            security: tls.map(|tls| PortTls {
                 tls: tls.clone(),
                 audience: match port {
                     "peer" => Audience::Peers,
@@ -110,7 +110,7 @@ impl Listener {
         })
     }
 
-    /// The address it listens on. If port 0 is configured, the system has chosen the port.
+    /// The bound address. If port 0 is configured, the system has chosen the port.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -131,9 +131,9 @@ fn pool_bytes(port: &str, limits: &LimitsSection) -> usize {
 async fn bind_when_available(
     port: &'static str,
     address: SocketAddr,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<TcpListener, TransportError> {
-    let give_up = Instant::now() + patience;
+    let give_up = Instant::now() + timeout;
     let mut logged = false;
     loop {
         match TcpListener::bind(address).await {
@@ -172,7 +172,7 @@ fn server(message_bytes_max: Option<usize>) -> Server<PortLayers> {
     let public = message_bytes_max.is_some();
     Server::builder()
         .accept_http1(public)
-        .layer(CountingLayer { message_bytes_max })
+        .layer(AccountingLayer { message_bytes_max })
         .layer(ConnectLayer { message_bytes_max })
         .layer(TonicErrorsLayer { public })
         .http2_keepalive_interval(Some(PING_INTERVAL))
@@ -228,7 +228,7 @@ pub async fn serve_clients(
                 drop(accepts);
             }
         };
-        let incoming = shared(handshakes.clone());
+        let incoming = shared_incoming(handshakes.clone());
         servers.spawn(router.clone().serve_with_incoming_shutdown(incoming, until));
         // The next server starts as soon as this one stops accepting. This one continues to serve
         // its connections.
@@ -278,14 +278,14 @@ pub fn connect(address: &str, tls: Option<&Tls>) -> Result<Channel, String> {
         .http2_keep_alive_interval(Duration::from_secs(10))
         .keep_alive_timeout(Duration::from_secs(5));
     if let Some(tls) = tls {
-        endpoint = tls.secure(endpoint)?;
+        endpoint = tls.add_tls(endpoint)?;
     }
     Ok(tonic::connect_lazy(&endpoint))
 }
 
 /// Whether the certificate of the other end has this DNS name.
-fn has_name(extensions: &Extensions, name: &str) -> bool {
-    let Some(shown) = Client::certificate(extensions) else {
+fn has_dns_name(extensions: &Extensions, name: &str) -> bool {
+    let Some(shown) = ClientInfo::certificate(extensions) else {
         return false;
     };
     // The handshake has already checked signature and validity.
@@ -303,12 +303,12 @@ pub fn knows_callers(tls: Option<&Tls>) -> bool {
 
 /// The address that a request comes from.
 pub fn caller_address(extensions: &Extensions) -> Option<IpAddr> {
-    Client::address(extensions)
+    ClientInfo::address(extensions)
 }
 
 /// The certificate that the client of a request has presented.
 pub fn caller_certificate(extensions: &Extensions) -> Option<Arc<PeerCertificate>> {
-    Client::presented(extensions)
+    ClientInfo::presented(extensions)
 }
 
 /// Allows only callers with a node's certificate to call `service`. Without TLS, the network itself
@@ -331,7 +331,7 @@ pub struct PeerCheck {
 impl Interceptor for PeerCheck {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         match &self.peer_name {
-            Some(name) if !has_name(request.extensions(), name) => Err(Status::permission_denied(
+            Some(name) if !has_dns_name(request.extensions(), name) => Err(Status::permission_denied(
                 "only nodes of this cluster may use the peer port",
             )),
             _ => Ok(request),
@@ -346,7 +346,7 @@ pub async fn serve_http(
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), String> {
     let metrics = recorder();
-    let router = http::router(metrics.clone(), probe).into_make_service_with_connect_info::<Client>();
+    let router = http::router(metrics.clone(), probe).into_make_service_with_connect_info::<ClientInfo>();
     let handshakes = Handshakes::new(listener.connections, listener.security);
     let upkeep = async {
         loop {
@@ -409,17 +409,15 @@ mod tests {
     async fn a_start_waits_for_an_address_but_not_for_a_port_in_use() {
         // Reserved for documentation (RFC 5737), so no machine has it.
         let missing = "192.0.2.1:7101".parse().unwrap();
-        let (began, patience) = (Instant::now(), Duration::from_millis(300));
-        let error = bind_when_available("client", missing, patience)
-            .await
-            .unwrap_err();
-        assert!(began.elapsed() >= patience);
+        let (began, timeout) = (Instant::now(), Duration::from_millis(300));
+        let error = bind_when_available("client", missing, timeout).await.unwrap_err();
+        assert!(began.elapsed() >= timeout);
         // A missing address has another exit code than a wrong setting.
         assert!(matches!(StartError::from(error), StartError::NoSuchAddress(_)));
 
         let other = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let taken = other.local_addr().unwrap();
-        let error = bind_when_available("client", taken, ADDRESS_WAIT)
+        let error = bind_when_available("client", taken, BIND_TIMEOUT)
             .await
             .unwrap_err();
         assert!(matches!(StartError::from(error), StartError::Transport(_)));

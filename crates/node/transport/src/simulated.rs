@@ -51,7 +51,7 @@ impl Listener {
 #[derive(Clone)]
 pub struct Backlog;
 
-/// A charge for no bytes.
+/// A memory charge that costs nothing.
 pub struct Charge;
 
 impl Backlog {
@@ -61,7 +61,7 @@ impl Backlog {
     }
 
     /// Always succeeds.
-    pub fn room_for(&self, _bytes: usize, _is_small: bool) -> Option<Charge> {
+    pub fn try_charge(&self, _bytes: usize, _is_small: bool) -> Option<Charge> {
         Some(Charge)
     }
 
@@ -87,18 +87,18 @@ impl Tls {
         })
     }
 
-    /// Always `Unchanged`: there are no files to reload.
-    pub async fn read_again(&self, _at_once: bool) -> Reload {
+    /// Always `Unchanged`: there are no certificate files to reload.
+    pub async fn reload(&self, _at_once: bool) -> Reload {
         Reload::Unchanged
     }
 
-    /// Always `None`: there are no files to refuse.
-    pub fn refused(&self) -> Option<String> {
+    /// Always `None`: there are no certificate files that could fail to load.
+    pub fn reload_error(&self) -> Option<String> {
         None
     }
 
     /// Always empty: there is no certificate to check.
-    pub fn objections(&self) -> Vec<String> {
+    pub fn certificate_errors(&self) -> Vec<String> {
         Vec::new()
     }
 
@@ -138,7 +138,7 @@ impl Tls {
     }
 
     /// Returns at once: there are no token issuers.
-    pub async fn follow_issuers(&self) {}
+    pub async fn refresh_issuers(&self) {}
 
     /// Always empty: there are no token issuers.
     pub fn unusable_issuer_files(&self) -> Vec<String> {
@@ -146,7 +146,7 @@ impl Tls {
     }
 
     /// Always empty: there are no token issuers.
-    pub fn issuer_troubles(&self) -> Vec<String> {
+    pub fn issuer_errors(&self) -> Vec<String> {
         Vec::new()
     }
 

@@ -29,34 +29,34 @@ use super::certificates::Certificates;
 use super::{TransportError, otlp};
 
 /// Maximum number of requests in the queue. Most have a handful of spans, so they take a few MB.
-const QUEUE_REQUESTS: usize = 4_096;
+const QUEUE_LENGTH_MAX: usize = 4_096;
 /// A message is sent once it has this many spans. It is then much smaller than 4 MiB, the limit of
 /// most collectors.
 const MESSAGE_SPANS: usize = 2_048;
 /// A message with fewer spans is sent after this time.
 const BATCH_WINDOW: Duration = Duration::from_secs(1);
-/// How long a connection may take.
+/// The timeout for connecting to the collector.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the collector may take for one message.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a message is retried while the collector is unreachable. It may just be restarting.
 const RETRY_WINDOW: Duration = Duration::from_secs(30);
 /// The pause before the first retry. It doubles each time.
-const PAUSE: Duration = Duration::from_secs(1);
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// The minimum time between two warnings.
-const WARN_AGAIN: Duration = Duration::from_secs(60);
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Exports the spans of this node.
 pub struct SpanExporter {
-    /// `None` once the node stops.
+    /// The queue of finished requests. `None` once the node shuts down.
     queue: Mutex<Option<mpsc::Sender<RequestSpans>>>,
-    /// Sends what is in the queue.
+    /// The task that sends the queued spans.
     task: Mutex<Option<JoinHandle<()>>>,
-    dropped: Arc<Dropped>,
+    dropped: Arc<DroppedSpans>,
 }
 
 impl SpanExporter {
-    /// Checks the settings as a start does.
+    /// Validates the `[traces]` settings without starting the exporter.
     ///
     /// # Errors
     /// If the address or the CA certificate cannot be used.
@@ -73,9 +73,9 @@ impl SpanExporter {
         let Some(endpoint) = endpoint(&config.traces).map_err(TransportError::Traces)? else {
             return Ok(None);
         };
-        let (queue, requests) = mpsc::channel(QUEUE_REQUESTS);
-        let dropped = Arc::new(Dropped::default());
-        let delivery = Delivery {
+        let (queue, requests) = mpsc::channel(QUEUE_LENGTH_MAX);
+        let dropped = Arc::new(DroppedSpans::default());
+        let delivery = ExportTask {
             section: config.traces.clone(),
             resource: otlp::resource(config),
             client: client(&endpoint),
@@ -114,9 +114,9 @@ impl SpanExporter {
 
 /// The number of dropped spans since the last warning.
 #[derive(Default)]
-struct Dropped(AtomicU64);
+struct DroppedSpans(AtomicU64);
 
-impl Dropped {
+impl DroppedSpans {
     fn add(&self, spans: usize) {
         self.0.fetch_add(spans as u64, Ordering::Relaxed);
         metrics::counter!(TRACE_SPANS_DROPPED_TOTAL).increment(spans as u64);
@@ -148,7 +148,8 @@ fn client(endpoint: &Endpoint) -> TraceServiceClient<Channel> {
     TraceServiceClient::new(tonic::connect_lazy(endpoint))
 }
 
-/// The requests for the next message. `None`: the node stops, and all are sent.
+/// Collects the requests for the next message. `None`: the node is shutting down, and the queue is
+/// empty.
 async fn next_requests(queue: &mut mpsc::Receiver<RequestSpans>) -> Option<Vec<RequestSpans>> {
     let first = queue.recv().await?;
     let due = Instant::now() + BATCH_WINDOW;
@@ -179,16 +180,16 @@ fn is_retryable(code: Code) -> bool {
 }
 
 /// The task that sends spans.
-struct Delivery {
+struct ExportTask {
     section: TracesSection,
     resource: Resource,
     client: TraceServiceClient<Channel>,
-    dropped: Arc<Dropped>,
+    dropped: Arc<DroppedSpans>,
     /// The time of the last warning.
     warned: Option<Instant>,
 }
 
-impl Delivery {
+impl ExportTask {
     async fn run(mut self, mut queue: mpsc::Receiver<RequestSpans>) {
         while let Some(requests) = next_requests(&mut queue).await {
             self.deliver(&requests).await;
@@ -198,12 +199,12 @@ impl Delivery {
     /// Sends a message, and retries while the collector is unreachable.
     async fn deliver(&mut self, requests: &[RequestSpans]) {
         let spans: usize = requests.iter().map(RequestSpans::count).sum();
-        let message = otlp::message(&self.resource, requests);
+        let message = otlp::export_request(&self.resource, requests);
         let give_up = Instant::now() + RETRY_WINDOW;
-        let mut pause = PAUSE;
+        let mut pause = BACKOFF_MIN;
         loop {
             let status = match self.send(message.clone()).await {
-                Ok(response) => return self.accepted(response),
+                Ok(response) => return self.handle_response(response),
                 Err(status) => status,
             };
             let is_last = !is_retryable(status.code()) || Instant::now() + pause > give_up;
@@ -231,7 +232,7 @@ impl Delivery {
     }
 
     /// Handles a successful response, which may still reject some of the spans.
-    fn accepted(&mut self, response: ExportTraceServiceResponse) {
+    fn handle_response(&mut self, response: ExportTraceServiceResponse) {
         let partial = response.partial_success.unwrap_or_default();
         let rejected = usize::try_from(partial.rejected_spans).unwrap_or(0);
         if rejected > 0 {
@@ -241,7 +242,7 @@ impl Delivery {
                 partial.error_message
             ));
         } else if self.dropped.0.load(Ordering::Relaxed) > 0 {
-            self.warn("the collector is too slow, or was away");
+            self.warn("the collector is too slow, or was unreachable");
         }
     }
 
@@ -255,9 +256,9 @@ impl Delivery {
         }
     }
 
-    /// Logs why spans do not arrive, at most once per [`WARN_AGAIN`].
+    /// Logs why spans do not arrive, at most once per [`WARN_INTERVAL`].
     fn warn(&mut self, why: &str) {
-        if self.warned.is_some_and(|at| at.elapsed() < WARN_AGAIN) {
+        if self.warned.is_some_and(|at| at.elapsed() < WARN_INTERVAL) {
             return;
         }
         self.warned = Some(Instant::now());
@@ -271,7 +272,7 @@ mod tests {
     use std::path::PathBuf;
 
     use super::*;
-    use crate::otlp::tests::a_create;
+    use crate::otlp::tests::forwarded_create;
 
     #[tokio::test]
     async fn a_full_queue_drops_spans_and_counts_them() {
@@ -282,12 +283,12 @@ mod tests {
             dropped: Arc::default(),
         };
         for _ in 0..5 {
-            exporter.send(a_create());
+            exporter.send(forwarded_create());
         }
-        let spans = a_create().count() as u64;
+        let spans = forwarded_create().count() as u64;
         assert_eq!(exporter.dropped.0.load(Ordering::Relaxed), 3 * spans);
         exporter.finish(Duration::ZERO).await;
-        exporter.send(a_create());
+        exporter.send(forwarded_create());
         assert_eq!(next_requests(&mut requests).await.unwrap().len(), 2);
         assert!(next_requests(&mut requests).await.is_none(), "the node stops");
     }

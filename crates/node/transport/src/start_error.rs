@@ -28,7 +28,7 @@ pub enum StartError {
          with `holdfast cluster replace`"
     )]
     IdUsed {
-        /// The node ID.
+        /// The ID of this node.
         node: NodeId,
     },
     /// Another node runs with this ID, or with an ID that it took after a rebuild.
@@ -37,7 +37,7 @@ pub enum StartError {
          of its own"
     )]
     IdInUse {
-        /// The node ID.
+        /// The ID of this node.
         node: NodeId,
         /// The peer address of the other node.
         peer: String,
@@ -49,7 +49,7 @@ pub enum StartError {
          that still has its own"
     )]
     NoMajority {
-        /// The node ID.
+        /// The ID of this node.
         node: NodeId,
     },
     /// This node was removed from its cluster.
@@ -59,7 +59,7 @@ pub enum StartError {
          cluster.initial_members, and add it with `holdfast cluster add-learner`"
     )]
     Removed {
-        /// The node ID.
+        /// The ID of this node.
         node: NodeId,
         /// A later membership, which does not include the node.
         membership: String,

@@ -27,33 +27,33 @@ use tonic::Extensions;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
 
-use super::certificates::{Certificates, Requirements, objections};
-use super::client_certificates::{Expiring, LogLimiter};
+use super::certificates::{CertRequirements, Certificates, certificate_errors};
+use super::client_certificates::{ExpiringCerts, LogLimiter};
 use super::client_name::client_name;
-use super::ready_connection::Client;
+use super::ready_connection::ClientInfo;
 use super::tokens::Tokens;
-use super::verifiers::{ClientVerifier, PeerServerVerifier, Revoked, end_of, life_of, presented};
+use super::verifiers::{ClientVerifier, PeerServerVerifier, RevokedSerials, expiry, parse_cert, validity_of};
 use super::{ClientIdentity, Expiry, PeerCertificate, Reload, Token, TransportError};
 
-/// The certificates of this node. Clones share them.
+/// The certificates of this node. Clones share the same state.
 #[derive(Clone)]
-pub struct Tls(Arc<Shared>);
+pub struct Tls(Arc<TlsState>);
 
-struct Shared {
+struct TlsState {
     section: TlsSection,
-    needs: Requirements,
+    needs: CertRequirements,
     in_use: RwLock<Arc<LoadedCertificates>>,
-    /// What the last reload read, if those files are not in use yet.
-    seen: Mutex<Option<Result<Files, String>>>,
+    /// The file contents from the last reload, if they are not in use yet.
+    seen: Mutex<Option<Result<PemFiles, String>>>,
     /// Why newer files are not in use.
     refused: Mutex<Option<String>>,
-    revoked: Revoked,
-    expiring: Expiring,
+    revoked: RevokedSerials,
+    expiring: ExpiringCerts,
     logged: LogLimiter,
     tokens: Option<Tokens>,
 }
 
-/// Who connects to a port.
+/// The kind of peer that connects to a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Audience {
     /// Clients and operators.
@@ -66,20 +66,20 @@ pub(super) enum Audience {
 
 /// The contents of the configured files.
 #[derive(PartialEq, Eq)]
-struct Files {
+struct PemFiles {
     certificate: String,
     key: String,
     authority: Option<String>,
     client_authority: Option<String>,
 }
 
-impl Files {
+impl PemFiles {
     fn read(section: &TlsSection) -> Result<Self, String> {
         let read = |setting: &str, path: &Path| {
             fs::read_to_string(path)
                 .map_err(|error| format!("cannot read {setting} ({}): {error}", path.display()))
         };
-        Ok(Files {
+        Ok(PemFiles {
             certificate: read("tls.cert", &section.cert)?,
             key: read("tls.key", &section.key)?,
             authority: section
@@ -98,20 +98,20 @@ impl Files {
 
 /// A consistent set of certificates, with the TLS configuration of each port.
 struct LoadedCertificates {
-    files: Files,
+    files: PemFiles,
     own: Certificates,
     authority: Option<Certificates>,
     client_authority: Option<Certificates>,
-    /// For ports that clients use.
-    public: Arc<Port>,
-    /// For the peer port.
-    peers: Arc<Port>,
-    /// For the metrics port.
-    observers: Arc<Port>,
+    /// The TLS configuration of the client port and the admin port.
+    public: Arc<PortConfig>,
+    /// The TLS configuration of the peer port.
+    peers: Arc<PortConfig>,
+    /// The TLS configuration of the metrics port.
+    observers: Arc<PortConfig>,
 }
 
 /// The TLS configuration of a port. It is dropped when a reload replaces it.
-pub(super) struct Port {
+pub(super) struct PortConfig {
     pub(super) config: Arc<ServerConfig>,
     /// The client certificate verifier in `config`.
     pub(super) verifier: Arc<dyn ClientCertVerifier>,
@@ -120,9 +120,11 @@ pub(super) struct Port {
 }
 
 impl LoadedCertificates {
+    /// Parses the files, and builds the TLS configuration of each port.
+    ///
     /// # Errors
     /// If a file holds no certificate or key, or the key belongs to another certificate.
-    fn new(files: Files, section: &TlsSection) -> Result<Self, String> {
+    fn new(files: PemFiles, section: &TlsSection) -> Result<Self, String> {
         let file = |setting: &str, path: &Path| format!("{setting} ({})", path.display());
         let own = Certificates::read(file("tls.cert", &section.cert), &files.certificate)?;
         let key = own.key(&file("tls.key", &section.key), &files.key)?;
@@ -135,10 +137,10 @@ impl LoadedCertificates {
             _ => None,
         };
         if let (Some(nodes), Some(clients)) = (&authority, &client_authority)
-            && nodes.vouches_for(clients)
+            && nodes.signs_or_matches(clients)
         {
             return Err(format!(
-                "{} could make certificates for nodes, because {} has or has signed it; use a separate authority",
+                "{} could make certificates for nodes, because {} has or has signed it; use a separate CA",
                 clients.what, nodes.what
             ));
         }
@@ -149,8 +151,8 @@ impl LoadedCertificates {
             let mut config = server_config(&own, &key, verifier.clone())?;
             config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
             let config = Arc::new(config);
-            let authority_ends = clients.iter().flat_map(|file| &file.chain).map(end_of).collect();
-            Ok::<_, String>(Arc::new(Port {
+            let authority_ends = clients.iter().flat_map(|file| &file.chain).map(expiry).collect();
+            Ok::<_, String>(Arc::new(PortConfig {
                 config,
                 verifier,
                 authority_ends,
@@ -171,11 +173,11 @@ impl LoadedCertificates {
     }
 
     fn serial_number(&self) -> Option<SerialNumber> {
-        presented(self.own.chain.first()?).ok().map(|own| own.serial)
+        parse_cert(self.own.chain.first()?).ok().map(|own| own.serial)
     }
 }
 
-fn roots(authorities: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
+fn root_store(authorities: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(authorities.iter().cloned());
     Arc::new(roots)
@@ -198,7 +200,7 @@ fn verifier(
     };
     let trusting = |authorities: &[CertificateDer<'static>]| {
         let mut verifier = WebPkiClientVerifier::builder_with_provider(
-            roots(authorities),
+            root_store(authorities),
             Arc::new(ring::default_provider()),
         );
         if !required {
@@ -211,7 +213,7 @@ fn verifier(
     let all: Vec<_> = trusted.iter().flat_map(|file| file.chain.clone()).collect();
     let of_clients = all[authority.chain.len()..]
         .chunks(1)
-        .map(|one| Ok((life_of(&one[0]), trusting(one)?)));
+        .map(|one| Ok((validity_of(&one[0]), trusting(one)?)));
     let own_name = client_name(&own.chain[0], &section.peer_name, section.client_name);
     Ok(Arc::new(ClientVerifier {
         inner: trusting(&all)?,
@@ -246,7 +248,7 @@ impl Tls {
         let Some(section) = config.tls.clone() else {
             return Ok(None);
         };
-        let (loaded, tokens) = Files::read(&section)
+        let (loaded, tokens) = PemFiles::read(&section)
             .and_then(|files| {
                 Ok((
                     LoadedCertificates::new(files, &section)?,
@@ -257,10 +259,10 @@ impl Tls {
                 what: "the [tls] section cannot be used".into(),
                 message,
             })?;
-        Ok(Some(Tls(Arc::new(Shared {
-            needs: needs(config, &section),
-            revoked: Revoked::default(),
-            expiring: Expiring::new(section.client_warning_days),
+        Ok(Some(Tls(Arc::new(TlsState {
+            needs: requirements(config, &section),
+            revoked: RevokedSerials::default(),
+            expiring: ExpiringCerts::new(section.client_warning_days),
             logged: LogLimiter::default(),
             tokens,
             section,
@@ -277,10 +279,10 @@ impl Tls {
     /// Reloads the files, and uses them for new connections if they have changed. Files may be
     /// replaced one after the other. So they are used only after two consecutive reads agree, or
     /// `at_once` if an operator asks for it.
-    pub async fn read_again(&self, at_once: bool) -> Reload {
+    pub async fn reload(&self, at_once: bool) -> Reload {
         let tls = self.clone();
         // In a thread for blocking work, because a network file system may not answer.
-        let result = tokio::task::spawn_blocking(move || tls.compare(at_once))
+        let result = tokio::task::spawn_blocking(move || tls.reload_if_changed(at_once))
             .await
             .unwrap_or_else(|error| Reload::Refused(error.to_string()));
         if result != Reload::Changing {
@@ -293,9 +295,9 @@ impl Tls {
         result
     }
 
-    fn compare(&self, at_once: bool) -> Reload {
+    fn reload_if_changed(&self, at_once: bool) -> Reload {
         let in_use = self.in_use();
-        let found = Files::read(&self.0.section);
+        let found = PemFiles::read(&self.0.section);
         let mut seen = self.0.seen.lock();
         if found.as_ref().is_ok_and(|files| *files == in_use.files) {
             *seen = None;
@@ -305,7 +307,7 @@ impl Tls {
             *seen = Some(found);
             return Reload::Changing;
         }
-        match found.and_then(|files| self.replacement(files, &in_use)) {
+        match found.and_then(|files| self.load_new(files, &in_use)) {
             Ok(loaded) => {
                 *seen = None;
                 *self.0.in_use.write() = Arc::new(loaded);
@@ -315,30 +317,30 @@ impl Tls {
         }
     }
 
-    /// Checks whether files can replace those in use. Others must accept the new certificate,
-    /// unless they reject the current one too.
-    fn replacement(&self, files: Files, in_use: &LoadedCertificates) -> Result<LoadedCertificates, String> {
+    /// Loads `files` to replace the certificates in use. Fails if other nodes or clients would
+    /// reject the new certificate, unless they reject the current one too.
+    fn load_new(&self, files: PemFiles, in_use: &LoadedCertificates) -> Result<LoadedCertificates, String> {
         let loaded = LoadedCertificates::new(files, &self.0.section)?;
-        let objections = self.objections_to(&loaded);
-        if !objections.is_empty() && self.objections_to(in_use).is_empty() {
+        let objections = self.errors_of(&loaded);
+        if !objections.is_empty() && self.errors_of(in_use).is_empty() {
             return Err(objections.join("; "));
         }
         Ok(loaded)
     }
 
     /// Why the files are not in use, if they have changed and cannot be used.
-    pub fn refused(&self) -> Option<String> {
+    pub fn reload_error(&self) -> Option<String> {
         self.0.refused.lock().clone()
     }
 
     /// Why other nodes or clients will reject this node's certificate, one sentence per reason.
-    pub fn objections(&self) -> Vec<String> {
-        self.objections_to(&self.in_use())
+    pub fn certificate_errors(&self) -> Vec<String> {
+        self.errors_of(&self.in_use())
     }
 
-    fn objections_to(&self, loaded: &LoadedCertificates) -> Vec<String> {
+    fn errors_of(&self, loaded: &LoadedCertificates) -> Vec<String> {
         let authority = loaded.authority.as_ref();
-        let mut found = objections(&loaded.own, authority, &self.0.needs, UnixTime::now());
+        let mut found = certificate_errors(&loaded.own, authority, &self.0.needs, UnixTime::now());
         if let Some(serial) = loaded.serial_number().filter(|serial| self.0.revoked.has(serial)) {
             found.push(format!(
                 "{} with the serial number {serial} is revoked",
@@ -372,7 +374,7 @@ impl Tls {
 
     /// Records that the client with this name has called with a valid certificate.
     pub fn note_use(&self, name: &str, certificate: &PeerCertificate, now: Millis) {
-        self.0.expiring.note(name, certificate, now);
+        self.0.expiring.record_use(name, certificate, now);
     }
 
     /// A warning for each client certificate in use that expires soon, earliest expiry first.
@@ -383,7 +385,7 @@ impl Tls {
     /// Logs why the certificate of a client or another node was refused, at most once per minute
     /// for each cause.
     pub fn log_refusal(&self, from: Option<IpAddr>, why: &str) {
-        if self.0.logged.is_new(why, Instant::now()) {
+        if self.0.logged.should_log(why, Instant::now()) {
             let from = from.map(tracing::field::display);
             tracing::warn!(from, why, "a caller's certificate was refused");
         }
@@ -392,7 +394,7 @@ impl Tls {
     /// A message for each host where clients are told to connect and that the node's certificate
     /// does not name.
     pub fn unnamed_hosts(&self) -> Vec<String> {
-        self.in_use().own.unnamed(&self.0.needs)
+        self.in_use().own.host_warnings(&self.0.needs)
     }
 
     /// The earliest expiry in each certificate file in use.
@@ -415,9 +417,8 @@ impl Tls {
     pub fn clients_locked_out(&self) -> Option<String> {
         let in_use = self.in_use();
         let file = in_use.client_authority.as_ref()?;
-        let is_valid = |one| life_of(one).contains(&UnixTime::now());
-        (!file.chain.iter().any(is_valid))
-            .then(|| format!("{} has no authority that is valid now", file.what))
+        let is_valid = |one| validity_of(one).contains(&UnixTime::now());
+        (!file.chain.iter().any(is_valid)).then(|| format!("{} has no CA that is valid now", file.what))
     }
 
     /// Whether clients are asked for certificates, which give them their names.
@@ -430,7 +431,7 @@ impl Tls {
         if !self.asks_for_certificates() {
             return ClientIdentity::NotAsked;
         }
-        match Client::certificate(extensions) {
+        match ClientInfo::certificate(extensions) {
             None => ClientIdentity::Nothing,
             Some(identity) => client_name(identity, self.peer_name(), self.0.section.client_name)
                 .map_or_else(ClientIdentity::Nameless, ClientIdentity::Name),
@@ -448,15 +449,15 @@ impl Tls {
             return Ok(None);
         };
         let wrong = extensions
-            .get::<Client>()
+            .get::<ClientInfo>()
             .map(|client| client.wrong_signatures.clone());
         tokens.of_call(metadata, &wrong.unwrap_or_default(), clock.now())
     }
 
     /// Keeps the keys of all issuers up to date. Returns at once if there are none.
-    pub async fn follow_issuers(&self) {
+    pub async fn refresh_issuers(&self) {
         if let Some(tokens) = &self.0.tokens {
-            tokens.follow_issuers().await;
+            tokens.refresh_issuers().await;
         }
     }
 
@@ -466,8 +467,8 @@ impl Tls {
     }
 
     /// A message for each issuer whose keys cannot be read.
-    pub fn issuer_troubles(&self) -> Vec<String> {
-        self.0.tokens.as_ref().map_or_else(Vec::new, Tokens::troubles)
+    pub fn issuer_errors(&self) -> Vec<String> {
+        self.0.tokens.as_ref().map_or_else(Vec::new, Tokens::fetch_errors)
     }
 
     /// The DNS name that every node's certificate has.
@@ -476,7 +477,7 @@ impl Tls {
     }
 
     /// The current TLS configuration for a port with this audience.
-    pub(super) fn for_server(&self, audience: Audience) -> Arc<Port> {
+    pub(super) fn for_server(&self, audience: Audience) -> Arc<PortConfig> {
         let in_use = self.in_use();
         match audience {
             Audience::Public => in_use.public.clone(),
@@ -486,7 +487,7 @@ impl Tls {
     }
 
     /// Adds TLS to a connection to another node, with the certificates that are in use now.
-    pub(super) fn secure(&self, endpoint: Endpoint) -> Result<Endpoint, String> {
+    pub(super) fn add_tls(&self, endpoint: Endpoint) -> Result<Endpoint, String> {
         let in_use = self.in_use();
         let config = ClientTlsConfig::new()
             .domain_name(self.peer_name())
@@ -496,7 +497,8 @@ impl Tls {
             Some(authority) => {
                 let provider = Arc::new(ring::default_provider());
                 let inner =
-                    WebPkiServerVerifier::builder_with_provider(roots(&authority.chain), provider).build();
+                    WebPkiServerVerifier::builder_with_provider(root_store(&authority.chain), provider)
+                        .build();
                 let verifier = PeerServerVerifier {
                     inner: inner.map_err(|error| error.to_string())?,
                     revoked: self.0.revoked.clone(),
@@ -512,19 +514,19 @@ impl Tls {
     pub fn for_peers(&self) -> Option<PeerTls> {
         let tls = self.clone();
         self.asks_for_certificates()
-            .then(|| PeerTls(Arc::new(move |endpoint| tls.secure(endpoint))))
+            .then(|| PeerTls(Arc::new(move |endpoint| tls.add_tls(endpoint))))
     }
 }
 
-/// What others expect of this node's certificate.
-fn needs(config: &Config, section: &TlsSection) -> Requirements {
+/// What other nodes and clients require of this node's certificate.
+fn requirements(config: &Config, section: &TlsSection) -> CertRequirements {
     let members = &config.cluster.initial_members;
     let host = |address: &str| {
         let (host, _) = address.rsplit_once(':')?;
         Some(host.trim_matches(['[', ']']).to_owned())
     };
     let me = members.iter().filter(|member| member.id == config.node.id);
-    Requirements {
+    CertRequirements {
         // Only a cluster with exactly one initial member has no peers. A node with none joins an
         // existing cluster.
         peers: members.len() != 1,

@@ -14,7 +14,7 @@ pub struct Token {
     /// The caller that the token identifies.
     pub caller: Caller,
     expires: Millis,
-    /// Lives as long as the issuer publishes the key that has signed the token.
+    /// Can be upgraded as long as the issuer publishes the key that has signed the token.
     trust: Weak<()>,
 }
 

@@ -38,9 +38,9 @@ pub(super) struct Tokens {
 
 /// The invalid signatures of one connection: when the current second began, and their number in it.
 #[derive(Default)]
-pub(super) struct WrongSignatures(Mutex<Option<(Instant, u32)>>);
+pub(super) struct BadSignatureCount(Mutex<Option<(Instant, u32)>>);
 
-impl WrongSignatures {
+impl BadSignatureCount {
     /// Adds to the count of the current second, and returns the count.
     fn add(&self, more: u32) -> u32 {
         let mut counted = self.0.lock();
@@ -68,7 +68,7 @@ impl Tokens {
     pub(super) fn of_call(
         &self,
         metadata: &MetadataMap,
-        wrong: &WrongSignatures,
+        wrong: &BadSignatureCount,
         now: Millis,
     ) -> Result<Option<Arc<Token>>, Problem> {
         let mut headers = ["authorization", TOKEN_KEY]
@@ -100,7 +100,7 @@ impl Tokens {
         Ok(Some(token))
     }
 
-    fn verify(&self, text: &[u8], wrong: &WrongSignatures, now: Millis) -> Result<Token, Problem> {
+    fn verify(&self, text: &[u8], wrong: &BadSignatureCount, now: Millis) -> Result<Token, Problem> {
         let claims = Claims::unverified(text)?;
         let header = jsonwebtoken::decode_header(text).ok();
         let Some(header) = header.filter(|header| header.alg.family() != AlgorithmFamily::Hmac) else {
@@ -119,7 +119,7 @@ impl Tokens {
         let (caller, expires) = (claims.caller(&issuer.section)?, claims.expiry(now)?);
         // The signature of an expired token is verified too, so that the audit log can name its
         // holder.
-        let signer = issuer_key(issuer, (text, &header), &claims, wrong);
+        let signer = signing_key(issuer, (text, &header), &claims, wrong);
         let key = signer.or_else(|problem| require_unexpired(expires, now).and(Err(problem)))?;
         Ok(Token::new(caller, expires, &key.trust))
     }
@@ -139,34 +139,34 @@ impl Tokens {
     }
 
     /// Keeps the keys of all issuers up to date.
-    pub(super) async fn follow_issuers(&self) {
-        futures::future::join_all(self.issuers.iter().map(Issuer::follow)).await;
+    pub(super) async fn refresh_issuers(&self) {
+        futures::future::join_all(self.issuers.iter().map(Issuer::refresh_keys)).await;
     }
 
     /// A message for each issuer whose CA file cannot be read.
     pub(super) fn unusable_files(&self) -> impl Iterator<Item = String> {
         self.issuers.iter().filter_map(|Issuer { section, .. }| {
-            let why = fetching::authorities(section.ca.as_ref()?).err()?;
+            let why = fetching::read_ca_file(section.ca.as_ref()?).err()?;
             Some(format!("issuer {}: {why}", section.name))
         })
     }
 
     /// A message for each issuer whose keys cannot be read.
-    pub(super) fn troubles(&self) -> Vec<String> {
-        self.issuers.iter().filter_map(Issuer::trouble).collect()
+    pub(super) fn fetch_errors(&self) -> Vec<String> {
+        self.issuers.iter().filter_map(Issuer::fetch_error).collect()
     }
 }
 
 /// The key that has signed a token.
-fn issuer_key(
+fn signing_key(
     issuer: &Issuer,
     (text, header): (&[u8], &Header),
     claims: &Claims,
-    wrong: &WrongSignatures,
+    wrong: &BadSignatureCount,
 ) -> Result<Arc<Key>, Problem> {
     let keys = issuer.keys_for(header);
     if keys.is_empty() {
-        return Err(issuer.lacks_key(claims.issued()));
+        return Err(issuer.unknown_key_error(claims.issued()));
     }
     if wrong.add(0) >= WRONG_SIGNATURES_MAX {
         let why =
@@ -179,7 +179,7 @@ fn issuer_key(
     signer.ok_or_else(|| {
         wrong.add(1);
         // The issuer may have a new key under the same ID, or under none.
-        issuer.wake();
+        issuer.request_fetch();
         invalid("signature", "has a wrong signature")
     })
 }

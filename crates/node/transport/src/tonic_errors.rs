@@ -84,7 +84,7 @@ where
         let limit = match check_headers(request.headers()) {
             Ok(limit) => limit,
             Err(violation) => {
-                let answer = answer(&Problem::invalid(vec![violation]));
+                let answer = rejection_response(&Problem::invalid(vec![violation]));
                 return std::future::ready(Ok(answer)).boxed();
             }
         };
@@ -96,7 +96,7 @@ where
                 // because tonic's answer has no details.
                 Some(limit) => match tokio::time::timeout(limit, call).await {
                     Ok(answered) => answered,
-                    Err(_) => return Ok(answer(&Problem::deadline(OutcomeView::Unknown))),
+                    Err(_) => return Ok(rejection_response(&Problem::deadline(OutcomeView::Unknown))),
                 },
             };
             answered.map(with_details)
@@ -143,18 +143,18 @@ fn with_details(response: Response<Body>) -> Response<Body> {
     let mut detailed = Problem::from_transport(&status).to_status();
     // The metadata may name the supported compressions, for example.
     *detailed.metadata_mut() = status.metadata().clone();
-    counted(&detailed);
+    count_rejection(&detailed);
     detailed.into_http()
 }
 
-fn answer(problem: &Problem) -> Response<Body> {
+fn rejection_response(problem: &Problem) -> Response<Body> {
     let status = problem.to_status();
-    counted(&status);
+    count_rejection(&status);
     status.into_http()
 }
 
 /// Counts a call that is rejected before any method runs.
-pub(super) fn counted(status: &Status) {
+pub(super) fn count_rejection(status: &Status) {
     let code = code_name(status.code());
     metrics::counter!(RPC_UNREAD_TOTAL, "code" => code).increment(1);
 }

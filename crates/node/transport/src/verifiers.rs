@@ -20,7 +20,7 @@ use super::PeerCertificate;
 ///
 /// # Errors
 /// If it cannot be read. It is then refused, because it could not be revoked.
-pub(super) fn presented(certificate: &CertificateDer<'_>) -> Result<PeerCertificate, Error> {
+pub(super) fn parse_cert(certificate: &CertificateDer<'_>) -> Result<PeerCertificate, Error> {
     let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
     let millis = |time: ASN1Time| Millis(u64::try_from(time.timestamp()).unwrap_or(0) * 1_000);
     Ok(PeerCertificate {
@@ -31,21 +31,21 @@ pub(super) fn presented(certificate: &CertificateDer<'_>) -> Result<PeerCertific
 }
 
 /// The validity period of a certificate. One that cannot be parsed counts as expired.
-pub(super) fn life_of(certificate: &CertificateDer<'_>) -> RangeInclusive<UnixTime> {
-    let dates = presented(certificate).map_or([0; 2], |dates| [dates.valid_from.0, dates.valid_until.0]);
+pub(super) fn validity_of(certificate: &CertificateDer<'_>) -> RangeInclusive<UnixTime> {
+    let dates = parse_cert(certificate).map_or([0; 2], |dates| [dates.valid_from.0, dates.valid_until.0]);
     let [first, last] = dates.map(|ms| UnixTime::since_unix_epoch(Duration::from_millis(ms)));
     first..=last
 }
 
-pub(super) fn end_of(certificate: &CertificateDer<'_>) -> UnixTime {
-    *life_of(certificate).end()
+pub(super) fn expiry(certificate: &CertificateDer<'_>) -> UnixTime {
+    *validity_of(certificate).end()
 }
 
-/// The revoked certificates, for connections between nodes. Clones share them.
+/// The revoked certificates, for connections between nodes. Clones share the same set.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Revoked(Arc<RwLock<BTreeSet<SerialNumber>>>);
+pub(super) struct RevokedSerials(Arc<RwLock<BTreeSet<SerialNumber>>>);
 
-impl Revoked {
+impl RevokedSerials {
     pub(super) fn has(&self, serial: &SerialNumber) -> bool {
         self.0.read().contains(serial)
     }
@@ -83,7 +83,7 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let dates = presented(certificate)?;
+        let dates = parse_cert(certificate)?;
         let mut at_s = now.as_secs();
         if self.calls_check_dates {
             at_s = at_s
@@ -161,7 +161,7 @@ impl ClientCertVerifier for ClientVerifier {
 #[derive(Debug)]
 pub(super) struct PeerServerVerifier {
     pub(super) inner: Arc<WebPkiServerVerifier>,
-    pub(super) revoked: Revoked,
+    pub(super) revoked: RevokedSerials,
 }
 
 impl ServerCertVerifier for PeerServerVerifier {
@@ -173,7 +173,7 @@ impl ServerCertVerifier for PeerServerVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.revoked.has(&presented(certificate)?.serial) {
+        if self.revoked.has(&parse_cert(certificate)?.serial) {
             return Err(CertificateError::Revoked.into());
         }
         self.inner

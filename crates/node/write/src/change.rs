@@ -16,11 +16,11 @@ use holdfast_storage::engine::View;
 use holdfast_types::Feature;
 use holdfast_wire::status::Reason;
 
-use super::proposal::{ProposalOutcome, leading, proposal_outcome, propose};
+use super::proposal::{ProposalOutcome, leader_term, proposal_outcome, propose};
 use super::{Writer, feature_level};
 
 /// How many times a change is attempted if concurrent writes conflict with it.
-const ATTEMPTS: u32 = 5;
+const CHANGE_ATTEMPTS_MAX: u32 = 5;
 
 /// How fresh the rows must be on which a change is decided.
 #[derive(Debug, Clone, Copy)]
@@ -87,11 +87,11 @@ impl Writer {
         decide: impl Fn(&Arc<dyn View>) -> Result<Decision<T>, Failure>,
     ) -> Result<Changed<T>, Failure> {
         let shard = &self.shard;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..CHANGE_ATTEMPTS_MAX {
             if let Basis::Acknowledged(deadline) = basis {
                 read_barrier(shard, deadline).await?;
             }
-            let term = leading(shard)?;
+            let term = leader_term(shard)?;
             let view = shard.group.view_at();
             let (view, mut index) = view.map_err(|error| shard.stop_on_unreadable_row(&error))?;
             let Decision {
@@ -101,7 +101,7 @@ impl Writer {
             } = decide(&view)?;
             drop(view);
             if let (Basis::Acknowledged(_), Some(_)) = (basis, &mutation) {
-                fence::refuse(shard.successor().as_deref())?;
+                fence::refuse_if_fenced(shard.successor().as_deref())?;
             }
             if let Some((feature, deadline)) = needed {
                 feature_level::ensure(self, feature, deadline).await?;

@@ -27,11 +27,11 @@ use parking_lot::Mutex;
 
 use super::{Writer, proposal};
 
-type Scan = Shared<BoxFuture<'static, Result<Census, Failure>>>;
+type InventoryScan = Shared<BoxFuture<'static, Result<Census, Failure>>>;
 
-/// The scans whose results no call has used yet, each with the revision of its realm.
+/// The inventory scans whose results no call has used yet, each with the revision of its realm.
 #[derive(Default)]
-pub(super) struct Scans(Mutex<BTreeMap<RealmNumber, (u64, Scan)>>);
+pub(super) struct InventoryScans(Mutex<BTreeMap<RealmNumber, (u64, InventoryScan)>>);
 
 /// Refuses new rules that change `unique_keys`, `sessions` or the owner of a declared collection,
 /// or that conflict with the items left by a dropped collection. `realm` must be read from `view`.
@@ -88,8 +88,8 @@ pub async fn check(
     if new.is_empty() {
         return Ok(());
     }
-    let scan = begin_or_join(writer, view, realm);
-    let Ok(census) = tokio::time::timeout(deadline.for_hop(), scan).await else {
+    let scan = start_or_join_scan(writer, view, realm);
+    let Ok(census) = tokio::time::timeout(deadline.forward_timeout(), scan).await else {
         let why = "the leader is still checking that no account has items in this collection; it goes on \
             with that, so send the same request again";
         return Err(Failure::new(Reason::DeadlineExceeded, why));
@@ -108,7 +108,7 @@ pub async fn check(
         })
 }
 
-fn begin_or_join(writer: &Writer, view: Arc<dyn View>, realm: &Realm) -> Scan {
+fn start_or_join_scan(writer: &Writer, view: Arc<dyn View>, realm: &Realm) -> InventoryScan {
     let mut scans = writer.scans.0.lock();
     if let Some((_, scan)) = scans
         .get(&realm.number)
@@ -116,13 +116,15 @@ fn begin_or_join(writer: &Writer, view: Arc<dyn View>, realm: &Realm) -> Scan {
     {
         return scan.clone();
     }
-    let scan = scan(writer.shard.clone(), view, realm.clone()).boxed().shared();
+    let scan = scan_inventories(writer.shard.clone(), view, realm.clone())
+        .boxed()
+        .shared();
     tokio::spawn(scan.clone());
     scans.insert(realm.number, (realm.revision, scan.clone()));
     scan
 }
 
-async fn scan(shard: Arc<Shard>, view: Arc<dyn View>, realm: Realm) -> Result<Census, Failure> {
+async fn scan_inventories(shard: Arc<Shard>, view: Arc<dyn View>, realm: Realm) -> Result<Census, Failure> {
     let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
     if usage::of_realm(&*view, realm.number)
         .map_err(unreadable)?
@@ -141,6 +143,6 @@ async fn scan(shard: Arc<Shard>, view: Arc<dyn View>, realm: Realm) -> Result<Ce
         if after.is_none() {
             return Ok(state.2);
         }
-        proposal::leading(&shard)?;
+        proposal::leader_term(&shard)?;
     }
 }

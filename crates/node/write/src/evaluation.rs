@@ -14,13 +14,15 @@ use holdfast_node_base::metric_definitions::EVALUATIONS_TOTAL;
 use holdfast_node_shard::node::Node;
 use holdfast_node_shard::{Shard, collections, rules};
 use holdfast_storage::schema::RowView;
-use holdfast_types::{AccessRules, Account, ClockDoubt, Millis, Realm, Rejection, Role, Stamp, span_text};
+use holdfast_types::{
+    AccessRules, Account, ClockUncertainty, Millis, Realm, Rejection, Role, Stamp, span_text,
+};
 use holdfast_wire::status::{Problem, Reason};
 
 use crate::jobs::{Answer, Done};
 
 /// How many times a request is evaluated before it fails because of contention.
-pub(crate) const ATTEMPTS: u32 = 6;
+pub(crate) const EVALUATIONS_MAX: u32 = 6;
 
 /// Why a request has no plan.
 pub(crate) enum NoPlan {
@@ -49,7 +51,7 @@ pub(crate) fn evaluate_on(
     rows: &RowView,
     wall: Millis,
     log_clock: Millis,
-    doubt: ClockDoubt,
+    doubt: ClockUncertainty,
     request: &Request,
 ) -> Result<Result<Plan, NoPlan>, EngineError> {
     let context = accounts::Context {
@@ -60,7 +62,7 @@ pub(crate) fn evaluate_on(
     };
     Ok(match accounts::evaluate(rows, &context, request) {
         Ok(Evaluation::Propose(plan)) => Ok(*plan),
-        Ok(Evaluation::Replay(record)) => Err(replayed(rows, request, record)?),
+        Ok(Evaluation::Replay(record)) => Err(replayed_answer(rows, request, record)?),
         Err(EvaluateError::Rejected(rejection)) => Err(NoPlan::Rejected(rejection)),
         Err(EvaluateError::Inconsistent(what)) => Err(NoPlan::Inconsistent(what)),
         Err(EvaluateError::View(error)) => return Err(error),
@@ -68,11 +70,12 @@ pub(crate) fn evaluate_on(
 }
 
 impl NoPlan {
-    /// The outcome for the metrics, and the answer. Fails if the request could not be evaluated.
+    /// The metric label and the answer for a request without a plan. Fails if the request could not
+    /// be evaluated.
     pub(crate) fn answer(self, shard: &Shard, request: &Request) -> Result<(&'static str, Answer), Failure> {
         match self {
             NoPlan::Replayed(answer) => Ok(("replayed", *answer)),
-            NoPlan::Rejected(rejection) => Ok(("rejected", Err(rejected(shard, request, &rejection)))),
+            NoPlan::Rejected(rejection) => Ok(("rejected", Err(rejection_error(shard, request, &rejection)))),
             NoPlan::Inconsistent(what) => {
                 let trace_id = &request.actor.trace_id;
                 tracing::error!(what, trace_id, "stored rows contradict each other");
@@ -96,7 +99,7 @@ pub(crate) fn require_rights(
     let caller = &request.caller;
     // The collections may have changed since the call was admitted.
     if let Some(transaction) = request.operation.transaction() {
-        collections::require_for(shard, caller, realm, transaction)?;
+        collections::require_for_steps(shard, caller, realm, transaction)?;
     }
     rights.iter().try_for_each(|right| match right {
         Right::LetIn => rules::require(shard, caller, Some(&realm.id), &[Role::Login]),
@@ -133,7 +136,7 @@ pub(crate) fn require_disk_space_for(node: &Node, request: &Request) -> Result<(
 }
 
 /// The answer to a request whose plan is applied at `index`.
-pub(crate) fn applied(plan: Plan, request: &Request, index: u64) -> Result<Done, Failure> {
+pub(crate) fn applied_answer(plan: Plan, request: &Request, index: u64) -> Result<Done, Failure> {
     let (revision, action, items) = outcome_parts(plan.outcome, request)?;
     let account = plan.account_after.ok_or_else(|| {
         Failure::new(
@@ -166,7 +169,7 @@ fn outcome_parts(
 }
 
 /// The answer to a request that an earlier call executed. Its log index is not known yet.
-fn replayed(
+fn replayed_answer(
     rows: &RowView,
     request: &Request,
     record: accounts::RequestRecord,
@@ -210,7 +213,7 @@ fn replayed(
 /// The failure for a rejected request. If the request ID is expired or from the future, the failure
 /// includes the creation time in the ID and this node's time. With these, the caller can find out
 /// whether the clock of its machine is wrong.
-pub(super) fn rejected(shard: &Shard, request: &Request, rejection: &Rejection) -> Failure {
+pub(super) fn rejection_error(shard: &Shard, request: &Request, rejection: &Rejection) -> Failure {
     let (Rejection::RequestIdExpired { .. } | Rejection::RequestIdFromFuture { .. }, Some(id)) =
         (rejection, request.request_id)
     else {
@@ -239,21 +242,21 @@ pub(super) fn rejected(shard: &Shard, request: &Request, rejection: &Rejection) 
 
 /// The failure of a request that has used up its attempts because of conflicts.
 pub(crate) fn contention_error() -> Failure {
-    count("contended");
+    count_evaluation("contended");
     Failure::new(
         Reason::Contention,
         "other requests kept changing the same records; this request had no effect",
     )
 }
 
-/// The metric label for an answer from [`applied`].
-pub(crate) fn outcome(answer: &Answer) -> &'static str {
+/// The metric label for an answer from [`applied_answer`].
+pub(crate) fn outcome_label(answer: &Answer) -> &'static str {
     match answer {
         Ok(_) => "applied",
         Err(_) => "refused",
     }
 }
 
-pub(crate) fn count(outcome: &'static str) {
+pub(crate) fn count_evaluation(outcome: &'static str) {
     metrics::counter!(EVALUATIONS_TOTAL, "outcome" => outcome).increment(1);
 }

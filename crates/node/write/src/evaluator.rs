@@ -21,7 +21,7 @@ use holdfast_storage::proposed::{ProposedView, Written};
 use holdfast_storage::reading::{self, Likely, Reading};
 use holdfast_storage::schema::{self, RowView, encode_changes, encode_plan};
 use holdfast_types::{
-    AccountId, ClockDoubt, Erasure, Family, ItemPlace, Millis, Payer, Realm, RealmNumber, Usage,
+    AccountId, ClockUncertainty, Erasure, Family, ItemPlace, Millis, Payer, Realm, RealmNumber, Usage,
 };
 use holdfast_wire::status::Reason;
 
@@ -30,16 +30,16 @@ use super::jobs::Answer;
 
 /// Whether entries also carry their individual mutations, so that every replica can verify that
 /// they were evaluated on the right rows.
-pub(super) const IS_CHECKED: bool = cfg!(any(madsim, debug_assertions));
+pub(super) const IS_VERIFIED: bool = cfg!(any(madsim, debug_assertions));
 /// An evaluation older than this is redone, because the timestamps that it writes are outdated.
-const AGE_MS_MAX: u64 = 1_000;
+const EVALUATION_TTL_MS: u64 = 1_000;
 
 /// The state and the time against which requests are evaluated.
 pub(super) struct Evaluator {
     shard: Arc<Shard>,
     pub(super) term: u64,
     pub(super) wall: Millis,
-    doubt: ClockDoubt,
+    doubt: ClockUncertainty,
     /// The recorded unconfirmed clock jumps. Only a separate log entry changes them, and such an
     /// entry invalidates the sequencer's entries.
     recorded_doubt_ms: u64,
@@ -51,14 +51,14 @@ pub(super) struct Evaluator {
     pub(super) has_moved_clock: bool,
 }
 
-/// The result of an evaluation, and its inputs other than rows.
-pub(crate) struct Verdict {
+/// The result of evaluating a request, and the evaluation's inputs other than rows.
+pub(crate) struct EvaluationResult {
     inputs: EvaluationInputs,
-    pub(super) decided: Result<Result<Change, NoPlan>, Failure>,
+    pub(super) decided: Result<Result<PlannedWrite, NoPlan>, Failure>,
 }
 
 /// The rows that a request would write, and its answer once they are applied.
-pub(super) struct Change {
+pub(super) struct PlannedWrite {
     pub(super) mutation: Mutation,
     pub(super) rights: BTreeSet<Right>,
     pub(super) answer: Answer,
@@ -84,7 +84,7 @@ struct EvaluationInputs {
 
 impl EvaluationInputs {
     /// Whether an evaluation with these inputs is still valid under the `later` ones.
-    fn holds_at(&self, later: &EvaluationInputs, request: &Request) -> bool {
+    fn is_valid_at(&self, later: &EvaluationInputs, request: &Request) -> bool {
         let is_same_realm =
             matches!((&self.realm, &later.realm), (Some(one), Some(other)) if Arc::ptr_eq(one, other));
         let is_in_time = match request.operation.has_deadline() {
@@ -93,27 +93,27 @@ impl EvaluationInputs {
         };
         is_same_realm
             && is_in_time
-            && later.unconfirmed_ms <= self.unconfirmed_ms + AGE_MS_MAX
+            && later.unconfirmed_ms <= self.unconfirmed_ms + EVALUATION_TTL_MS
             && (self.term, self.feature_level) == (later.term, later.feature_level)
-            && (self.now..=self.now.plus(AGE_MS_MAX)).contains(&later.now)
+            && (self.now..=self.now.plus(EVALUATION_TTL_MS)).contains(&later.now)
     }
 }
 
-impl Verdict {
-    /// Whether the verdict is still valid under the `later` inputs.
-    fn holds_at(&self, later: &EvaluationInputs, request: &Request) -> bool {
+impl EvaluationResult {
+    /// Whether this evaluation is still valid under the `later` inputs.
+    fn is_valid_at(&self, later: &EvaluationInputs, request: &Request) -> bool {
         let change = self
             .decided
             .as_ref()
             .ok()
             .and_then(|decided| decided.as_ref().ok());
         let until = change.and_then(|change| change.valid_until);
-        self.inputs.holds_at(later, request) && until.is_none_or(|until| later.log_clock < until)
+        self.inputs.is_valid_at(later, request) && until.is_none_or(|until| later.log_clock < until)
     }
 }
 
-/// The reading for a request that was not evaluated yet.
-pub(super) fn reading_for(request: &Request) -> Reading<Verdict> {
+/// An empty reading, which tracks the rows that the evaluation of this request needs.
+pub(super) fn reading_for(request: &Request) -> Reading<EvaluationResult> {
     Reading::new(match &request.operation {
         // These read many rows of one column family, which are then fetched together.
         Operation::Tidy(_) | Operation::Expire(_) | Operation::ExpireSession { .. } => Likely::Absent,
@@ -148,7 +148,7 @@ impl Evaluator {
             shard: shard.clone(),
             term,
             wall: Millis(0),
-            doubt: ClockDoubt::default(),
+            doubt: ClockUncertainty::default(),
             recorded_doubt_ms: shard.unconfirmed_ms(&*applied)?,
             has_moved_clock: false,
             state: tip.map_or_else(|| shard.state_in(&*applied), Ok)?,
@@ -161,14 +161,14 @@ impl Evaluator {
 
     /// Reads the current time, for the following evaluations.
     pub(super) fn read_clock(&mut self) {
-        (self.wall, self.doubt) = self.shard.doubt(self.state.stamp, self.recorded_doubt_ms);
+        (self.wall, self.doubt) = self.shard.time_estimate(self.state.stamp, self.recorded_doubt_ms);
         let stamp = evaluation::current_stamp(self.state.stamp, self.wall);
         self.has_moved_clock |= stamp != self.state.stamp;
         self.state.stamp = stamp;
     }
 
-    /// Evaluates the requests that have no verdict, on the rows that are in memory.
-    pub(super) fn compute(&self, requests: &[Request], readings: &mut [Reading<Verdict>]) {
+    /// Evaluates the requests that have no result yet, on the rows that are in memory.
+    pub(super) fn compute(&self, requests: &[Request], readings: &mut [Reading<EvaluationResult>]) {
         for (request, reading) in requests.iter().zip(readings) {
             yield_cpu();
             if !self.prefetch_realm_items(request, reading) && !self.misses_login_rows(request, reading) {
@@ -183,7 +183,7 @@ impl Evaluator {
     /// without evaluating it. All these requests change the same inventory row, so the sequencer
     /// would evaluate them again anyway. Returns `false` if the request must be evaluated normally,
     /// which also reports any read error.
-    fn prefetch_realm_items(&self, request: &Request, reading: &mut Reading<Verdict>) -> bool {
+    fn prefetch_realm_items(&self, request: &Request, reading: &mut Reading<EvaluationResult>) -> bool {
         let expired = match &request.operation {
             Operation::Expire(step) => &step.entries[..],
             other if other.transaction().is_some_and(|one| one.by_key) => &[],
@@ -206,7 +206,7 @@ impl Evaluator {
 
     /// Requests all rows of a login at once, unless the reading has begun. Returns whether any is
     /// uncached. An evaluation would stop at each uncached row, and so fetch them one by one.
-    fn misses_login_rows(&self, request: &Request, reading: &mut Reading<Verdict>) -> bool {
+    fn misses_login_rows(&self, request: &Request, reading: &mut Reading<EvaluationResult>) -> bool {
         let (Operation::RecordLogin(login), true) = (&request.operation, reading.is_new()) else {
             return false;
         };
@@ -240,26 +240,26 @@ impl Evaluator {
     }
 
     /// Fetches the uncached rows from disk. Returns whether there were any.
-    pub(super) async fn fetch(&self, readings: &mut [Reading<Verdict>]) -> Result<bool, Failure> {
+    pub(super) async fn fetch(&self, readings: &mut [Reading<EvaluationResult>]) -> Result<bool, Failure> {
         let has_guesses = readings.iter().any(Reading::has_guesses);
         let fetched = reading::fetch(&*self.applied, readings).await;
         fetched.map_err(|error| self.shard.stop_on_unreadable_row(&error))?;
         Ok(has_guesses)
     }
 
-    /// Revalidates a request's reading against this state, and evaluates it again if needed. It
-    /// then has a verdict, unless some of its rows must be fetched.
+    /// Revalidates a request's evaluation against this state, and repeats it if needed. The reading
+    /// then has a result, unless some of its rows must be fetched.
     pub(super) fn revalidate(
         &self,
         request: &Request,
-        reading: &mut Reading<Verdict>,
+        reading: &mut Reading<EvaluationResult>,
     ) -> Result<(), Failure> {
         let moved = reading.move_to(&*self.view);
         moved.map_err(|error| self.shard.stop_on_unreadable_row(&error))?;
         let rules = self.rules(request.realm);
         let inputs = self.inputs(&rules);
         reading.drop_result_if(|early| {
-            !early.holds_at(&inputs, request) || unlucky!("write.early-evaluation-dropped")
+            !early.is_valid_at(&inputs, request) || unlucky!("write.early-evaluation-dropped")
         });
         reading.compute(&(self.view.clone() as Arc<dyn View>), |rows| {
             reached!("sequencer.evaluates-itself");
@@ -285,7 +285,7 @@ impl Evaluator {
         request: &Request,
         rules: Result<RealmRules, Failure>,
         rows: Arc<dyn View>,
-    ) -> Verdict {
+    ) -> EvaluationResult {
         let inputs = self.inputs(&rules);
         let decide = || {
             let (realm, inhabited) = rules?;
@@ -297,7 +297,7 @@ impl Evaluator {
             }
             let rows = self.rows_for(request, realm.clone(), rows);
             let rows = rows.sharing(inhabited.unwrap_or_default());
-            let decided = self.decide(request, &rows, realm);
+            let decided = self.plan_write(request, &rows, realm);
             decided.map_err(|error| self.shard.stop_on_unreadable_row(&error))
         };
         // A request that makes the evaluation panic must not stop the node: its caller would retry
@@ -306,21 +306,21 @@ impl Evaluator {
             let why = "the request could not be evaluated; this is a bug in Holdfast, please report it";
             Err(Failure::new(Reason::Internal, why))
         });
-        Verdict { inputs, decided }
+        EvaluationResult { inputs, decided }
     }
 
-    fn decide(
+    fn plan_write(
         &self,
         request: &Request,
         rows: &RowView,
         realm: Arc<Versioned<Realm>>,
-    ) -> Result<Result<Change, NoPlan>, EngineError> {
+    ) -> Result<Result<PlannedWrite, NoPlan>, EngineError> {
         let mut plan =
             match evaluation::evaluate_on(rows, self.wall, self.state.stamp.millis(), self.doubt, request)? {
                 Ok(plan) => plan,
                 Err(no_plan) => return Ok(Err(no_plan)),
             };
-        let encode = if IS_CHECKED { encode_plan } else { encode_changes };
+        let encode = if IS_VERIFIED { encode_plan } else { encode_changes };
         // Prefetches the usage rows, so that the sequencer finds them in memory when it updates
         // them.
         for payer in plan.growth.keys() {
@@ -330,7 +330,7 @@ impl Evaluator {
         if !plan.erasures.is_empty() {
             schema::ledger::last(&*self.view)?;
         }
-        Ok(Ok(Change {
+        Ok(Ok(PlannedWrite {
             realm,
             growth: std::mem::take(&mut plan.growth),
             protective_bytes: plan.protective_bytes,
@@ -338,7 +338,7 @@ impl Evaluator {
             valid_until: plan.valid_until,
             mutation: encode(rows, &plan)?,
             rights: std::mem::take(&mut plan.rights),
-            answer: evaluation::applied(plan, request, 0),
+            answer: evaluation::applied_answer(plan, request, 0),
         }))
     }
 

@@ -32,9 +32,9 @@ use tokio::time::Instant;
 use crate::proposal::{ProposalOutcome, proposal_outcome};
 use crate::{Writer, proposal};
 
-/// How long a request waits for reports of members. Each member is asked every two seconds.
-const REPORT_WAIT: Duration = Duration::from_secs(3);
-const PAUSE: Duration = Duration::from_millis(50);
+/// How long a request waits for the members' reports. Each member is polled every two seconds.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// An upgrade becomes final only if each member has reported within this time. A member that is
 /// down may be about to go back to the earlier release.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
@@ -43,21 +43,21 @@ const RAISE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What each other member has last reported about its release.
 #[derive(Debug, Default)]
-pub struct ReportedLevels(Mutex<BTreeMap<NodeId, Report>>);
+pub struct ReportedLevels(Mutex<BTreeMap<NodeId, LevelReport>>);
 
 #[derive(Debug, Clone, Copy)]
-struct Report {
-    /// The highest feature level that it supports.
+struct LevelReport {
+    /// The highest feature level that the member supports.
     level: u32,
-    /// The time since its process started, when it reported.
+    /// The member's uptime when it reported.
     uptime: Duration,
     at: Instant,
 }
 
 impl ReportedLevels {
     /// Stores a member's report.
-    pub fn keep(&self, node: NodeId, report: &ReportReply) {
-        let report = Report {
+    pub fn record(&self, node: NodeId, report: &ReportReply) {
+        let report = LevelReport {
             level: report.feature_level_max,
             uptime: Duration::from_millis(report.uptime_ms),
             at: Instant::now(),
@@ -66,7 +66,7 @@ impl ReportedLevels {
         reports.insert(node, report);
     }
 
-    fn of(&self, node: NodeId) -> Option<Report> {
+    fn of(&self, node: NodeId) -> Option<LevelReport> {
         let reports = self.0.lock();
         reports.get(&node).copied()
     }
@@ -78,16 +78,16 @@ pub async fn ensure(writer: &Writer, feature: Feature, deadline: Deadline) -> Re
         return Ok(());
     }
     let level = feature.level();
-    require_created_with(&writer.shard, feature)?;
+    require_initial(&writer.shard, feature)?;
     // Boxed. Otherwise every change would reserve memory for these rare steps.
-    Box::pin(supported_by_all(writer, level, Duration::MAX, deadline)).await?;
+    Box::pin(wait_for_support(writer, level, Duration::MAX, deadline)).await?;
     Box::pin(raise(&writer.shard, level, deadline)).await
 }
 
 /// Whether the cluster has this feature, or gets it on first use. Until an upgrade is finalized,
 /// the cluster gets no level that the previous release lacks.
 pub fn is_available(shard: &Shard, feature: Feature) -> bool {
-    shard.has(feature) || created_with(shard).is_ok_and(|created| feature.is_in(created))
+    shard.has(feature) || initial_level(shard).is_ok_and(|created| feature.is_in(created))
 }
 
 /// Like [`is_available`], but says no only after a read barrier, because this node may lag.
@@ -98,16 +98,16 @@ pub async fn require_available(shard: &Shard, feature: Feature, deadline: Deadli
     if shard.has(feature) {
         return Ok(());
     }
-    require_created_with(shard, feature)
+    require_initial(shard, feature)
 }
 
 /// Fails unless the cluster was created with this feature. Before the bootstrap is complete, a new
 /// cluster looks like one of the first release, so that case gets its own error.
-fn require_created_with(shard: &Shard, feature: Feature) -> Result<(), Failure> {
-    if !realms::is_founded(shard, &*shard.group.view())? {
-        return Err(realms::not_founded());
+fn require_initial(shard: &Shard, feature: Feature) -> Result<(), Failure> {
+    if !realms::is_bootstrapped(shard, &*shard.group.view())? {
+        return Err(realms::not_bootstrapped());
     }
-    let is_final = feature.is_in(created_with(shard)?);
+    let is_final = feature.is_in(initial_level(shard)?);
     is_final.then_some(()).ok_or_else(not_final)
 }
 
@@ -118,14 +118,14 @@ pub async fn finalize(writer: &Writer, deadline: Deadline) -> Result<u32, Failur
     if level >= FEATURE_LEVEL {
         return Ok(level);
     }
-    supported_by_all(writer, FEATURE_LEVEL, REPORT_AGE_MAX, deadline).await?;
+    wait_for_support(writer, FEATURE_LEVEL, REPORT_AGE_MAX, deadline).await?;
     raise(&writer.shard, FEATURE_LEVEL, deadline).await?;
     Ok(FEATURE_LEVEL)
 }
 
 /// Raises the cluster's level to that of this release once an upgrade has run long enough, or once
 /// an initial member that missed the bootstrap has reported. The leader calls this periodically.
-pub async fn finalize_in_time(writer: &Writer) -> Result<(), Failure> {
+pub async fn finalize_if_due(writer: &Writer) -> Result<(), Failure> {
     let is_due = match pending(writer) {
         Some(pending) => pending.left == Some(Duration::ZERO),
         None => {
@@ -152,7 +152,7 @@ pub struct PendingUpgrade {
 /// The upgrade that can still be undone, if any. Only the leader has the reports to tell.
 pub fn pending(writer: &Writer) -> Option<PendingUpgrade> {
     let is_final = writer.shard.group.state().feature_level >= FEATURE_LEVEL;
-    if is_final || created_with(&writer.shard).ok()? >= FEATURE_LEVEL {
+    if is_final || initial_level(&writer.shard).ok()? >= FEATURE_LEVEL {
         return None;
     }
     let wait = Duration::from_secs(writer.node.config.automation.finalize_upgrade_after_s);
@@ -173,20 +173,20 @@ fn shortest_uptime(writer: &Writer) -> Duration {
 }
 
 /// The feature level that the cluster was created with.
-fn created_with(shard: &Shard) -> Result<u32, Failure> {
-    schema::founding::read(&*shard.group.view()).map_err(|error| shard.stop_on_unreadable_row(&error))
+fn initial_level(shard: &Shard) -> Result<u32, Failure> {
+    schema::bootstrap::read(&*shard.group.view()).map_err(|error| shard.stop_on_unreadable_row(&error))
 }
 
 /// Waits until all members have reported that they support this level. Reports that are older than
 /// `age_max` do not count.
-async fn supported_by_all(
+async fn wait_for_support(
     writer: &Writer,
     level: u32,
     age_max: Duration,
     deadline: Deadline,
 ) -> Result<(), Failure> {
     let began = Instant::now();
-    let give_up = deadline.at_most(REPORT_WAIT);
+    let give_up = deadline.at_most(REPORT_TIMEOUT);
     loop {
         let lacking = members_lacking(writer, level, age_max);
         if lacking.is_empty() {
@@ -195,18 +195,18 @@ async fn supported_by_all(
         // Only a fresh report proves that a member is too old. It may have been upgraded since the
         // last.
         let is_certain = lacking.values().flatten().any(|report| report.at > began);
-        if is_certain || give_up.left() < PAUSE {
+        if is_certain || give_up.left() < POLL_INTERVAL {
             return Err(unfinished_error(&lacking));
         }
         // Triggers an early round of reports.
         writer.shard.group.doubt();
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// The other members that do not support this level, with their last reports. `None`: they have not
 /// reported to this node within `age_max`.
-fn members_lacking(writer: &Writer, level: u32, age_max: Duration) -> BTreeMap<NodeId, Option<Report>> {
+fn members_lacking(writer: &Writer, level: u32, age_max: Duration) -> BTreeMap<NodeId, Option<LevelReport>> {
     let others = writer.shard.group.members().into_keys();
     others
         .filter(|node| *node != writer.node.id())
@@ -218,7 +218,7 @@ fn members_lacking(writer: &Writer, level: u32, age_max: Duration) -> BTreeMap<N
         .collect()
 }
 
-fn unfinished_error(lacking: &BTreeMap<NodeId, Option<Report>>) -> Failure {
+fn unfinished_error(lacking: &BTreeMap<NodeId, Option<LevelReport>>) -> Failure {
     let old = lacking.iter().filter(|(_, report)| report.is_some());
     let old: Vec<String> = old.map(|(node, _)| node.to_string()).collect();
     let all: Vec<String> = lacking.keys().map(ToString::to_string).collect();
@@ -228,7 +228,7 @@ fn unfinished_error(lacking: &BTreeMap<NodeId, Option<Report>>) -> Failure {
              then try again",
             all.join(", ")
         );
-        Problem::new(Reason::UpgradeUnfinished, message).retry_after(REPORT_WAIT)
+        Problem::new(Reason::UpgradeUnfinished, message).retry_after(REPORT_TIMEOUT)
     } else {
         let message = format!(
             "members {} run a release that does not support this; finish the upgrade, then try again",
@@ -250,7 +250,7 @@ pub fn not_final() -> Failure {
 
 /// Raises the level without asking whether all members support it.
 pub async fn raise(shard: &Shard, level: u32, deadline: Deadline) -> Result<(), Failure> {
-    let term = proposal::leading(shard)?;
+    let term = proposal::leader_term(shard)?;
     let body = Body::RaiseFeatureLevel { level };
     match proposal_outcome(proposal::propose_entry(shard, body, term, deadline).await)? {
         ProposalOutcome::Applied { .. } => {

@@ -8,13 +8,13 @@ use holdfast_types::{
     AccountId, CodePurpose, CredentialValue, Feature, PasskeyDetails, RealmConfig, SessionRules,
 };
 
-/// The newest feature whose flag is true.
+/// The newest of these features that is marked as used.
 pub fn newest<const N: usize>(features: [(bool, Feature); N]) -> Feature {
     let used = features.into_iter().filter(|(is_used, _)| *is_used);
     used.fold(Feature::Accounts, |newest, (_, feature)| newest.max(feature))
 }
 
-/// What all members must support before this operation is proposed.
+/// The feature that all members must support before this operation is proposed.
 pub fn of_operation(operation: &Operation) -> Feature {
     match operation {
         Operation::Lifecycle(Lifecycle::EndSessions { kept_session: None }) => Feature::Sessions,
@@ -66,7 +66,7 @@ pub fn of_operation(operation: &Operation) -> Feature {
         Operation::RecordLogin(login) => login
             .used
             .as_ref()
-            .map_or(Feature::Logins, |used| of_use(used.what)),
+            .map_or(Feature::Logins, |used| of_credential_use(used.what)),
         Operation::Identifier(IdentifierOperation::CreateCode(new)) if new.purpose != CodePurpose::Verify => {
             Feature::CodePurposes
         }
@@ -97,7 +97,7 @@ fn of_credential(value: &CredentialValue) -> Feature {
     }
 }
 
-fn of_use(what: Use) -> Feature {
+fn of_credential_use(what: Use) -> Feature {
     match what {
         Use::Passkey {
             backup_state,
@@ -140,8 +140,8 @@ fn of_transaction(transaction: &Transaction) -> Feature {
         .fold(own, Feature::max)
 }
 
-/// What all members must support before these rules are proposed. Earlier releases would drop the
-/// fields that they do not know.
+/// The feature that all members must support before these rules are proposed. Earlier releases
+/// would drop the fields that they do not know.
 #[rustfmt::skip]
 pub fn of_rules(config: &RealmConfig) -> Feature {
     let (unset, collections) = (RealmConfig::default(), || config.collections.values());

@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 
 use crate::preparation::Speculation;
 
-/// The result of a request.
+/// The result of a successful request.
 #[derive(Debug, Clone)]
 pub struct Done {
     /// The account as it is now. If an earlier call executed the same request, the account may have
@@ -49,18 +49,18 @@ pub type Answer = Result<Done, Failure>;
 /// Requests that arrived together and wait for their answers. If the job is dropped, its caller
 /// learns that the node is stopping.
 pub(crate) struct Job {
-    /// They become a part of the same log entry, in this order.
+    /// The requests. They become part of the same log entry, in this order.
     pub(crate) requests: Vec<Request>,
     pub(crate) early: Speculation,
     pub(crate) deadline: Deadline,
-    pub(crate) progress: Arc<Progress>,
-    /// The timeline of the call that they belong to.
+    pub(crate) progress: Arc<ProposalState>,
+    /// The timeline of the call that the requests belong to.
     pub(crate) timeline: Timeline,
     /// How many evaluations were discarded because their entry had no effect.
     pub(crate) attempts: u32,
     /// Receives an answer to each request, in their order.
     pub(crate) answers: oneshot::Sender<Vec<Answer>>,
-    /// Held until the work has ended, even if the caller stops waiting.
+    /// The call's permit. It is held until the work has ended, even if the caller stops waiting.
     pub(crate) _permit: Option<Arc<Permit>>,
     /// Makes a shutdown wait for this job.
     pub(crate) _running: TaskGuard,
@@ -82,11 +82,11 @@ impl Job {
     }
 
     pub(crate) fn finish(self, answers: Vec<Answer>) {
-        // The caller may have left.
+        // The caller may have disconnected.
         drop(self.answers.send(answers));
     }
 
-    /// Sends answers that reflect the log up to `index`.
+    /// Sends the answers, with `index` as the log index at which they took effect.
     pub(crate) fn finish_at(self, index: u64, answers: Vec<Answer>) {
         let at_index = |answer: Answer| answer.map(|done| Done { index, ..done });
         self.finish(answers.into_iter().map(at_index).collect());
@@ -102,9 +102,9 @@ impl Job {
 /// A mutation that belongs to no request, queued for the sequencer.
 pub(crate) struct RawMutation {
     pub(crate) mutation: Mutation,
-    /// The check of its guards.
+    /// The result of checking the mutation's guards.
     pub(crate) guards: Reading<Result<Option<u32>, String>>,
-    /// The only term in which it may be proposed.
+    /// The only term in which the mutation may be proposed.
     pub(crate) term: u64,
     pub(crate) answer: oneshot::Sender<Result<Committed, ProposeError>>,
 }
@@ -131,13 +131,13 @@ impl RawMutation {
 
 /// Whether a job was proposed or abandoned. The worker and the waiting caller share this.
 #[derive(Debug, Default)]
-pub(crate) struct Progress(AtomicU8);
+pub(crate) struct ProposalState(AtomicU8);
 
 const WAITING: u8 = 0;
 const PROPOSED: u8 = 1;
 const ABANDONED: u8 = 2;
 
-impl Progress {
+impl ProposalState {
     /// Marks the job as proposed. `false`: the caller has given up and was told that nothing
     /// happened.
     pub(crate) fn propose(&self) -> bool {
@@ -148,7 +148,7 @@ impl Progress {
 
     /// Marks the job as waiting again, because it was not proposed or certainly had no effect. An
     /// abandoned job stays abandoned.
-    pub(crate) fn undo(&self) {
+    pub(crate) fn mark_waiting(&self) {
         let _ = self
             .0
             .compare_exchange(PROPOSED, WAITING, Ordering::AcqRel, Ordering::Acquire);
@@ -179,19 +179,19 @@ mod tests {
 
     #[test]
     fn no_effect_is_reported_only_if_none_can_follow() {
-        let progress = Progress::default();
+        let progress = ProposalState::default();
         assert_eq!(progress.abandon(), OutcomeView::NotApplied);
         assert!(!progress.propose(), "the task must not propose after that");
 
-        let progress = Progress::default();
+        let progress = ProposalState::default();
         assert!(progress.propose());
         assert_eq!(progress.abandon(), OutcomeView::Unknown);
 
-        let progress = Progress::default();
+        let progress = ProposalState::default();
         assert!(progress.propose());
-        progress.undo();
+        progress.mark_waiting();
         assert_eq!(progress.abandon(), OutcomeView::NotApplied);
-        progress.undo();
+        progress.mark_waiting();
         assert!(!progress.propose(), "the caller was told that nothing happened");
     }
 }

@@ -52,7 +52,7 @@ use tokio::time::Instant;
 use self::feature_level::ReportedLevels;
 
 pub use self::jobs::{Answer, Done};
-use self::jobs::{Job, Progress};
+use self::jobs::{Job, ProposalState};
 use self::level1::latches::Latches;
 use self::preparation::RowMemory;
 use self::queue::{Queue, QueueItem};
@@ -68,7 +68,7 @@ pub struct Writer {
     queue: Queue,
     row_memory: RowMemory,
     latches: Latches,
-    scans: declarations::Scans,
+    scans: declarations::InventoryScans,
     items_written: AtomicU64,
 }
 
@@ -82,7 +82,7 @@ impl Writer {
             queue: Queue::new(),
             row_memory: RowMemory::new(),
             latches: Latches::new(),
-            scans: declarations::Scans::default(),
+            scans: declarations::InventoryScans::default(),
             items_written: AtomicU64::new(0),
         }
     }
@@ -137,15 +137,15 @@ pub async fn run_all(
     }
     if planted!("requests-of-one-account-out-of-order") {
         turn.await;
-        let alone = |request| sequence(writer, vec![request], deadline, permit.clone(), ready(()));
+        let alone = |request| submit_job(writer, vec![request], deadline, permit.clone(), ready(()));
         let answers = try_join_all(requests.into_iter().map(alone)).await?;
         return Ok(answers.concat());
     }
-    sequence(writer, requests, deadline, permit, turn).await
+    submit_job(writer, requests, deadline, permit, turn).await
 }
 
 /// Submits the requests to the sequencer as one job, and waits for their answers.
-async fn sequence(
+async fn submit_job(
     writer: &Arc<Writer>,
     requests: Vec<Request>,
     deadline: Deadline,
@@ -166,14 +166,14 @@ async fn sequence(
     let began = (!jobs::is_bulk(&requests)).then(Instant::now);
     let count = || {
         if let Some(began) = began {
-            writer.node.budget.write_took(began.elapsed());
+            writer.node.budget.record_write(began.elapsed());
         }
     };
     let early = tokio::time::timeout(deadline.left(), preparation::evaluate(writer, requests)).await;
     let (requests, early) = early
         .inspect_err(|_| count())
         .map_err(|_| Problem::deadline(OutcomeView::NotApplied))??;
-    let progress = Arc::new(Progress::default());
+    let progress = Arc::new(ProposalState::default());
     let (sender, answers) = oneshot::channel();
     stages::enter(Stage::Latch);
     turn.await;
@@ -197,7 +197,7 @@ async fn sequence(
 /// whether a proposal had been made by then.
 async fn wait_for_answer<T>(
     answer: oneshot::Receiver<T>,
-    progress: &Progress,
+    progress: &ProposalState,
     deadline: Deadline,
 ) -> Result<T, Failure> {
     let without_effect = match tokio::time::timeout(deadline.left(), answer).await {

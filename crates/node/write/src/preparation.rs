@@ -8,20 +8,20 @@ use holdfast_consensus::ProposeError;
 use holdfast_markers::{reached, unlucky};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::stages::{self, Stage};
-use holdfast_storage::reading::{self, Reading, TOGETHER};
+use holdfast_storage::reading::{self, FETCH_BATCH, Reading};
 use holdfast_wire::status::{OutcomeView, Problem};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Writer;
-use super::evaluator::{Evaluator, Verdict, reading_for};
+use super::evaluator::{EvaluationResult, Evaluator, reading_for};
 use super::jobs::{RawMutation, is_bulk};
-use super::proposal::leading;
+use super::proposal::leader_term;
 use super::queue::QueueItem;
 
-/// The memory limit for the rows held by all queued requests. Their verdicts take up to twice as
+/// The memory limit for the rows held by all queued requests. Their evaluations take up to twice as
 /// much.
 const ROW_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// How many jobs may exceed that memory limit at a time.
+/// How many jobs may exceed [`ROW_BYTES_MAX`] at a time.
 const OVER_LIMIT_JOBS_MAX: usize = 8;
 
 /// Limits the memory for rows held by queued requests. Admission does not cover it, because a small
@@ -43,7 +43,7 @@ impl RowMemory {
 /// The speculative evaluations of a job's requests, in request order.
 #[derive(Default)]
 pub(crate) struct Speculation {
-    pub(super) readings: Vec<Reading<Verdict>>,
+    pub(super) readings: Vec<Reading<EvaluationResult>>,
     memory: Vec<OwnedSemaphorePermit>,
     /// Whether rows were dropped, because there was no memory for them.
     lacks_memory: bool,
@@ -61,9 +61,9 @@ pub(super) async fn evaluate(
         ..Speculation::default()
     };
     let (budget, is_bulk) = (&writer.node.budget, is_bulk(&requests));
-    for from in (0..requests.len()).step_by(TOGETHER) {
-        let to = requests.len().min(from + TOGETHER);
-        let mut evaluator = Evaluator::new(&writer.shard, leading(&writer.shard)?, Vec::new(), None)?;
+    for from in (0..requests.len()).step_by(FETCH_BATCH) {
+        let to = requests.len().min(from + FETCH_BATCH);
+        let mut evaluator = Evaluator::new(&writer.shard, leader_term(&writer.shard)?, Vec::new(), None)?;
         loop {
             let mut state = (evaluator, requests, early);
             let compute = move |(evaluator, requests, early): &mut (Evaluator, Vec<Request>, Speculation)| {
@@ -89,7 +89,7 @@ pub(super) async fn evaluate(
             break;
         };
         early.memory.push(memory);
-        if to - from == TOGETHER && !is_bulk {
+        if to - from == FETCH_BATCH && !is_bulk {
             tokio::task::yield_now().await;
         }
     }
@@ -109,19 +109,19 @@ pub(super) async fn enqueue(writer: &Writer, mut rows: Box<RawMutation>) {
         Ok(()) => writer.queue.push(QueueItem::RawMutation(rows)),
         Err(error) => {
             writer.shard.stop_on_unreadable_row(&error);
-            rows.finish(Err(unreadable()));
+            rows.finish(Err(unreadable_error()));
         }
     }
 }
 
 /// The outcome of a mutation whose rows cannot be read.
-pub(super) fn unreadable() -> ProposeError {
+pub(super) fn unreadable_error() -> ProposeError {
     let why = "this node cannot read its state and is stopping".into();
     ProposeError::Unknown { why }
 }
 
 /// Fetches the rows that the sequencer did not find in memory, then queues the job again.
-pub(super) fn defer(writer: &Arc<Writer>, waiting: QueueItem) {
+pub(super) fn defer_and_fetch(writer: &Arc<Writer>, waiting: QueueItem) {
     reached!("sequencer.set-aside");
     let writer = writer.clone();
     tokio::spawn(async move {

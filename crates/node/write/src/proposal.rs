@@ -22,9 +22,10 @@ use crate::{Writer, preparation};
 /// long.
 pub(crate) const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The term in which this node may evaluate and propose.
-pub fn leading(shard: &Shard) -> Result<u64, Failure> {
-    let term = leading_at_any_time(shard)?;
+/// The term in which this node may evaluate and propose. Fails if it does not lead, or its clock is
+/// not trusted.
+pub fn leader_term(shard: &Shard) -> Result<u64, Failure> {
+    let term = leader_term_in_outage(shard)?;
     if shard.time().is_after_outage() {
         let why = "the leader is about to move the cluster's time past an outage";
         return Err(Failure::new(Reason::ClockSkew, why));
@@ -32,8 +33,9 @@ pub fn leading(shard: &Shard) -> Result<u64, Failure> {
     Ok(term)
 }
 
-/// Like [`leading`], but also right after an outage. For the entries that correct the log clock.
-pub fn leading_at_any_time(shard: &Shard) -> Result<u64, Failure> {
+/// Like [`leader_term`], but also right after an outage. For the entries that correct the log
+/// clock.
+pub fn leader_term_in_outage(shard: &Shard) -> Result<u64, Failure> {
     let leadership = shard.leadership();
     if !leadership.is_me || !leadership.ready {
         return Err(shard.not_leader());

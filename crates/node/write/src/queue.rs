@@ -15,7 +15,8 @@ use tokio::time::Instant;
 
 use crate::jobs::{Job, RawMutation};
 
-/// A mutation with more writes than this, such as a step of an index build, uses the import lane.
+/// A mutation with more writes than this, such as a step of an index build, is queued with the
+/// imports.
 const BULK_WRITES: usize = 64;
 
 /// An item of the queue.
@@ -43,17 +44,17 @@ impl QueueItem {
 
 /// A request to pause the sequencer. It replies once no entry is in flight, and resumes when the
 /// reply is dropped.
-pub(crate) type Pause = oneshot::Sender<oneshot::Sender<()>>;
+pub(crate) type PauseRequest = oneshot::Sender<oneshot::Sender<()>>;
 
-/// An item, and when it was added.
-type Queued = (QueueItem, Instant);
+/// A queued item, and when it was added.
+type TimedItem = (QueueItem, Instant);
 
 /// The sequencer's input. Every job holds a permit, so admission bounds the channels.
 pub(crate) struct Queue {
-    single: mpsc::UnboundedSender<Queued>,
-    imports: mpsc::UnboundedSender<Queued>,
-    pauses: mpsc::UnboundedSender<Pause>,
-    receiver: Mutex<Option<(QueueReceiver, mpsc::UnboundedReceiver<Pause>)>>,
+    single: mpsc::UnboundedSender<TimedItem>,
+    imports: mpsc::UnboundedSender<TimedItem>,
+    pauses: mpsc::UnboundedSender<PauseRequest>,
+    receiver: Mutex<Option<(QueueReceiver, mpsc::UnboundedReceiver<PauseRequest>)>>,
     /// Number of changes in the queue.
     length: Arc<AtomicUsize>,
     /// Number of changes that have left the queue, and wait to be proposed.
@@ -88,7 +89,7 @@ impl Queue {
         self.length.load(Ordering::Relaxed) + self.evaluated.load(Ordering::Relaxed)
     }
 
-    /// Notes how many changes are evaluated, but not proposed.
+    /// Records how many changes are evaluated, but not yet proposed.
     pub(crate) fn note_evaluated(&self, changes: usize) {
         self.evaluated.store(changes, Ordering::Relaxed);
     }
@@ -100,7 +101,7 @@ impl Queue {
             &self.single
         };
         self.length.fetch_add(waiting.len(), Ordering::Relaxed);
-        // It fails only if the node is stopping. Dropping the item tells its caller.
+        // Sending fails only if the node is stopping. Dropping the item then notifies its caller.
         drop(lane.send((waiting, Instant::now())));
     }
 
@@ -113,15 +114,15 @@ impl Queue {
     }
 
     /// Takes the receivers for items and for pause requests. `None` after the first call.
-    pub(crate) fn receiver(&self) -> Option<(QueueReceiver, mpsc::UnboundedReceiver<Pause>)> {
+    pub(crate) fn receiver(&self) -> Option<(QueueReceiver, mpsc::UnboundedReceiver<PauseRequest>)> {
         self.receiver.lock().take()
     }
 }
 
 /// The receiving end of the queue.
 pub(crate) struct QueueReceiver {
-    single: mpsc::UnboundedReceiver<Queued>,
-    imports: mpsc::UnboundedReceiver<Queued>,
+    single: mpsc::UnboundedReceiver<TimedItem>,
+    imports: mpsc::UnboundedReceiver<TimedItem>,
     length: Arc<AtomicUsize>,
     /// How many other writes are taken before the next import items.
     others_due: usize,
@@ -130,7 +131,7 @@ pub(crate) struct QueueReceiver {
 impl QueueReceiver {
     /// Waits for the next item. `None`: the node is stopping. This is cancel-safe.
     pub(crate) async fn next(&mut self) -> Option<QueueItem> {
-        if let Some(waiting) = self.next_now() {
+        if let Some(waiting) = self.try_next() {
             return Some(waiting);
         }
         let queued = tokio::select! {
@@ -138,22 +139,22 @@ impl QueueReceiver {
             queued = self.single.recv() => queued,
             queued = self.imports.recv() => queued,
         }?;
-        Some(self.taken(queued))
+        Some(self.record_dequeue(queued))
     }
 
-    /// The next item, if there is one.
-    pub(crate) fn next_now(&mut self) -> Option<QueueItem> {
+    /// The next item if one is queued, without waiting.
+    pub(crate) fn try_next(&mut self) -> Option<QueueItem> {
         let (first, second) = if self.others_due == 0 {
             (&mut self.imports, &mut self.single)
         } else {
             (&mut self.single, &mut self.imports)
         };
         let queued = first.try_recv().or_else(|_| second.try_recv()).ok()?;
-        Some(self.taken(queued))
+        Some(self.record_dequeue(queued))
     }
 
     /// Updates the counters for a dequeued item.
-    fn taken(&mut self, (waiting, since): Queued) -> QueueItem {
+    fn record_dequeue(&mut self, (waiting, since): TimedItem) -> QueueItem {
         let changes = waiting.len();
         self.length.fetch_sub(changes, Ordering::Relaxed);
         self.others_due = match waiting.is_import() {
@@ -222,7 +223,7 @@ mod tests {
         }
         assert_eq!(queue.waiting(), 9);
         let mut order = Vec::new();
-        while let Some(QueueItem::Job(job)) = receiver.next_now() {
+        while let Some(QueueItem::Job(job)) = receiver.try_next() {
             order.push(job.requests[0].account.as_str().to_owned());
         }
         assert_eq!(order, ["0", "10", "11", "2", "12", "4"]);

@@ -2,10 +2,10 @@
 //! commit). While that entry is being committed, it evaluates the next requests. It proposes them
 //! once the entries in flight are applied, or earlier if there are enough of them. Each entry costs
 //! every member a sync, several messages and a write, so many small entries would waste capacity.
-//! For the same reason, a busy leader briefly delays a small entry (`pace`).
+//! For the same reason, a busy leader briefly delays a small entry (`commit_delay`).
 //!
 //! ```text
-//! queue ► verdicts, on applied and proposed rows ► one entry ► Raft ► answers
+//! queue ► evaluation, on applied and proposed rows ► one entry ► Raft ► answers
 //! ```
 //!
 //! - An entry names the state that it was evaluated on, by the digest that this state will have
@@ -31,8 +31,8 @@
 //! other path in [`level1`](super::level1).
 
 mod chain;
+mod commit_delay;
 mod entry;
-mod pace;
 mod tally;
 
 use std::sync::Arc;
@@ -52,10 +52,10 @@ use tokio::time::{Instant, sleep_until};
 
 use self::chain::Chain;
 use self::entry::{Entry, FinishedEntry};
-use self::tally::Tally;
+use self::tally::OutcomeCounts;
 use crate::jobs::{Answer, Job, RawMutation, is_bulk};
 use crate::proposal::{ProposalOutcome, proposal_outcome};
-use crate::queue::{Pause, QueueItem, QueueReceiver};
+use crate::queue::{PauseRequest, QueueItem, QueueReceiver};
 use crate::{Writer, evaluation, proposal};
 
 /// How often to check for a quorum while entries are in flight.
@@ -66,7 +66,7 @@ const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// An evaluated item, with the answers that it gets if its entry is applied.
-enum Prepared {
+enum EvaluatedItem {
     Job {
         job: Box<Job>,
         /// Whether the job wrote any rows into the entry.
@@ -79,11 +79,11 @@ enum Prepared {
     },
 }
 
-enum Event {
+enum SequencerEvent {
     ChainOver,
     Settled { is_applied: bool },
     QueueItem(Option<QueueItem>),
-    PauseWanted(Pause),
+    PauseWanted(PauseRequest),
     HoldOver,
 }
 
@@ -96,7 +96,7 @@ pub async fn run(writer: Arc<Writer>) {
     let mut chain = Chain::default();
     // The entry under construction, if it has to wait for the entries in flight.
     let mut next: Option<Entry<'_>> = None;
-    let mut wanted: Option<Pause> = None;
+    let mut wanted: Option<PauseRequest> = None;
     loop {
         let (term, length) = (chain.term, chain.outcomes.len());
         let evaluated = next.as_ref().map_or(0, Entry::evaluations);
@@ -104,34 +104,34 @@ pub async fn run(writer: Arc<Writer>) {
         // If the delay has expired since the last iteration, the entry must not wait for another
         // event.
         let held = next.as_ref().filter(|_| length == 0);
-        let held = held.map(|entry| chain.held_until(entry).unwrap_or_else(Instant::now));
+        let held = held.map(|entry| chain.delayed_until(entry).unwrap_or_else(Instant::now));
         let event = tokio::select! {
             biased;
-            () = term_ended(&mut leadership, term), if length > 0 => Event::ChainOver,
-            is_applied = chain.next_outcome(evaluated), if length > 0 => Event::Settled { is_applied },
-            Some(pause) = pauses.recv(), if wanted.is_none() => Event::PauseWanted(pause),
-            waiting = queue.next(), if has_room => Event::QueueItem(waiting),
-            () = quorum_lost(&writer.shard), if length > 0 => Event::ChainOver,
-            Some(()) = OptionFuture::from(held.map(sleep_until)) => Event::HoldOver,
+            () = term_ended(&mut leadership, term), if length > 0 => SequencerEvent::ChainOver,
+            is_applied = chain.next_outcome(evaluated), if length > 0 => SequencerEvent::Settled { is_applied },
+            Some(pause) = pauses.recv(), if wanted.is_none() => SequencerEvent::PauseWanted(pause),
+            waiting = queue.next(), if has_room => SequencerEvent::QueueItem(waiting),
+            () = quorum_lost(&writer.shard), if length > 0 => SequencerEvent::ChainOver,
+            Some(()) = OptionFuture::from(held.map(sleep_until)) => SequencerEvent::HoldOver,
         };
         let is_over = match event {
-            Event::ChainOver => true,
-            Event::Settled { is_applied } => {
+            SequencerEvent::ChainOver => true,
+            SequencerEvent::Settled { is_applied } => {
                 if !is_applied {
                     reached!("sequencer.chain-broken");
                 }
                 !is_applied
             }
-            Event::HoldOver => {
+            SequencerEvent::HoldOver => {
                 reached!("sequencer.entry-was-held");
                 false
             }
-            Event::PauseWanted(pause) => {
+            SequencerEvent::PauseWanted(pause) => {
                 wanted = Some(pause);
                 false
             }
-            Event::QueueItem(None) => return,
-            Event::QueueItem(Some(first)) => {
+            SequencerEvent::QueueItem(None) => return,
+            SequencerEvent::QueueItem(Some(first)) => {
                 // Tells the log clock's ticks to back off while this entry is built.
                 writer.queue.note_evaluated(evaluated + 1);
                 // Yields, so that other tasks can add to the queue first.
@@ -160,7 +160,7 @@ pub async fn run(writer: Arc<Writer>) {
 }
 
 /// Pauses while another task proposes a separate log entry.
-async fn pause(wanted: Pause) {
+async fn pause(wanted: PauseRequest) {
     reached!("sequencer.paused");
     let (guard, resumed) = oneshot::channel();
     // If that task has given up, the guard is dropped at once.
@@ -195,25 +195,25 @@ async fn fill_entry<'c>(
     first: QueueItem,
     queue: &mut QueueReceiver,
 ) -> Option<Entry<'c>> {
-    let mut entry = match entry.map_or_else(|| begin(writer, chain), Ok) {
+    let mut entry = match entry.map_or_else(|| begin_entry(writer, chain), Ok) {
         Ok(entry) => entry,
         Err(failure) => {
-            refuse(first, &failure);
+            fail_item(first, &failure);
             return None;
         }
     };
-    entry.take(first).await;
+    entry.add_item(first).await;
     while !entry.is_full()
-        && let Some(waiting) = queue.next_now()
+        && let Some(waiting) = queue.try_next()
     {
-        entry.take(waiting).await;
+        entry.add_item(waiting).await;
     }
     Some(entry)
 }
 
 /// Begins an entry on top of the entries in flight.
-fn begin<'c>(writer: &'c Arc<Writer>, chain: &mut Chain) -> Result<Entry<'c>, Failure> {
-    let term = proposal::leading(&writer.shard)?;
+fn begin_entry<'c>(writer: &'c Arc<Writer>, chain: &mut Chain) -> Result<Entry<'c>, Failure> {
+    let term = proposal::leader_term(&writer.shard)?;
     if chain.term != term {
         chain.end();
     }
@@ -225,11 +225,11 @@ fn requeue(writer: &Writer, entry: Entry<'_>) {
     reached!("sequencer.entry-given-up");
     for prepared in entry.into_prepared() {
         match prepared {
-            Prepared::Job { job, .. } => {
-                job.progress.undo();
+            EvaluatedItem::Job { job, .. } => {
+                job.progress.mark_waiting();
                 writer.queue.push(QueueItem::Job(job));
             }
-            Prepared::RawMutation { rows, .. } => writer.queue.push(QueueItem::RawMutation(rows)),
+            EvaluatedItem::RawMutation { rows, .. } => writer.queue.push(QueueItem::RawMutation(rows)),
         }
     }
 }
@@ -245,21 +245,21 @@ async fn propose(writer: &Arc<Writer>, chain: &mut Chain, entry: Entry<'_>) {
         written,
         prepared,
         tally,
-    } = entry.close();
+    } = entry.finish();
     if prepared.is_empty() {
         return;
     }
     // If the digest differs, the answers depend on entries in flight, or an entry with an unknown
     // outcome was applied after their evaluation. In the second case, the entry proposed here has
     // no effect, and its requests are evaluated again.
-    let changes_nothing = !has_moved_clock && prepared.iter().all(Prepared::writes_nothing);
+    let changes_nothing = !has_moved_clock && prepared.iter().all(EvaluatedItem::writes_nothing);
     if changes_nothing && writer.shard.group.state().digest == base {
-        Prepared::enter(&prepared, Stage::Confirm);
-        tokio::spawn(confirm(writer.clone(), prepared, tally, term));
+        EvaluatedItem::enter(&prepared, Stage::Confirm);
+        tokio::spawn(confirm_answers(writer.clone(), prepared, tally, term));
         return;
     }
-    Prepared::enter(&prepared, Stage::Commit);
-    let outcome = if prepared.iter().all(Prepared::is_job) && unlucky!("sequencer.entry-refused") {
+    EvaluatedItem::enter(&prepared, Stage::Commit);
+    let outcome = if prepared.iter().all(EvaluatedItem::is_job) && unlucky!("sequencer.entry-refused") {
         injected_refusal().boxed()
     } else {
         let encoded = EncodedCommand(command::encode(&command));
@@ -269,18 +269,18 @@ async fn propose(writer: &Arc<Writer>, chain: &mut Chain, entry: Entry<'_>) {
         term,
         tip,
         written,
-        prepared.iter().filter(|one| one.is_call()).count(),
+        prepared.iter().filter(|one| one.is_interactive()).count(),
     );
-    tokio::spawn(answer(writer.clone(), prepared, tally, outcome, settle));
+    tokio::spawn(answer_entry(writer.clone(), prepared, tally, outcome, settle));
 }
 
 /// Answers the requests of an entry once its proposal has succeeded, failed or timed out. This is a
 /// separate task, so the answers wait neither for the evaluation of the next requests nor for the
 /// outcomes of earlier entries.
-async fn answer(
+async fn answer_entry(
     writer: Arc<Writer>,
-    prepared: Vec<Prepared>,
-    tally: Tally,
+    prepared: Vec<EvaluatedItem>,
+    tally: OutcomeCounts,
     outcome: BoxFuture<'static, Result<Committed, ProposeError>>,
     settle: impl FnOnce(bool),
 ) {
@@ -312,15 +312,15 @@ async fn answer(
 
 /// Sends answers that depend only on applied rows, once a quorum has confirmed that this node still
 /// led in `term`, the term of their evaluation.
-async fn confirm(writer: Arc<Writer>, prepared: Vec<Prepared>, tally: Tally, term: u64) {
+async fn confirm_answers(writer: Arc<Writer>, prepared: Vec<EvaluatedItem>, tally: OutcomeCounts, term: u64) {
     let deadlines = prepared.iter().filter_map(|prepared| match prepared {
-        Prepared::Job { job, .. } => {
+        EvaluatedItem::Job { job, .. } => {
             // Nothing is proposed, so a caller that gives up now can be told that there was no
             // effect.
-            job.progress.undo();
+            job.progress.mark_waiting();
             Some(job.deadline.at())
         }
-        Prepared::RawMutation { .. } => None,
+        EvaluatedItem::RawMutation { .. } => None,
     });
     let Some(deadline) = deadlines.max() else {
         return;
@@ -332,7 +332,7 @@ async fn confirm(writer: Arc<Writer>, prepared: Vec<Prepared>, tally: Tally, ter
         Err(_) => {}
     }
     for prepared in prepared {
-        let Prepared::Job { job, answers, .. } = prepared else {
+        let EvaluatedItem::Job { job, answers, .. } = prepared else {
             continue;
         };
         match &confirmed {
@@ -348,10 +348,10 @@ async fn confirm(writer: Arc<Writer>, prepared: Vec<Prepared>, tally: Tally, ter
 
 /// Puts a job that had no effect back into the queue.
 fn evaluate_again(writer: &Writer, mut job: Box<Job>) {
-    job.progress.undo();
+    job.progress.mark_waiting();
     job.timeline.enter(Stage::Latch);
     job.attempts += 1;
-    if job.attempts < evaluation::ATTEMPTS {
+    if job.attempts < evaluation::EVALUATIONS_MAX {
         writer.queue.push(QueueItem::Job(job));
     } else {
         job.fail(evaluation::contention_error());
@@ -366,40 +366,40 @@ async fn injected_refusal() -> Result<Committed, ProposeError> {
     Err(ProposeError::NotAppended { leader: None })
 }
 
-fn refuse(waiting: QueueItem, failure: &Failure) {
+fn fail_item(waiting: QueueItem, failure: &Failure) {
     match waiting {
         QueueItem::Job(job) => job.fail(failure.clone()),
         QueueItem::RawMutation(rows) => rows.finish(Err(ProposeError::NotAppended { leader: None })),
     }
 }
 
-impl Prepared {
+impl EvaluatedItem {
     /// Moves the timelines of these requests to `stage`.
-    fn enter(all: &[Prepared], stage: Stage) {
+    fn enter(all: &[EvaluatedItem], stage: Stage) {
         for prepared in all {
-            if let Prepared::Job { job, .. } = prepared {
+            if let EvaluatedItem::Job { job, .. } = prepared {
                 job.timeline.enter(stage);
             }
         }
     }
 
     fn is_job(&self) -> bool {
-        matches!(self, Prepared::Job { .. })
+        matches!(self, EvaluatedItem::Job { .. })
     }
 
     /// Whether an interactive client waits for this item.
-    fn is_call(&self) -> bool {
-        matches!(self, Prepared::Job { job, .. } if !is_bulk(&job.requests))
+    fn is_interactive(&self) -> bool {
+        matches!(self, EvaluatedItem::Job { job, .. } if !is_bulk(&job.requests))
     }
 
     /// Whether this is a job that wrote no rows.
     fn writes_nothing(&self) -> bool {
-        matches!(self, Prepared::Job { changes: false, .. })
+        matches!(self, EvaluatedItem::Job { changes: false, .. })
     }
 
     fn answer(self, writer: &Writer, result: &Result<Committed, ProposeError>) {
         match self {
-            Prepared::Job {
+            EvaluatedItem::Job {
                 job,
                 changes,
                 answers,
@@ -410,7 +410,7 @@ impl Prepared {
                 // The requests had no effect, whatever happened to the entry.
                 Err(_) => job.fail(writer.shard.not_leader()),
             },
-            Prepared::RawMutation { rows, reply } => match result {
+            EvaluatedItem::RawMutation { rows, reply } => match result {
                 Ok(Committed {
                     index,
                     reply: Reply::Applied { .. },

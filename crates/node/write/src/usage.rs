@@ -18,7 +18,7 @@ use holdfast_types::{Payer, Realm, Usage};
 use holdfast_wire::status::{Problem, Reason};
 
 /// Adds the writes that update the usage counters, or refuses a request that exceeds a quota.
-pub(super) fn count(
+pub(super) fn charge_usage(
     shard: &Shard,
     view: &dyn View,
     (request, realm): (&Request, &Realm),
@@ -45,7 +45,7 @@ pub(super) fn count(
                     Payer::Realm => usage::base(view, realm.number).map_err(unreadable)?,
                     Payer::Caller(_) => None,
                 };
-                require_room(share, limit, base.unwrap_or_default() + sum)?;
+                require_quota(share, limit, base.unwrap_or_default() + sum)?;
             }
         }
         writes.push(usage::write(realm.number, payer, sum));
@@ -53,7 +53,7 @@ pub(super) fn count(
     Ok(())
 }
 
-fn require_room(share: &str, limit: u64, total: Usage) -> Result<(), Problem> {
+fn require_quota(share: &str, limit: u64, total: Usage) -> Result<(), Problem> {
     let bytes = u64::try_from(total.bytes()).unwrap_or_default();
     if bytes <= limit {
         return Ok(());
@@ -61,7 +61,7 @@ fn require_room(share: &str, limit: u64, total: Usage) -> Result<(), Problem> {
     reached!("shares.storage-used");
     metrics::counter!(SHARE_REFUSED_TOTAL, "limit" => "storage").increment(1);
     let why = format!(
-        "this {share} may store {limit} bytes, and would have {bytes}; delete something, or have an operator raise its share"
+        "this {share} may store {limit} bytes, and would have {bytes}; delete something, or have an operator raise its quota"
     );
     Err(Problem::new(Reason::StorageShareUsed, why)
         .fact("share", share)

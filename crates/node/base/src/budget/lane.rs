@@ -11,28 +11,28 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::steering::WIDTH_MIN;
+use super::controller::WIDTH_MIN;
 use super::{Budget, PERIOD};
 
-/// From this width on, a step may be prepared ahead of its turn.
+/// From this budget width on, a step may be prepared before it gets its [`Turn`].
 const PREPARE_AHEAD_WIDTH: f64 = 4.0;
 /// The fraction of the time that long steps get while the node serves requests. Each step of an
 /// erasure compaction deletes many files, and some disks delay syncs after that. A larger fraction
 /// would delay too many requests.
 const LONG_STEPS_WIDTH: f64 = 0.45;
-/// The most unused time that a lane may save up, in seconds. It compensates for late timers.
-const CREDIT_MAX: f64 = 0.002;
+/// The most unused time that a lane may accumulate, in seconds. It compensates for late timers.
+const CREDIT_S_MAX: f64 = 0.002;
 
 /// Accumulates the time spent in steps.
-pub(super) struct Meter {
+pub(super) struct BusyTime {
     running: usize,
     seconds: f64,
     since: Instant,
 }
 
-impl Meter {
+impl BusyTime {
     pub(super) fn new() -> Self {
-        Meter {
+        BusyTime {
             running: 0,
             seconds: 0.0,
             since: Instant::now(),
@@ -60,7 +60,7 @@ pub struct Lane {
     width_max: f64,
     /// The cap on the debt, in seconds. A longer step was blocked, for example by an election.
     debt_max: f64,
-    debt: Mutex<Meter>,
+    debt: Mutex<BusyTime>,
     /// Keeps waiting steps in FIFO order.
     queue: tokio::sync::Mutex<()>,
     ended: Notify,
@@ -73,7 +73,7 @@ impl Lane {
             width_min: WIDTH_MIN,
             width_max: f64::INFINITY,
             debt_max: 0.1,
-            debt: Mutex::new(Meter::new()),
+            debt: Mutex::new(BusyTime::new()),
             queue: tokio::sync::Mutex::new(()),
             ended: Notify::new(),
         }
@@ -98,8 +98,8 @@ impl Lane {
         }
     }
 
-    /// Limits the width, except on an idle node.
-    pub(super) fn up_to(self, width: f64) -> Self {
+    /// Caps this lane's width. An idle node ignores the cap.
+    pub(super) fn cap(self, width: f64) -> Self {
         Lane {
             width_max: width.max(self.width_min),
             ..self
@@ -107,11 +107,11 @@ impl Lane {
     }
 
     /// Updates the debt, then calls `then` with the debt and this lane's width.
-    fn with_debt<T>(&self, budget: &Budget, then: impl FnOnce(&mut Meter, f64) -> T) -> T {
+    fn with_debt<T>(&self, budget: &Budget, then: impl FnOnce(&mut BusyTime, f64) -> T) -> T {
         let (mut width, mut debt) = (budget.width(), self.debt.lock());
         if width.is_finite() {
             width = width.clamp(self.width_min, self.width_max);
-            debt.seconds = debt.advance(width).seconds.clamp(-CREDIT_MAX, self.debt_max);
+            debt.seconds = debt.advance(width).seconds.clamp(-CREDIT_S_MAX, self.debt_max);
         } else {
             debt.take();
         }
@@ -133,7 +133,7 @@ impl Budget {
             return self.begin(None);
         }
         let _first = lane.queue.lock().await;
-        let begin_or_rest = |debt: &mut Meter, width: f64| {
+        let begin_or_rest = |debt: &mut BusyTime, width: f64| {
             if debt.running as f64 >= width || debt.running >= self.steps_max() {
                 return Some(PERIOD);
             }
@@ -152,8 +152,8 @@ impl Budget {
         self.begin(Some(lane))
     }
 
-    /// A turn outside the lanes, to prepare a step while it waits for the previous one. `None`: the
-    /// budget is too tight for that.
+    /// A [`Turn`] that no lane throttles, to prepare a step while the previous one runs. `None`:
+    /// the budget is too tight for that.
     pub fn early_turn(&self) -> Option<Turn<'_>> {
         let has_room = self.width() >= PREPARE_AHEAD_WIDTH && self.used.lock().running < self.steps_max();
         has_room.then(|| self.begin(None))
@@ -188,7 +188,7 @@ mod tests {
     use crate::lifecycle::Tasks;
 
     /// The average number of steps in progress, while four tasks take steps of this length.
-    async fn busy(width: f64, lane: Lane, step_ms: u64) -> f64 {
+    async fn load(width: f64, lane: Lane, step_ms: u64) -> f64 {
         let (budget, began) = (Budget::start(1, Tasks::default()), Instant::now());
         budget.width.store(width.to_bits(), Ordering::Relaxed);
         let task = async |_| {
@@ -204,16 +204,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_lane_uses_the_width_and_keeps_its_minimum() {
-        assert_eq!(busy(f64::INFINITY, Lane::deferrable(), 10).await, 4.0);
-        assert_eq!(busy(2.0, Lane::deferrable(), 10).await, 2.0);
-        assert_eq!(busy(0.25, Lane::deferrable(), 10).await, 0.25);
-        assert_eq!(busy(0.0, Lane::deferrable(), 10).await, 0.05);
-        assert_eq!(busy(0.0, Lane::with_deadline(), 10).await, 0.2);
-        assert_eq!(busy(0.0, Lane::with_long_steps(), 10_000).await, 0.45);
-        assert_eq!(busy(2.0, Lane::with_long_steps(), 10_000).await, 0.45);
-        assert_eq!(busy(2.0, Lane::deferrable().up_to(0.5), 10).await, 0.5);
-        assert_eq!(busy(2.0, Lane::with_deadline().up_to(0.1), 10).await, 0.2);
-        assert_eq!(busy(f64::INFINITY, Lane::deferrable().up_to(0.5), 10).await, 4.0);
+        assert_eq!(load(f64::INFINITY, Lane::deferrable(), 10).await, 4.0);
+        assert_eq!(load(2.0, Lane::deferrable(), 10).await, 2.0);
+        assert_eq!(load(0.25, Lane::deferrable(), 10).await, 0.25);
+        assert_eq!(load(0.0, Lane::deferrable(), 10).await, 0.05);
+        assert_eq!(load(0.0, Lane::with_deadline(), 10).await, 0.2);
+        assert_eq!(load(0.0, Lane::with_long_steps(), 10_000).await, 0.45);
+        assert_eq!(load(2.0, Lane::with_long_steps(), 10_000).await, 0.45);
+        assert_eq!(load(2.0, Lane::deferrable().cap(0.5), 10).await, 0.5);
+        assert_eq!(load(2.0, Lane::with_deadline().cap(0.1), 10).await, 0.2);
+        assert_eq!(load(f64::INFINITY, Lane::deferrable().cap(0.5), 10).await, 4.0);
     }
 
     #[tokio::test(start_paused = true)]
@@ -228,6 +228,6 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_step_that_has_waited_is_not_followed_by_a_long_rest() {
-        assert_eq!(busy(0.2, Lane::deferrable(), 10_000).await, 0.95);
+        assert_eq!(load(0.2, Lane::deferrable(), 10_000).await, 0.95);
     }
 }

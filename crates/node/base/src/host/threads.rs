@@ -27,20 +27,21 @@ use crate::lifecycle::Tasks;
 
 /// The nice increment of low-priority threads. With 10, such a thread gets a tenth of the CPU time
 /// of a normal one if both are always runnable.
-const NICE: i32 = 10;
+const NICE_INCREMENT: i32 = 10;
 
-/// A job yields only during this initial time. Otherwise it would starve while all CPUs are busy.
+/// A job yields the CPU only during this time after its start. Otherwise it would starve while all
+/// CPUs are busy.
 const YIELD_WINDOW: Duration = Duration::from_millis(20);
 
 thread_local! {
     /// When this thread began its current job. `None`: it is not a low-priority thread.
-    static BEGAN: Cell<Option<Instant>> = const { Cell::new(None) };
+    static STARTED: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
 /// On a low-priority thread, yields the CPU now. Otherwise other threads would wait for the
 /// kernel's next tick. The caller must hold no lock.
 pub fn yield_cpu() {
-    if BEGAN.get().is_some_and(|began| began.elapsed() < YIELD_WINDOW) {
+    if STARTED.get().is_some_and(|began| began.elapsed() < YIELD_WINDOW) {
         thread::yield_now();
     }
 }
@@ -58,7 +59,7 @@ pub struct Threads {
 impl Threads {
     pub(crate) fn start(cores: usize, tasks: Tasks) -> Self {
         Threads {
-            low: start_threads("holdfast-low", cores, NICE),
+            low: start_threads("holdfast-low", cores, NICE_INCREMENT),
             normal: start_threads("holdfast-bulk", cores, 0),
             tasks,
         }
@@ -127,7 +128,7 @@ fn run_jobs(jobs: &Mutex<mpsc::Receiver<Job>>, is_low: bool) {
     loop {
         let next = jobs.lock().recv();
         let Ok(job) = next else { return };
-        BEGAN.set(is_low.then(Instant::now));
+        STARTED.set(is_low.then(Instant::now));
         // After a panic, the caller gets no result and panics as well.
         drop(catch_unwind(AssertUnwindSafe(job)));
         // Only low-priority threads yield: losing the time slice would slow down urgent steps.
@@ -142,25 +143,25 @@ mod tests {
     use super::*;
     use crate::deadline::Deadline;
 
-    fn nice() -> i32 {
+    fn thread_niceness() -> i32 {
         rustix::process::getpriority_process(None).unwrap()
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn only_reads_that_can_wait_have_a_low_priority() {
         let reads = Threads::start(1, Tasks::default());
-        let own = nice();
+        let own = thread_niceness();
         let (state, low) = reads.run(Priority::Low, 1, add_one).await;
-        assert_eq!((state, low), (2, (own + NICE).min(19)));
+        assert_eq!((state, low), (2, (own + NICE_INCREMENT).min(19)));
         let (state, normal) = reads.run(Priority::Normal, state, add_one).await;
         assert_eq!((state, normal), (3, own));
-        assert_eq!(nice(), own, "the caller keeps its priority");
+        assert_eq!(thread_niceness(), own, "the caller keeps its priority");
     }
 
     /// Changes the state, and returns the nice value of the thread.
     fn add_one(state: &mut i32) -> i32 {
         *state += 1;
-        nice()
+        thread_niceness()
     }
 
     #[tokio::test(flavor = "multi_thread")]

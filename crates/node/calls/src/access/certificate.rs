@@ -32,7 +32,7 @@ pub(super) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
     }
     let revoked = rules.and_then(|rules| rules.value.revoked.get(&certificate.serial).copied());
     let (name, now) = (call.caller.as_str(), shard.node.clock.now());
-    match refusal(name, certificate, revoked, now) {
+    match certificate_error(name, certificate, revoked, now) {
         None => {
             tls.note_use(name, certificate, now);
             Ok(())
@@ -44,8 +44,8 @@ pub(super) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
     }
 }
 
-/// Why a certificate is refused. `revoked`: when it was revoked.
-fn refusal(
+/// Why a certificate is refused, if it is. `revoked` is the time of its revocation, if any.
+fn certificate_error(
     name: &str,
     certificate: &PeerCertificate,
     revoked: Option<Millis>,
@@ -69,7 +69,7 @@ fn refusal(
         None if now < *valid_from => (
             Reason::CertificateExpired,
             format!(
-                "is not valid before {}; check the clocks of this node and of the authority",
+                "is not valid before {}; check the clocks of this node and of the CA",
                 date(valid_from)
             ),
         ),
@@ -98,7 +98,7 @@ mod tests {
             valid_from: Millis(10_000),
             valid_until: Millis(20_000),
         };
-        let refused = |revoked, now| refusal("crm", &certificate, revoked, Millis(now));
+        let refused = |revoked, now| certificate_error("crm", &certificate, revoked, Millis(now));
         assert!(refused(None, 10_000).is_none() && refused(None, 20_000).is_none());
         for (revoked, now, words) in [
             (None, 20_001, "expired on 1970-01-01T00:00:20Z"),

@@ -29,14 +29,14 @@ use holdfast_wire::status::{Problem, Reason};
 use tokio::time::Instant;
 
 pub use self::allowance::Allowances;
-use self::allowance::Reserved;
+use self::allowance::Reservation;
 pub use self::responses::Discloses;
 use crate::Calls;
 use crate::audit;
 use crate::call::Call;
 
 /// The roles that may list accounts. The support role may only find them one by one.
-const MAY_LIST: &[Role] = &[Reader, Pipeline, Application, Login];
+const LISTING_ROLES: &[Role] = &[Reader, Pipeline, Application, Login];
 
 /// How a request selects its accounts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,7 +70,7 @@ impl DisclosurePolicy {
             return Ok(None);
         }
         if selection == Selection::All {
-            rules::require(&calls.shard, &call.caller, call.realm.as_ref(), MAY_LIST)?;
+            rules::require(&calls.shard, &call.caller, call.realm.as_ref(), LISTING_ROLES)?;
         }
         let rules = rules::enforced(&calls.shard)?.filter(|rules| !rules.value.roles.is_empty());
         let roles = rules.map(|rules| rules.value.roles_of(call.caller.as_str(), call.realm.as_ref()));
@@ -90,7 +90,7 @@ impl DisclosurePolicy {
         let access = &config.access;
         let limit = if has(&[Pipeline, Operator]) {
             None
-        } else if has(MAY_LIST) {
+        } else if has(LISTING_ROLES) {
             finds.then_some((access.listed_accounts_per_day_max, "listed_accounts_per_day_max"))
         } else {
             Some((
@@ -106,22 +106,21 @@ impl DisclosurePolicy {
     }
 
     /// Counts and audits the accounts of a read. Fails if they exceed the caller's allowance.
-    pub fn read(self, calls: &Calls, call: &Call, method: &Method, accounts: &[&str]) -> Result<(), Failure> {
+    pub fn charge(self, calls: &Calls, call: &Call, method: &Method, names: &[&str]) -> Result<(), Failure> {
         if let Some(limit) = self.limit {
-            let taken =
-                calls
-                    .audit
-                    .allowances
-                    .take(allowance_holder(call), accounts, limit.0, Instant::now());
+            let taken = calls
+                .audit
+                .allowances
+                .take(allowance_holder(call), names, limit.0, Instant::now());
             taken.map_err(|left| allowance_exceeded(call, limit, left))?;
         }
-        audit::accounts_disclosed(calls, call, method, accounts, self.by_name);
+        audit::accounts_disclosed(calls, call, method, names, self.by_name);
         Ok(())
     }
 
     /// Reserves allowance for a write, or refuses the write. A later refusal would be too late,
     /// because the caller must learn what it has changed.
-    pub fn before_change(self, calls: &Calls, call: &Call) -> Result<Option<Reserved>, Failure> {
+    pub fn reserve_for_write(self, calls: &Calls, call: &Call) -> Result<Option<Reservation>, Failure> {
         let Some(limit) = self.limit else { return Ok(None) };
         let left = calls
             .audit
@@ -132,7 +131,7 @@ impl DisclosurePolicy {
     }
 
     /// Counts and audits the accounts in the response to a write.
-    pub fn changed(self, calls: &Calls, call: &Call, method: &Method, accounts: &[&str]) {
+    pub fn record_write(self, calls: &Calls, call: &Call, method: &Method, accounts: &[&str]) {
         if self.limit.is_some() {
             calls
                 .audit

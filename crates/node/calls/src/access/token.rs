@@ -8,7 +8,8 @@ use holdfast_wire::status::{Problem, Reason};
 
 use crate::call::Call;
 
-/// Recognises token callers by their name, because a forwarded call does not carry its token.
+/// Refuses an expired token, or a token caller that cannot have roles yet. Token callers are
+/// recognised by their name, because a forwarded call does not carry its token.
 pub(super) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
     let name = call.caller.as_str();
     if !name.starts_with(TOKEN_CALLER) {

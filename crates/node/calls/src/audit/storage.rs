@@ -9,7 +9,7 @@ use holdfast_node_write::change::{Basis, Decision};
 use holdfast_node_write::feature_level;
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
-use holdfast_types::{AuditKind, AuditPlace, Feature, Millis};
+use holdfast_types::{AuditKind, AuditPosition, Feature, Millis};
 use holdfast_wire::internal::{AuditPart, AuditReply, AuditStep};
 use holdfast_wire::status::Reason;
 
@@ -53,14 +53,14 @@ fn mutation_for(
             let why = format!("node {} sent records that cannot be read", step.node_id);
             return Err(Failure::new(Reason::Internal, why));
         };
-        let place = AuditPlace {
+        let place = AuditPosition {
             time: Millis(step.time_ms),
             node: step.node_id,
             kind,
         };
         let unreadable = |error| shard.stop_on_unreadable_row(&error);
         let (records, guards) =
-            schema::redaction::of_new_records(view, kind, &part.records).map_err(unreadable)?;
+            schema::redaction::redact_new_records(view, kind, &part.records).map_err(unreadable)?;
         mutation.guards = guards;
         mutation
             .writes

@@ -4,14 +4,14 @@ use holdfast_api::methods::ALL;
 use holdfast_wire::v1;
 use serde_json::json;
 
-use super::{CALLERS, World};
-use crate::batched_calls::{call, outcome, send};
+use super::{AccessCluster, CALLERS};
+use crate::batched_calls::{batched_call, outcome, send_batch};
 use crate::common::eventually;
 use crate::common::json::Api;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_method_treats_each_role_as_it_does_alone() {
-    let world = World::with_rules().await;
+    let world = AccessCluster::with_rules().await;
     let node = world.secured.cluster.leader().unwrap();
     let methods: Vec<_> = ALL.iter().filter(|method| method.is_batchable).collect();
     let calls: Vec<_> = methods
@@ -26,7 +26,7 @@ async fn each_method_treats_each_role_as_it_does_alone() {
             client: world.client_port(node, caller),
             admin: world.admin_port(node, caller),
         };
-        let answers = send(&api.client, calls.clone()).await.unwrap();
+        let answers = send_batch(&api.client, calls.clone()).await.unwrap();
         // Roles are checked before the fields, so an empty request shows who is authorized.
         for (method, answer) in methods.iter().zip(&answers) {
             let alone = api
@@ -49,8 +49,8 @@ async fn each_method_treats_each_role_as_it_does_alone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_audit_log_has_the_calls_in_a_batch() {
-    let world = World::with_rules().await;
-    let login = call(&v1::GetLoginRecordRequest {
+    let world = AccessCluster::with_rules().await;
+    let login = batched_call(&v1::GetLoginRecordRequest {
         parent: "realms/default".into(),
         identifier: "ann@example.com".into(),
         credential_kinds: vec![v1::CredentialKind::PasswordHash.into()],
@@ -60,7 +60,7 @@ async fn the_audit_log_has_the_calls_in_a_batch() {
         ("door", "OK", v1::AuditKind::CredentialRead),
         ("shop", "ROLE_MISSING", v1::AuditKind::Refusal),
     ] {
-        let answers = send(&world.client_port(3, caller), vec![login.clone()])
+        let answers = send_batch(&world.client_port(3, caller), vec![login.clone()])
             .await
             .unwrap();
         assert_eq!(outcome(&answers[0]), expected);
@@ -75,12 +75,12 @@ async fn the_audit_log_has_the_calls_in_a_batch() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_refused_read_of_a_shared_frame_is_recorded() {
-    let world = World::with_rules().await;
-    let get = call(&v1::GetAccountRequest {
+    let world = AccessCluster::with_rules().await;
+    let get = batched_call(&v1::GetAccountRequest {
         name: "realms/default/accounts/ann".into(),
         ..Default::default()
     });
-    let answers = send(&world.client_port(3, "stranger"), vec![get.clone(); 5])
+    let answers = send_batch(&world.client_port(3, "stranger"), vec![get.clone(); 5])
         .await
         .unwrap();
     assert!(answers.iter().all(|answer| outcome(answer) == "ROLE_MISSING"));

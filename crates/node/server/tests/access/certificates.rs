@@ -12,9 +12,9 @@ use holdfast_wire::v1::cluster_service_client::ClusterServiceClient;
 use holdfast_wire::v1::import_accounts_request::Payload;
 use tonic::{Code, Status, Streaming};
 
-use super::World;
-use crate::common::http::ask;
-use crate::common::secured::PEER;
+use super::AccessCluster;
+use crate::common::http::send_request;
+use crate::common::secured::PEER_NAME;
 use crate::common::{create, eventually, reason, request_id};
 
 fn serial_number(pem: &str) -> String {
@@ -22,7 +22,7 @@ fn serial_number(pem: &str) -> String {
     SerialNumber::from_bytes(pem.parse_x509().unwrap().raw_serial()).to_string()
 }
 
-impl World {
+impl AccessCluster {
     pub(super) async fn revoke(&self, pem: &str, undo: bool) -> Result<v1::Access, Status> {
         let request = v1::RevokeCertificateRequest {
             serial_number: serial_number(pem).to_uppercase(),
@@ -44,7 +44,7 @@ impl World {
 }
 
 /// The error with which a stream ends.
-pub(super) async fn end_of<T>(mut stream: Streaming<T>) -> Status {
+pub(super) async fn final_error<T>(mut stream: Streaming<T>) -> Status {
     let ended = async {
         loop {
             match stream.message().await {
@@ -60,7 +60,7 @@ pub(super) async fn end_of<T>(mut stream: Streaming<T>) -> Status {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_certificate_is_refused_on_open_connections_and_its_successor_is_not() {
-    let mut world = World::with_rules().await;
+    let mut world = AccessCluster::with_rules().await;
     let lost = world.authority.sign(&["ops.example"]);
     world.identities.insert("lost", lost.clone());
     let whoami = v1::GetCallerRequest::default;
@@ -98,7 +98,7 @@ async fn a_revoked_certificate_is_refused_on_open_connections_and_its_successor_
         }
         world.get(node, "ops").await.unwrap();
     }
-    assert_eq!(reason(&end_of(stream).await), "CERTIFICATE_REVOKED");
+    assert_eq!(reason(&final_error(stream).await), "CERTIFICATE_REVOKED");
     eventually("the audit log tells the two certificates apart", || async {
         let records = world.audit_log().await;
         let has = |error: &str, pem: &str| {
@@ -130,16 +130,16 @@ async fn a_revoked_certificate_is_refused_on_open_connections_and_its_successor_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_revoked_certificate_neither_calls_nor_is_called() {
-    let mut world = World::with_rules().await;
+    let mut world = AccessCluster::with_rules().await;
     let tls = world.secured.cluster.configs[&3].tls.clone().unwrap();
     let in_use = std::fs::read_to_string(&tls.cert).unwrap();
     let refusal = world.revoke(&in_use, false).await.unwrap_err();
     assert_eq!(reason(&refusal), "CERTIFICATE_IN_USE");
 
-    let stolen = world.authority.sign(&[PEER, "localhost"]);
+    let stolen = world.authority.sign(&[PEER_NAME, "localhost"]);
     let peer = world.secured.cluster.configs[&1].listen_peer();
     let open = world.authority.channel(peer, Some(&stolen));
-    // Only the service itself objects that the request does not name its cluster.
+    // Only the service itself reports that the request does not name its cluster.
     let is_served = async |channel| {
         let answer = ForwardServiceClient::new(channel)
             .report(ReportRequest::default())
@@ -164,8 +164,8 @@ async fn a_node_with_a_revoked_certificate_neither_calls_nor_is_called() {
             .is_ok()
     })
     .await;
-    let applied = |world: &World, node| world.secured.cluster.nodes[&node].group().applied_index();
-    // Both have then followed the revocation for some time.
+    let applied = |world: &AccessCluster, node| world.secured.cluster.nodes[&node].group().applied_index();
+    // By then, both nodes have known the revocation for some time.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let withheld = applied(&world, 1);
     let (cert, key) = (
@@ -192,7 +192,7 @@ async fn a_node_with_a_revoked_certificate_neither_calls_nor_is_called() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_raises_an_alarm_before_it_expires_and_an_error_that_says_so_afterwards() {
-    let mut world = World::with_rules().await;
+    let mut world = AccessCluster::with_rules().await;
     let short = world
         .authority
         .sign_for(&["lake.example"], Duration::from_secs(6));
@@ -211,7 +211,7 @@ async fn a_certificate_raises_an_alarm_before_it_expires_and_an_error_that_says_
         })
     })
     .await;
-    let on_stream = end_of(stream).await;
+    let on_stream = final_error(stream).await;
     let on_open = open
         .get_caller(v1::GetCallerRequest::default())
         .await
@@ -224,12 +224,14 @@ async fn a_certificate_raises_an_alarm_before_it_expires_and_an_error_that_says_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_metrics_port_can_require_a_certificate_and_a_role() {
-    let world = World::with_rules_and(|config| config.tls.as_mut().unwrap().metrics = true).await;
+    let world = AccessCluster::with_rules_and(|config| config.tls.as_mut().unwrap().metrics = true).await;
     let port = world.secured.cluster.configs[&1].listen_metrics();
     let status = async |caller: Option<&str>, path: &str| {
         let identity = caller.map(|caller| &world.identities[caller]);
         let connection = world.authority.http1(port, identity).await;
-        ask(connection, &format!("GET {path}"), &[], b"").await.status
+        send_request(connection, &format!("GET {path}"), &[], b"")
+            .await
+            .status
     };
     // This read makes sure that node 1 knows the rules.
     world.get(1, "crm").await.unwrap();
@@ -245,12 +247,15 @@ async fn the_metrics_port_can_require_a_certificate_and_a_role() {
     })
     .await;
     let plain = tokio::net::TcpStream::connect(port).await.unwrap();
-    assert_eq!(ask(plain, "GET /overview.json", &[], b"").await.status, 400);
+    assert_eq!(
+        send_request(plain, "GET /overview.json", &[], b"").await.status,
+        400
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_through_a_follower_ends_once_its_certificate_has_expired() {
-    let mut world = World::with_rules().await;
+    let mut world = AccessCluster::with_rules().await;
     let short = world
         .authority
         .sign_for(&["shop.example"], Duration::from_secs(5));
@@ -282,5 +287,5 @@ async fn an_import_through_a_follower_ends_once_its_certificate_has_expired() {
         ..v1::ImportItem::default()
     };
     send(Payload::Batch(v1::ImportBatch { items: vec![item] }));
-    assert_eq!(reason(&end_of(answers).await), "CERTIFICATE_EXPIRED");
+    assert_eq!(reason(&final_error(answers).await), "CERTIFICATE_EXPIRED");
 }

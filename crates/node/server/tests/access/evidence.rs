@@ -8,11 +8,11 @@ use holdfast_wire::v1::realm_service_client::RealmServiceClient;
 use holdfast_wire::v1::search_accounts_request::Query;
 use tonic::Status;
 
-use super::{World, because, missing_role};
-use crate::common::http::ask;
+use super::{AccessCluster, context_with, missing_role};
+use crate::common::http::send_request;
 use crate::common::{create, eventually, reason, request_id};
 
-impl World {
+impl AccessCluster {
     /// The records that name an account, oldest first: kind, caller, method and reason.
     async fn records_of(&self, account: &str) -> Vec<String> {
         let request = v1::ListAuditRecordsRequest {
@@ -107,13 +107,13 @@ impl World {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn holds_and_purges_are_recorded_and_a_purge_hides_the_other_reasons() {
-    let world = World::with_rules().await;
+    let world = AccessCluster::with_rules().await;
     let name = world.account.clone();
     let login = v1::GetLoginRecordRequest {
         parent: "realms/default".into(),
         identifier: "ann@example.com".into(),
         credential_kinds: vec![v1::CredentialKind::PasswordHash.into()],
-        context: because("Ann Example phoned"),
+        context: context_with("Ann Example phoned"),
         ..v1::GetLoginRecordRequest::default()
     };
     let mut credentials = CredentialServiceClient::new(world.client_port(1, "door"));
@@ -128,7 +128,7 @@ async fn holds_and_purges_are_recorded_and_a_purge_hides_the_other_reasons() {
         name: name.clone(),
         case_reference: "case-1".into(),
         request_id: request_id(),
-        context: because("Example v. Shop"),
+        context: context_with("Example v. Shop"),
         read_mask: None,
     };
     lifecycle.place_legal_hold(hold).await.unwrap();
@@ -143,7 +143,7 @@ async fn holds_and_purges_are_recorded_and_a_purge_hides_the_other_reasons() {
     let purge = v1::PurgeAccountRequest {
         name: name.clone(),
         request_id: request_id(),
-        context: because("request 17"),
+        context: context_with("request 17"),
         ..v1::PurgeAccountRequest::default()
     };
     lifecycle.purge_account(purge).await.unwrap();
@@ -160,7 +160,9 @@ async fn holds_and_purges_are_recorded_and_a_purge_hides_the_other_reasons() {
     assert_eq!(world.records_of(&name).await, expected);
     eventually("a gauge has the age of the oldest act", || async {
         let port = tokio::net::TcpStream::connect(world.secured.cluster.configs[&1].listen_metrics());
-        let metrics = ask(port.await.unwrap(), "GET /metrics", &[], b"").await.body;
+        let metrics = send_request(port.await.unwrap(), "GET /metrics", &[], b"")
+            .await
+            .body;
         String::from_utf8_lossy(&metrics).contains("holdfast_audit_oldest_record_age_seconds{kind=\"act\"}")
     })
     .await;
@@ -168,7 +170,7 @@ async fn holds_and_purges_are_recorded_and_a_purge_hides_the_other_reasons() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purge_after_the_grace_period_is_recorded() {
-    let world = World::with_rules().await;
+    let world = AccessCluster::with_rules().await;
     let config = v1::RealmConfig {
         deletion_grace: Some(prost_types::Duration { seconds: 1, nanos: 0 }),
         ..v1::RealmConfig::default()
@@ -188,7 +190,7 @@ async fn a_purge_after_the_grace_period_is_recorded() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lists_and_searches_are_recorded_and_only_exporters_get_all_accounts() {
-    let world = World::with_rules_and(|config| config.access.listed_accounts_per_day_max = 4).await;
+    let world = AccessCluster::with_rules_and(|config| config.access.listed_accounts_per_day_max = 4).await;
     world.add_five_accounts().await;
     // The same pages can be read again and again.
     for _ in 0..3 {
@@ -215,7 +217,7 @@ async fn lists_and_searches_are_recorded_and_only_exporters_get_all_accounts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn support_gets_few_accounts_by_any_method_and_each_is_recorded() {
-    let world = World::with_rules_and(|config| config.access.support_accounts_per_day_max = 3).await;
+    let world = AccessCluster::with_rules_and(|config| config.access.support_accounts_per_day_max = 3).await;
     world.add_five_accounts().await;
     assert_eq!(
         missing_role(&world.search("desk", None).await.unwrap_err()),

@@ -15,13 +15,13 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tonic::Request;
 
-use super::certificates::end_of;
+use super::certificates::final_error;
 use super::*;
-use crate::common::http::ask;
+use crate::common::http::send_request;
 
-const KEY: IssuerKey = IssuerKey(1);
+const SIGNING_KEY: IssuerKey = IssuerKey(1);
 
-/// A server with OpenID Connect Discovery.
+/// A token issuer: a server with OpenID Connect Discovery.
 struct Issuer {
     url: String,
     keys: Mutex<String>,
@@ -30,7 +30,7 @@ struct Issuer {
 
 impl Issuer {
     /// An issuer, and a cluster that trusts it and has no rules yet.
-    async fn with_cluster() -> (Arc<Self>, World) {
+    async fn with_cluster() -> (Arc<Self>, AccessCluster) {
         let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", socket.local_addr().unwrap());
         let about = json!({ "issuer": url, "jwks_uri": format!("{url}/keys") }).to_string();
@@ -42,7 +42,7 @@ impl Issuer {
         ]);
         let issuer = Arc::new(Issuer {
             url,
-            keys: Mutex::new(IssuerKey::set(&[KEY])),
+            keys: Mutex::new(IssuerKey::set(&[SIGNING_KEY])),
             fetches: AtomicU64::new(0),
         });
         let served = issuer.clone();
@@ -55,7 +55,7 @@ impl Issuer {
             .route("/.well-known/openid-configuration", get(about))
             .route("/keys", get(keys));
         tokio::spawn(axum::serve(socket, routes).into_future());
-        let world = World::configured(|config| {
+        let world = AccessCluster::with_config(|config| {
             let tls = config.tls.as_mut().unwrap();
             (tls.require_client_cert, tls.require_identity) = (false, true);
             tls.issuers = serde_json::from_value(sections.clone()).unwrap();
@@ -74,7 +74,7 @@ impl Issuer {
     }
 
     fn token(&self, changes: Value) -> String {
-        KEY.sign(&self.claims(changes))
+        SIGNING_KEY.sign(&self.claims(changes))
     }
 }
 
@@ -82,7 +82,7 @@ fn now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
-fn bearing<T>(token: &str, message: T) -> Request<T> {
+fn with_token<T>(token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request
         .metadata_mut()
@@ -90,7 +90,7 @@ fn bearing<T>(token: &str, message: T) -> Request<T> {
     request
 }
 
-impl World {
+impl AccessCluster {
     async fn give_roles_to_tokens(&self) {
         let rules: [(&str, &[v1::Role]); 4] = [
             ("ops", &[Operator]),
@@ -98,7 +98,7 @@ impl World {
             ("token:sso:boss", &[Operator]),
             ("match:token:sso:shop*", &[Application, Pipeline]),
         ];
-        self.set("ops", &rules).await.unwrap();
+        self.set_roles("ops", &rules).await.unwrap();
     }
 
     fn without_certificate(&self, node: u64) -> Channel {
@@ -113,7 +113,7 @@ impl World {
             ..Default::default()
         };
         let read = AccountServiceClient::new(channel.clone())
-            .get_account(bearing(token, request))
+            .get_account(with_token(token, request))
             .await;
         let Err(refusal) = read else { return "ok".into() };
         assert!(!format!("{refusal:?}").contains(token));
@@ -121,7 +121,7 @@ impl World {
         view.metadata.get("cause").cloned().unwrap_or(view.reason)
     }
 
-    async fn until_read_is(&self, expected: &str, channel: &Channel, token: &str) {
+    async fn wait_for_result(&self, expected: &str, channel: &Channel, token: &str) {
         eventually(expected, || async {
             self.read_with(channel, token).await == expected
         })
@@ -149,7 +149,7 @@ async fn a_token_has_only_the_roles_of_its_own_name() {
     let (issuer, world) = Issuer::with_cluster().await;
     let follower = world.secured.cluster.follower();
     let (bare, good) = (world.without_certificate(follower), issuer.token(json!({})));
-    world.until_read_is("ROLE_MISSING", &bare, &good).await;
+    world.wait_for_result("ROLE_MISSING", &bare, &good).await;
     world.give_roles_to_tokens().await;
     assert_eq!(world.read_with(&bare, &good).await, "ok");
     let stranger = issuer.token(json!({ "sub": "ops.example" }));
@@ -164,11 +164,14 @@ async fn a_token_has_only_the_roles_of_its_own_name() {
     let refusal = accounts.create_account(request.clone()).await.unwrap_err();
     assert_eq!(reason(&refusal), "IDENTITY_NEEDED");
     let first = accounts
-        .create_account(bearing(&good, request.clone()))
+        .create_account(with_token(&good, request.clone()))
         .await
         .unwrap();
     let renewed = issuer.token(json!({ "jti": 2 }));
-    let retry = accounts.create_account(bearing(&renewed, request)).await.unwrap();
+    let retry = accounts
+        .create_account(with_token(&renewed, request))
+        .await
+        .unwrap();
     assert_eq!(first.into_inner().account, retry.into_inner().account);
 
     let admin = world.secured.cluster.configs[&follower].listen_admin();
@@ -176,7 +179,7 @@ async fn a_token_has_only_the_roles_of_its_own_name() {
         "content-type: application/json",
         &format!("Authorization: bearer {good}"),
     ];
-    let whoami = ask(
+    let whoami = send_request(
         world.authority.http1(admin, None).await,
         "POST /holdfast.v1.AccessService/GetCaller",
         &headers,
@@ -186,14 +189,14 @@ async fn a_token_has_only_the_roles_of_its_own_name() {
 
     let access = world.revoke(&world.identities["crm"].0, false).await.unwrap();
     world
-        .until_read_is("CERTIFICATE_REVOKED", &world.client_port(follower, "crm"), &good)
+        .wait_for_result("CERTIFICATE_REVOKED", &world.client_port(follower, "crm"), &good)
         .await;
     let clear = v1::UpdateAccessRequest {
         remove_all: true,
         etag: access.etag,
         ..Default::default()
     };
-    let clear = bearing(&issuer.token(json!({ "sub": "boss.example" })), clear);
+    let clear = with_token(&issuer.token(json!({ "sub": "boss.example" })), clear);
     let refusal = world
         .access(follower, "stranger")
         .update_access(clear)
@@ -206,7 +209,7 @@ async fn a_token_has_only_the_roles_of_its_own_name() {
 async fn a_token_needs_the_required_claims_and_an_expired_one_is_audited_by_name() {
     let (issuer, world) = Issuer::with_cluster().await;
     let rules: [(&str, &[v1::Role]); 2] = [("ops", &[Operator]), ("match:token:staff:*", &[Reader])];
-    world.set("ops", &rules).await.unwrap();
+    world.set_roles("ops", &rules).await.unwrap();
     let channel = world.without_certificate(1);
     let token = |claim: &str, value: Value| {
         let mut claims =
@@ -215,7 +218,7 @@ async fn a_token_needs_the_required_claims_and_an_expired_one_is_audited_by_name
         issuer.token(claims)
     };
     world
-        .until_read_is("ok", &channel, &token("iss", json!("short.example")))
+        .wait_for_result("ok", &channel, &token("iss", json!("short.example")))
         .await;
     for (claim, value, result) in [
         ("groups", json!("desk"), "ok"),
@@ -253,7 +256,7 @@ async fn none_refuses_a_person_in_every_realm_and_spelling() {
     let (issuer, world) = Issuer::with_cluster().await;
     let rules: [(&str, &[v1::Role]); 2] = [("ops", &[Operator]), ("match:token:people:*", &[Reader])];
     let in_realm = v1::UpdateAccessRequest {
-        etag: world.set("ops", &rules).await.unwrap().etag,
+        etag: world.set_roles("ops", &rules).await.unwrap().etag,
         realm_rules: vec![v1::RealmRule {
             caller: "token:people:ann@shop.example".into(),
             realm: "realms/default".into(),
@@ -264,8 +267,8 @@ async fn none_refuses_a_person_in_every_realm_and_spelling() {
     world.access(1, "ops").update_access(in_realm).await.unwrap();
     let ann = issuer.token(json!({ "aud": "console", "email": "Ann@shop.example", "email_verified": true }));
     let channel = world.without_certificate(1);
-    world.until_read_is("ok", &channel, &ann).await;
-    let refuse = async |name: &str| world.set("ops", &[(name, &[v1::Role::None])]).await;
+    world.wait_for_result("ok", &channel, &ann).await;
+    let refuse = async |name: &str| world.set_roles("ops", &[(name, &[v1::Role::None])]).await;
     for mistyped in ["token:people:Ann@shop", "token:poeple:ann@shop"] {
         assert_eq!(refuse(mistyped).await.unwrap_err().code(), Code::InvalidArgument);
     }
@@ -284,20 +287,23 @@ async fn a_bad_token_is_refused_and_audited_with_its_cause_even_beside_a_good_ce
     let (issuer, world) = Issuer::with_cluster().await;
     world.give_roles_to_tokens().await;
     let (channel, claims) = (world.client_port(1, "ops"), issuer.claims(json!({})));
-    let good = KEY.sign(&claims);
-    world.until_read_is("ok", &channel, &good).await;
+    let good = SIGNING_KEY.sign(&claims);
+    world.wait_for_result("ok", &channel, &good).await;
     let forged = IssuerKey(2).sign_with(&json!({ "alg": "EdDSA", "kid": "1" }), &claims);
     let table = [
         ("format", "no-jwt".to_owned()),
         (
             "format",
-            KEY.sign_with(&json!({ "alg": "EdDSA", "crit": ["b64"] }), &claims),
+            SIGNING_KEY.sign_with(&json!({ "alg": "EdDSA", "crit": ["b64"] }), &claims),
         ),
         ("size", issuer.token(json!({ "groups": "x".repeat(10_000) }))),
-        ("algorithm", KEY.sign_with(&json!({ "alg": "none" }), &claims)),
         (
             "algorithm",
-            KEY.sign_with(&json!({ "alg": "HS256", "kid": "1" }), &claims),
+            SIGNING_KEY.sign_with(&json!({ "alg": "none" }), &claims),
+        ),
+        (
+            "algorithm",
+            SIGNING_KEY.sign_with(&json!({ "alg": "HS256", "kid": "1" }), &claims),
         ),
         ("issuer", issuer.token(json!({ "iss": "https://other.example" }))),
         ("audience", issuer.token(json!({ "aud": "other" }))),
@@ -334,7 +340,7 @@ async fn a_bad_token_is_refused_and_audited_with_its_cause_even_beside_a_good_ce
     check_flood(&world, &channel, &issuer, [&good, &forged]).await;
 }
 
-async fn check_flood(world: &World, channel: &Channel, issuer: &Issuer, [good, forged]: [&str; 2]) {
+async fn check_flood(world: &AccessCluster, channel: &Channel, issuer: &Issuer, [good, forged]: [&str; 2]) {
     let flood = futures::future::join_all((0..500).map(|_| world.read_with(channel, forged))).await;
     assert!(
         flood
@@ -354,14 +360,14 @@ async fn keys_outlast_an_outage_and_end_with_their_withdrawal() {
     let (issuer, world) = Issuer::with_cluster().await;
     world.give_roles_to_tokens().await;
     let (channel, claims) = (world.without_certificate(1), issuer.claims(json!({})));
-    let [old, new] = [KEY, IssuerKey(2)].map(|key| key.sign(&claims));
-    world.until_read_is("ok", &channel, &old).await;
+    let [old, new] = [SIGNING_KEY, IssuerKey(2)].map(|key| key.sign(&claims));
+    world.wait_for_result("ok", &channel, &old).await;
     let watch = v1::WatchAccountsRequest {
         parent: "realms/default".into(),
         ..Default::default()
     };
     let stream = ChangeServiceClient::new(channel.clone())
-        .watch_accounts(bearing(&old, watch))
+        .watch_accounts(with_token(&old, watch))
         .await
         .unwrap();
 
@@ -385,14 +391,14 @@ async fn keys_outlast_an_outage_and_end_with_their_withdrawal() {
     let mut of_spiffe: Value = IssuerKey::set(&[IssuerKey(2)]).parse().unwrap();
     of_spiffe["keys"][0]["use"] = json!("jwt-svid");
     *issuer.keys.lock() = of_spiffe.to_string();
-    world.until_read_is("ok", &channel, &new).await;
-    world.until_read_is("key", &channel, &old).await;
-    assert_eq!(reason(&end_of(stream.into_inner()).await), "TOKEN_EXPIRED");
-    // Three nodes have three issuer sections each.
+    world.wait_for_result("ok", &channel, &new).await;
+    world.wait_for_result("key", &channel, &old).await;
+    assert_eq!(reason(&final_error(stream.into_inner()).await), "TOKEN_EXPIRED");
+    // Each of the three nodes has three issuer sections, so nine fetchers run.
     assert!(issuer.fetches.load(Relaxed) <= 9 * (1 + began.elapsed().as_secs() / 5));
 }
 
-impl World {
+impl AccessCluster {
     async fn alarms(&self, node: u64) -> Vec<v1::Alarm> {
         let status = ClusterServiceClient::new(self.admin_port(node, "ops"))
             .get_status(v1::GetStatusRequest {})
@@ -472,19 +478,21 @@ async fn the_client_goes_on_with_a_renewed_token_and_never_calls_without_one() {
 async fn an_authority_for_clients_makes_no_nodes() {
     let (company, file) = (Authority::new(), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(&file, &company.pem).unwrap();
-    let mut world =
-        World::configured(|config| config.tls.as_mut().unwrap().client_ca = Some(file.path().into())).await;
+    let mut world = AccessCluster::with_config(|config| {
+        config.tls.as_mut().unwrap().client_ca = Some(file.path().into())
+    })
+    .await;
     world
         .identities
-        .extend(["cart.example", PEER, "localhost"].map(|name| (name, company.sign(&[name]))));
+        .extend(["cart.example", PEER_NAME, "localhost"].map(|name| (name, company.sign(&[name]))));
     world.get(1, "cart.example").await.unwrap();
     let config = &world.secured.cluster.configs[&1];
-    for name in [PEER, "localhost"] {
+    for name in [PEER_NAME, "localhost"] {
         assert!(world.get(1, name).await.is_err(), "{name}");
     }
     let peer = world
         .authority
-        .channel(config.listen_peer(), Some(&world.identities[PEER]));
+        .channel(config.listen_peer(), Some(&world.identities[PEER_NAME]));
     let refusal = ForwardServiceClient::new(peer)
         .report(ReportRequest::default())
         .await
@@ -496,24 +504,26 @@ async fn an_authority_for_clients_makes_no_nodes() {
 
     std::fs::write(&file, &world.authority.pem).unwrap();
     let refusal = holdfast_node::check_certificates(config).unwrap_err().to_string();
-    assert!(refusal.contains("use a separate authority"), "{refusal}");
+    assert!(refusal.contains("use a separate CA"), "{refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn removing_an_authority_ends_the_connections_of_its_clients() {
     let (company, file) = (Authority::new(), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(&file, &company.pem).unwrap();
-    let mut world =
-        World::configured(|config| config.tls.as_mut().unwrap().client_ca = Some(file.path().into())).await;
+    let mut world = AccessCluster::with_config(|config| {
+        config.tls.as_mut().unwrap().client_ca = Some(file.path().into())
+    })
+    .await;
     world
         .identities
         .insert("cart.example", company.sign(&["cart.example"]));
     let [removed, kept] = ["cart.example", "ops"].map(|name| world.client_port(1, name));
-    assert!(world.reads_on(&removed).await && world.reads_on(&kept).await);
+    assert!(world.can_read(&removed).await && world.can_read(&kept).await);
     std::fs::write(&file, Authority::new().pem).unwrap();
     eventually("the open connection ends", || async {
-        assert!(world.reads_on(&kept).await);
-        !world.reads_on(&removed).await
+        assert!(world.can_read(&kept).await);
+        !world.can_read(&removed).await
     })
     .await;
 }
@@ -522,8 +532,10 @@ async fn removing_an_authority_ends_the_connections_of_its_clients() {
 async fn an_intermediate_counts_only_within_its_dates() {
     let (company, file) = (Authority::new(), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(&file, &company.pem).unwrap();
-    let mut world =
-        World::configured(|config| config.tls.as_mut().unwrap().client_ca = Some(file.path().into())).await;
+    let mut world = AccessCluster::with_config(|config| {
+        config.tls.as_mut().unwrap().client_ca = Some(file.path().into())
+    })
+    .await;
     // One intermediate CA is sent by its client, and the other is in the CA file without its root.
     let after = |seconds| SystemTime::now() + Duration::from_secs(seconds);
     let [sent, listed] = [&company, &Authority::new()].map(|root| root.intermediate(UNIX_EPOCH, after(28)));
@@ -539,7 +551,7 @@ async fn an_intermediate_counts_only_within_its_dates() {
     let channels = ["sent", "listed", "early", "kept"].map(|name| world.client_port(1, name));
     for expected in [[true, true, false, true], [false, false, false, true]] {
         eventually(&format!("the reads are {expected:?}"), || async {
-            futures::future::join_all(channels.iter().map(|channel| world.reads_on(channel))).await
+            futures::future::join_all(channels.iter().map(|channel| world.can_read(channel))).await
                 == expected
         })
         .await;
@@ -547,13 +559,13 @@ async fn an_intermediate_counts_only_within_its_dates() {
     std::fs::write(&file, &early.pem).unwrap();
     eventually("an alarm says that no client can connect", || async {
         let alarms = world.alarms(1).await;
-        format!("{alarms:?}").contains("no authority that is valid now")
+        format!("{alarms:?}").contains("no CA that is valid now")
     })
     .await;
 }
 
-impl World {
-    async fn reads_on(&self, channel: &Channel) -> bool {
+impl AccessCluster {
+    async fn can_read(&self, channel: &Channel) -> bool {
         let request = v1::GetAccountRequest {
             name: self.account.clone(),
             ..Default::default()
@@ -583,7 +595,7 @@ async fn a_watch_waits_for_a_token_as_for_a_node() {
     let options = CallOptions::deadline(Duration::from_secs(10));
     let mut watch = client.watch_accounts(request, &options).await.unwrap();
 
-    // Some suppliers fail, and others return the last token that they had.
+    // Some token suppliers fail, and others return the last token that they had.
     let away = || Err("the issuer is away".to_owned());
     *outage.lock() = vec![Ok(expired.clone()), Ok(expired), away(), away()];
     while !outage.lock().is_empty() {

@@ -52,8 +52,8 @@ impl Consumer<'_> {
         Ok(message.complete_time.is_some())
     }
 
-    /// Reads until it has a change of this kind for the account.
-    pub(crate) async fn reach(&mut self, account: &str, kind: v1::ChangeKind) {
+    /// Reads until the stream has delivered a change of this kind for the account.
+    pub(crate) async fn read_until(&mut self, account: &str, kind: v1::ChangeKind) {
         while !self
             .changes
             .iter()
@@ -63,7 +63,7 @@ impl Consumer<'_> {
         }
     }
 
-    /// Returns whether the cluster reports a gap.
+    /// Acknowledges the current cursor. Returns whether the cluster reports a gap.
     pub(crate) async fn acknowledge(&self) -> bool {
         let request = json!({ "parent": self.request.parent, "consumer": self.request.consumer, "cursor": self.cursor });
         self.api.ok("AcknowledgeChanges", request).await["gap"].is_string()

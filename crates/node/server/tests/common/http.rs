@@ -6,16 +6,16 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// An answer over HTTP.
+/// An HTTP response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     /// The headers, one per line, with names in lower case.
     pub(crate) headers: String,
     pub(crate) body: Vec<u8>,
 }
 
-impl Answer {
+impl HttpResponse {
     pub(crate) fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_else(|_| panic!("not JSON: {self:?}"))
     }
@@ -32,12 +32,12 @@ impl Answer {
 }
 
 /// Sends a request: its first line without the version, more headers, and its body.
-pub(crate) async fn ask(
+pub(crate) async fn send_request(
     mut connection: impl AsyncRead + AsyncWrite + Unpin,
     line: &str,
     headers: &[&str],
     body: &[u8],
-) -> Answer {
+) -> HttpResponse {
     let mut request = format!("{line} HTTP/1.1\r\nhost: node\r\nconnection: close\r\n");
     for header in headers {
         request.push_str(&format!("{header}\r\n"));
@@ -51,17 +51,17 @@ pub(crate) async fn ask(
     connection.flush().await.unwrap();
     let mut answer = Vec::new();
     connection.read_to_end(&mut answer).await.unwrap();
-    parsed(&answer)
+    parse_response(&answer)
 }
 
-fn parsed(answer: &[u8]) -> Answer {
+fn parse_response(answer: &[u8]) -> HttpResponse {
     let end = answer
         .windows(4)
         .position(|bytes| bytes == b"\r\n\r\n")
         .unwrap_or_else(|| panic!("no HTTP: {:?}", String::from_utf8_lossy(answer)));
     let head = String::from_utf8(answer[..end].to_vec()).unwrap();
     let (line, headers) = head.split_once("\r\n").unwrap();
-    Answer {
+    HttpResponse {
         status: line.split(' ').nth(1).unwrap().parse().unwrap(),
         headers: headers.to_lowercase(),
         body: answer[end + 4..].to_vec(),
@@ -69,11 +69,11 @@ fn parsed(answer: &[u8]) -> Answer {
 }
 
 /// Calls a method such as `AccountService/GetAccount` with JSON.
-pub(crate) async fn call(address: SocketAddr, method: &str, request: &Value) -> Answer {
+pub(crate) async fn call(address: SocketAddr, method: &str, request: &Value) -> HttpResponse {
     let connection = TcpStream::connect(address).await.unwrap();
     let line = format!("POST /holdfast.v1.{method}");
     let body = request.to_string();
-    ask(
+    send_request(
         connection,
         &line,
         &["content-type: application/json"],

@@ -49,7 +49,7 @@ impl Api {
         };
         let mut grpc = tonic::client::Grpc::new(channel.clone());
         grpc.ready().await.unwrap();
-        match grpc.unary(request, path.parse().unwrap(), Raw).await {
+        match grpc.unary(request, path.parse().unwrap(), RawCodec).await {
             Ok(response) => {
                 Ok(serde_json::from_slice(&json.response_to_json(response.get_ref()).unwrap()).unwrap())
             }
@@ -75,7 +75,7 @@ impl Api {
         let mut grpc = tonic::client::Grpc::new(self.client.clone());
         grpc.ready().await.unwrap();
         let mut stream = grpc
-            .streaming(requests, path.parse().unwrap(), Raw)
+            .streaming(requests, path.parse().unwrap(), RawCodec)
             .await
             .map_err(reason)?
             .into_inner();
@@ -141,26 +141,26 @@ impl Api {
     }
 }
 
-/// Passes encoded messages on as they are.
+/// A codec that passes encoded messages on unchanged.
 #[derive(Clone, Copy)]
-struct Raw;
+struct RawCodec;
 
-impl Codec for Raw {
+impl Codec for RawCodec {
     type Encode = Bytes;
     type Decode = Bytes;
-    type Encoder = Raw;
-    type Decoder = Raw;
+    type Encoder = RawCodec;
+    type Decoder = RawCodec;
 
-    fn encoder(&mut self) -> Raw {
-        Raw
+    fn encoder(&mut self) -> RawCodec {
+        RawCodec
     }
 
-    fn decoder(&mut self) -> Raw {
-        Raw
+    fn decoder(&mut self) -> RawCodec {
+        RawCodec
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -170,7 +170,7 @@ impl Encoder for Raw {
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use holdfast_node::config::{ClusterSection, InitialMember, ListenSection, NodeSection};
 use holdfast_node::{Config, NodeHandle, StartError, start};
-use holdfast_storage::faulty::FaultyDisk;
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::{Clock, Millis};
 use holdfast_wire::status::ErrorView;
 use holdfast_wire::v1;
@@ -48,7 +48,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Configures `count` nodes with short election timeouts.
     pub(crate) fn new(count: u64) -> Self {
-        time::pass_in_small_steps();
+        time::tick_every_ms();
         let addresses: Vec<_> = (0..count * 4).map(|_| fresh_address()).collect();
         let address = |id: u64, kind: usize| addresses[(id as usize - 1) * 4 + kind].to_string();
         let initial_members: Vec<_> = (1..=count)
@@ -99,7 +99,7 @@ impl Cluster {
             cluster.start(id).await;
         }
         cluster.wait_ready().await;
-        // Tests look at any node's rows, and even the leader may apply an entry after a follower.
+        // Tests read any node's rows, and even the leader may apply an entry after a follower.
         let applied = || cluster.nodes.values().map(|node| node.group().applied_index());
         let latest = applied().max();
         eventually("all nodes have the realm", || async { applied().min() >= latest }).await;
@@ -239,13 +239,13 @@ pub(crate) fn request_id() -> String {
 }
 
 /// A request with a deadline.
-pub(crate) fn within<T>(deadline: Duration, message: T) -> Request<T> {
+pub(crate) fn with_timeout<T>(deadline: Duration, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(deadline);
     request
 }
 
-/// A create with one email address.
+/// A CreateAccount request with one email address.
 pub(crate) fn create(email: &str) -> v1::CreateAccountRequest {
     v1::CreateAccountRequest {
         parent: "realms/default".into(),
@@ -265,7 +265,7 @@ pub(crate) fn create(email: &str) -> v1::CreateAccountRequest {
     }
 }
 
-/// Asks for a code that sets the password of the account with the address `ann@example.com`.
+/// A request for a code that sets the password of the account with the address `ann@example.com`.
 pub(crate) fn code_for_a_password(name: &str) -> v1::CreateVerificationCodeRequest {
     v1::CreateVerificationCodeRequest {
         name: name.into(),
@@ -329,6 +329,40 @@ pub(crate) fn lookup(email: &str) -> v1::LookupAccountRequest {
         }),
         ..v1::LookupAccountRequest::default()
     }
+}
+
+/// Changes one rule of the default realm.
+pub(crate) async fn update_realm(cluster: &Cluster, path: &str, config: v1::RealmConfig) {
+    let mut realms = cluster.realms(1);
+    let request = v1::GetRealmRequest {
+        name: "realms/default".into(),
+        consistency: None,
+    };
+    let realm = realms
+        .get_realm(request)
+        .await
+        .unwrap()
+        .into_inner()
+        .realm
+        .unwrap();
+    let request = v1::UpdateRealmRequest {
+        etag: realm.etag,
+        realm: Some(v1::Realm {
+            name: realm.name,
+            config: Some(config),
+            ..v1::Realm::default()
+        }),
+        update_mask: Some(prost_types::FieldMask {
+            paths: vec![format!("config.{path}")],
+        }),
+        ..v1::UpdateRealmRequest::default()
+    };
+    realms.update_realm(request).await.unwrap();
+}
+
+/// The full name of an account in the default realm.
+pub(crate) fn account_name(id: &str) -> String {
+    format!("realms/default/accounts/{id}")
 }
 
 /// The reason in an error of Holdfast.

@@ -20,7 +20,7 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity
 use super::Cluster;
 
 /// The DNS name of every node.
-pub(crate) const PEER: &str = "node.holdfast.internal";
+pub(crate) const PEER_NAME: &str = "node.holdfast.internal";
 
 /// A CA that signs certificates for a test.
 pub(crate) struct Authority {
@@ -125,12 +125,12 @@ impl Authority {
 }
 
 /// Three nodes that share their certificate files and require certificates from their clients.
-pub(crate) struct Secured {
+pub(crate) struct TlsCluster {
     pub(crate) cluster: Cluster,
     files: PathBuf,
 }
 
-impl Secured {
+impl TlsCluster {
     pub(crate) async fn started(authority: &Authority, node: &(String, String)) -> Self {
         Self::started_with(authority, node, |_| {}).await
     }
@@ -146,7 +146,7 @@ impl Secured {
         let name = format!("holdfast-tls-{}-{number}", std::process::id());
         let files = std::env::temp_dir().join(name);
         std::fs::create_dir_all(&files).unwrap();
-        let mut secured = Secured {
+        let mut secured = TlsCluster {
             cluster: Cluster::new(3),
             files,
         };
@@ -181,7 +181,7 @@ impl Secured {
     }
 }
 
-impl Drop for Secured {
+impl Drop for TlsCluster {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.files);
     }

@@ -2,20 +2,20 @@
 
 use holdfast_machine::{FEATURE_LEVEL, State, Write, envelope, layout};
 use holdfast_storage::engine::{Batch, Engine};
-use holdfast_storage::faulty::FaultyDisk;
-use holdfast_storage::schema::{founding, passkey_sweep};
+use holdfast_storage::schema::{bootstrap, passkey_sweep};
+use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::{Family, ShardId, Stamp};
 
 use super::{Cluster, eventually};
 
 /// The nodes 1 to 3, stopped, whose cluster was created by the release with this feature level.
 /// Release 0.1.0 has level 1, and left no record of that.
-pub(crate) async fn of_level(level: u32) -> Cluster {
+pub(crate) async fn stopped_at_level(level: u32) -> Cluster {
     let mut cluster = Cluster::started(3).await;
     eventually("all nodes have the level and the record", || async {
         let mut groups = cluster.nodes.values().map(|node| node.group());
         groups.all(|group| {
-            let created_with = founding::read(&*group.view()).unwrap();
+            let created_with = bootstrap::read(&*group.view()).unwrap();
             (group.state().feature_level, created_with) == (FEATURE_LEVEL, FEATURE_LEVEL)
                 && passkey_sweep::is_complete(&*group.view()).unwrap()
         })
@@ -27,7 +27,7 @@ pub(crate) async fn of_level(level: u32) -> Cluster {
         let engine = cluster.disks[&id].open().unwrap();
         let mut batch = Batch::default();
         batch.delete(Family::Meta, &b"\0\0\0\0p"[..]);
-        match founding::write(level) {
+        match bootstrap::write(level) {
             Write::Put {
                 family, key, body, ..
             } if level > 1 => batch.put(family, key, envelope::encode(0, Stamp(1), &body)),
@@ -39,8 +39,8 @@ pub(crate) async fn of_level(level: u32) -> Cluster {
 }
 
 /// Three nodes whose upgrade from release 0.1.0 is unfinished.
-pub(crate) async fn during_an_upgrade() -> Cluster {
-    let mut cluster = of_level(1).await;
+pub(crate) async fn upgrading_cluster() -> Cluster {
+    let mut cluster = stopped_at_level(1).await;
     for id in 1..=3 {
         cluster.start(id).await;
     }

@@ -34,7 +34,7 @@ impl Clock for TestClock {
     }
 }
 
-/// The time of the test, with an error that the test sets.
+/// The test's clock, with an offset that the test sets.
 #[derive(Debug, Default)]
 pub(crate) struct WrongClock(AtomicI64);
 
@@ -57,9 +57,9 @@ impl Clock for WrongClock {
 
 /// Lets simulated time pass in steps of a millisecond.
 ///
-/// Tokio jumps to its next timer whenever it looks at the sockets, even if a message has arrived.
+/// Tokio jumps to its next timer whenever it polls the sockets, even if a message has arrived.
 /// Without a timer that is always near, each message would take until the next timeout.
-pub(super) fn pass_in_small_steps() {
+pub(super) fn tick_every_ms() {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         tokio::spawn(async {
             loop {

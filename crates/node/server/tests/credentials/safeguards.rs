@@ -6,9 +6,9 @@ use holdfast_wire::v1::credential::Value;
 use holdfast_wire::v1::record_login_request::Used;
 use tonic::Status;
 
-use super::{account_in, add, hash_of, login, typed, with_an_account};
+use super::{add_credential, create_ann, hash_of, login_record_for, record_login, with_an_account};
 use crate::common::imports::import_all;
-use crate::common::stored::of_level;
+use crate::common::stored::stopped_at_level;
 use crate::common::{Cluster, code_for_a_password, create, eventually, reason, request_id};
 
 fn passkey(raw_id: &str) -> v1::Passkey {
@@ -19,7 +19,7 @@ fn passkey(raw_id: &str) -> v1::Passkey {
     }
 }
 
-async fn by_passkey(cluster: &Cluster, raw_id: &str) -> Result<v1::GetLoginRecordResponse, Status> {
+async fn find_by_passkey(cluster: &Cluster, raw_id: &str) -> Result<v1::GetLoginRecordResponse, Status> {
     let request = v1::GetLoginRecordRequest {
         parent: "realms/default".into(),
         passkey_raw_id: raw_id.as_bytes().to_vec().into(),
@@ -33,7 +33,7 @@ async fn by_passkey(cluster: &Cluster, raw_id: &str) -> Result<v1::GetLoginRecor
     record.map(tonic::Response::into_inner)
 }
 
-async fn bob_in(cluster: &Cluster) -> String {
+async fn create_bob(cluster: &Cluster) -> String {
     let created = cluster
         .accounts(1)
         .create_account(create("bob@example.com"))
@@ -41,7 +41,7 @@ async fn bob_in(cluster: &Cluster) -> String {
     created.unwrap().into_inner().account.unwrap().name
 }
 
-/// Strangers can ask for any number of links. The newest works, and no older one does after it.
+/// Anyone can request any number of reset links. The newest works, and no older one does after it.
 #[tokio::test(flavor = "multi_thread")]
 async fn only_one_of_many_links_sets_the_password() {
     let (cluster, name) = with_an_account().await;
@@ -85,7 +85,7 @@ async fn only_one_of_many_links_sets_the_password() {
         read_mask: Some(prost_types::FieldMask {
             paths: vec!["identifiers".into()],
         }),
-        ..typed("ann@example.com")
+        ..login_record_for("ann@example.com")
     };
     let record = cluster
         .credentials(1)
@@ -118,7 +118,7 @@ async fn a_passkey_keeps_its_whole_record_and_leads_to_its_account() {
         ..passkey("key")
     };
     let added = credentials
-        .add_credential(add(&ann, Value::Passkey(whole.clone())))
+        .add_credential(add_credential(&ann, Value::Passkey(whole.clone())))
         .await;
     let added = added.unwrap().into_inner().credential.unwrap();
     assert!(matches!(added.value, Some(Value::Passkey(shown)) if shown.attestation_object.is_empty()));
@@ -130,13 +130,13 @@ async fn a_passkey_keeps_its_whole_record_and_leads_to_its_account() {
     };
     let request = v1::RecordLoginRequest {
         used: Some(Used::Passkey(used)),
-        ..login(&ann, v1::LoginResult::Success)
+        ..record_login(&ann, v1::LoginResult::Success)
     };
     credentials.record_login(request).await.unwrap();
 
-    let bob = bob_in(&cluster).await;
+    let bob = create_bob(&cluster).await;
     let twice = credentials
-        .add_credential(add(&bob, Value::Passkey(passkey("key"))))
+        .add_credential(add_credential(&bob, Value::Passkey(passkey("key"))))
         .await;
     assert_eq!(reason(&twice.unwrap_err()), "CREDENTIAL_EXISTS");
     let merge = v1::MergeAccountsRequest {
@@ -147,7 +147,7 @@ async fn a_passkey_keeps_its_whole_record_and_leads_to_its_account() {
         read_mask: None,
     };
     cluster.lifecycle(1).merge_accounts(merge).await.unwrap();
-    let record = by_passkey(&cluster, "key").await.unwrap();
+    let record = find_by_passkey(&cluster, "key").await.unwrap();
     assert_eq!(record.name, bob);
     let expected = v1::Passkey {
         backup_state: Some(true),
@@ -168,25 +168,25 @@ async fn a_passkey_keeps_its_whole_record_and_leads_to_its_account() {
 /// stored. Afterwards its passkeys are found, even if the migration needs several steps.
 #[tokio::test(start_paused = true)]
 async fn passkeys_of_the_release_before_are_found_after_the_upgrade() {
-    const MANY: u64 = 300;
-    let mut cluster = of_level(2).await;
+    const PASSKEY_COUNT: u64 = 300;
+    let mut cluster = stopped_at_level(2).await;
     for id in 1..=3 {
         cluster.start(id).await;
     }
     cluster.wait_ready().await;
-    let (ann, bob) = (account_in(&cluster).await, bob_in(&cluster).await);
+    let (ann, bob) = (create_ann(&cluster).await, create_bob(&cluster).await);
     let mut credentials = cluster.credentials(1);
     for name in [&ann, &bob] {
         credentials
-            .add_credential(add(name, Value::Passkey(passkey("shared"))))
+            .add_credential(add_credential(name, Value::Passkey(passkey("shared"))))
             .await
             .unwrap();
     }
-    let items = (1..=MANY).map(|index| v1::ImportItem {
+    let items = (1..=PASSKEY_COUNT).map(|index| v1::ImportItem {
         index,
         account_id: format!("p{index}"),
         account: Some(v1::Account::default()),
-        credentials: add("", Value::Passkey(passkey(&index.to_string())))
+        credentials: add_credential("", Value::Passkey(passkey(&index.to_string())))
             .credential
             .into_iter()
             .collect(),
@@ -205,7 +205,7 @@ async fn passkeys_of_the_release_before_are_found_after_the_upgrade() {
     };
     for refused in [
         credentials
-            .add_credential(add(&ann, Value::Passkey(synced)))
+            .add_credential(add_credential(&ann, Value::Passkey(synced)))
             .await
             .unwrap_err(),
         cluster
@@ -213,7 +213,7 @@ async fn passkeys_of_the_release_before_are_found_after_the_upgrade() {
             .create_verification_code(code_for_a_password(&ann))
             .await
             .unwrap_err(),
-        by_passkey(&cluster, "shared").await.unwrap_err(),
+        find_by_passkey(&cluster, "shared").await.unwrap_err(),
     ] {
         assert_eq!(reason(&refused), "UPGRADE_UNFINISHED");
     }
@@ -224,12 +224,12 @@ async fn passkeys_of_the_release_before_are_found_after_the_upgrade() {
     })
     .await;
     eventually("the sweep is complete", async || {
-        reason(&by_passkey(&cluster, "unknown").await.unwrap_err()) == "CREDENTIAL_NOT_FOUND"
+        reason(&find_by_passkey(&cluster, "unknown").await.unwrap_err()) == "CREDENTIAL_NOT_FOUND"
     })
     .await;
-    for index in 1..=MANY {
-        let record = by_passkey(&cluster, &index.to_string()).await.unwrap();
+    for index in 1..=PASSKEY_COUNT {
+        let record = find_by_passkey(&cluster, &index.to_string()).await.unwrap();
         assert_eq!(record.name, format!("realms/default/accounts/p{index}"));
     }
-    assert!([ann, bob].contains(&by_passkey(&cluster, "shared").await.unwrap().name));
+    assert!([ann, bob].contains(&find_by_passkey(&cluster, "shared").await.unwrap().name));
 }

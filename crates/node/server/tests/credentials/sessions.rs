@@ -38,7 +38,7 @@ async fn with_ann(api: &Api) -> Value {
     })
 }
 
-fn with(login: &Value, changes: &[(&str, Value)]) -> Value {
+fn with_fields(login: &Value, changes: &[(&str, Value)]) -> Value {
     let mut login = login.clone();
     for (path, value) in changes {
         *path.split('.').fold(&mut login, |at, field| &mut at[field]) = value.clone();
@@ -46,9 +46,9 @@ fn with(login: &Value, changes: &[(&str, Value)]) -> Value {
     login
 }
 
-/// Ann's credentials and logins.
-async fn listed(api: &Api) -> Value {
-    with(
+/// The response of ListCredentials for Ann, without its consistency token.
+async fn list_credentials(api: &Api) -> Value {
+    with_fields(
         &api.ok("ListCredentials", json!({ "name": ANN })).await,
         &[("consistencyToken", Value::Null)],
     )
@@ -59,7 +59,7 @@ async fn a_login_and_its_session_are_one_change() {
     let cluster = Cluster::started(3).await;
     let api = Api::of(&cluster, cluster.follower());
     let login = with_ann(&api).await;
-    let first = with(&login, &[("requestId", request_id().into())]);
+    let first = with_fields(&login, &[("requestId", request_id().into())]);
     let done = api.ok("CompleteLogin", first.clone()).await;
     let session = api
         .ok("GetItem", json!({ "name": item(ANN, "sessions/s") }))
@@ -71,7 +71,7 @@ async fn a_login_and_its_session_are_one_change() {
         (&session["etag"], &session["expireTime"])
     );
     assert_eq!(done["activity"]["lastSuccess"]["method"], "password");
-    let credentials = listed(&api).await["credentials"].take();
+    let credentials = list_credentials(&api).await["credentials"].take();
     assert!([0, 1].iter().all(|at| credentials[at]["lastUseTime"].is_string()));
 
     // A retry does not bring back a session that has ended.
@@ -81,7 +81,7 @@ async fn a_login_and_its_session_are_one_change() {
         api.ok("CompleteLogin", first.clone()).await["sessionEtag"],
         done["sessionEtag"]
     );
-    let other = with(&first, &[("session.key", "t".into())]);
+    let other = with_fields(&first, &[("session.key", "t".into())]);
     assert!(
         api.fails("CompleteLogin", other)
             .await
@@ -98,14 +98,14 @@ async fn a_failure_counts_whatever_its_session_is_and_stores_none() {
     let login = with_ann(&api).await;
     api.set_rule(REALM, "loginFailuresMax", json!(4)).await;
     api.set_rule(REALM, "share", json!({ "storedBytesMax": 1 })).await;
-    let failure = with(&login, &[("result", "LOGIN_RESULT_FAILURE".into())]);
+    let failure = with_fields(&login, &[("result", "LOGIN_RESULT_FAILURE".into())]);
     for (count, change) in (1..).zip([
         ("session", Value::Null),
         ("session.json", "no JSON, and too long".into()),
         ("session.collection", "unknown".into()),
         ("session.json", "2".into()),
     ]) {
-        let done = api.ok("CompleteLogin", with(&failure, &[change])).await;
+        let done = api.ok("CompleteLogin", with_fields(&failure, &[change])).await;
         assert_eq!(done["activity"]["failuresSinceSuccess"], count.to_string());
         assert_eq!(done["state"] == "ACCOUNT_STATE_SUSPENDED", count == 4);
         assert!(done["sessionEtag"].is_null());
@@ -123,11 +123,14 @@ async fn a_refused_login_uses_up_nothing_and_stores_nothing() {
     let login = with_ann(&api).await;
     let bob = api.account(REALM, "bob").await;
     api.put(&bob, "sessions/taken", 1).await;
-    let before = listed(&api).await;
+    let before = list_credentials(&api).await;
     let refused = async |changes: &[(&str, Value)], expected: &str| {
-        assert_eq!(api.fails("CompleteLogin", with(&login, changes)).await, expected);
+        assert_eq!(
+            api.fails("CompleteLogin", with_fields(&login, changes)).await,
+            expected
+        );
         assert_eq!(api.get(ANN, "sessions/s").await, "ITEM_NOT_FOUND", "{expected}");
-        assert_eq!(listed(&api).await, before, "{expected}");
+        assert_eq!(list_credentials(&api).await, before, "{expected}");
     };
     for (field, value, expected) in [
         ("session", Value::Null, "INVALID_FIELD session"),
@@ -182,14 +185,14 @@ fn sealed_rows(cluster: &Cluster) -> Vec<(bytes::Bytes, bytes::Bytes)> {
 async fn a_passwords_last_use_follows_it_although_a_login_leaves_its_row_alone() {
     let cluster = Cluster::started(1).await;
     let api = Api::of(&cluster, 1);
-    let login = with(&with_ann(&api).await, &[("recoveryCode", Value::Null)]);
+    let login = with_fields(&with_ann(&api).await, &[("recoveryCode", Value::Null)]);
     let last_use = async |account: &str| {
         let mut listed = api.ok("ListCredentials", json!({ "name": account })).await;
         listed["credentials"][0]["lastUseTime"].take()
     };
     let log_in = async |etag: &str, time: &str| {
         let before = sealed_rows(&cluster);
-        let login = with(&login, &[("time", time.into()), ("password.etag", etag.into())]);
+        let login = with_fields(&login, &[("time", time.into()), ("password.etag", etag.into())]);
         api.ok("CompleteLogin", login).await;
         assert_eq!(sealed_rows(&cluster), before);
     };
@@ -221,7 +224,7 @@ async fn a_passwords_last_use_follows_it_although_a_login_leaves_its_row_alone()
 /// The previous release would drop a credential's last use from the activity row.
 #[tokio::test(start_paused = true)]
 async fn no_session_is_stored_while_the_upgrade_can_be_undone() {
-    let mut cluster = stored::of_level(4).await;
+    let mut cluster = stored::stopped_at_level(4).await;
     for id in 1..=3 {
         cluster.start(id).await;
     }

@@ -6,43 +6,43 @@ use holdfast_types::RowKind;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{ANN, BOB, REALM, item, rows};
+use super::{ANN, BOB, REALM, count_rows, item};
 use crate::common::json::Api;
 use crate::common::{Cluster, eventually, request_id, stored};
 
 /// The collection `sessions`, with an idle timeout of 20 seconds and these further rules.
-fn declared(mut more: Value) -> Value {
+fn session_rules(mut more: Value) -> Value {
     (more["sessions"], more["defaultTtl"]) = (true.into(), "20s".into());
     json!({ "sessions": more, "notes": {} })
 }
 
-async fn world(nodes: u64, more: Value) -> (Cluster, Api) {
-    let (cluster, api) = super::world(nodes).await;
-    api.set_rule(REALM, "collections", declared(more)).await;
+async fn start_cluster(nodes: u64, more: Value) -> (Cluster, Api) {
+    let (cluster, api) = super::start_cluster(nodes).await;
+    api.set_rule(REALM, "collections", session_rules(more)).await;
     (cluster, api)
 }
 
-async fn wait(seconds: u64) {
+async fn sleep_seconds(seconds: u64) {
     sleep(Duration::from_secs(seconds)).await;
 }
 
-fn session(key: &str) -> String {
+fn name_of(key: &str) -> String {
     item(ANN, &format!("sessions/{key}"))
 }
 
-fn slide_after(check: &Value) -> Value {
+fn slide_request(check: &Value) -> Value {
     json!({ "name": check["item"]["name"], "etag": check["item"]["etag"], "checkTime": check["checkTime"] })
 }
 
-/// The seconds from one time in an answer to another, rounded.
-fn seconds(from: &Value, to: &Value) -> i64 {
+/// The seconds between two timestamps of responses, rounded.
+fn seconds_between(from: &Value, to: &Value) -> i64 {
     let [from, to] = [from, to].map(|time| time.as_str().unwrap().parse::<prost_types::Timestamp>().unwrap());
     ((to.seconds - from.seconds) * 1_000 + i64::from(to.nanos - from.nanos) / 1_000_000 + 500)
         .div_euclid(1_000)
 }
 
 impl Api {
-    async fn check(&self, key: &str) -> Value {
+    async fn check_session(&self, key: &str) -> Value {
         self.ok(
             "LookupItem",
             json!({ "parent": REALM, "collection": "sessions", "key": key }),
@@ -51,11 +51,12 @@ impl Api {
     }
 
     async fn slide(&self, key: &str) -> Value {
-        self.ok("SlideSession", slide_after(&self.check(key).await)).await
+        self.ok("SlideSession", slide_request(&self.check_session(key).await))
+            .await
     }
 
-    async fn details(&self, key: &str) -> [Value; 2] {
-        let session = self.check(key).await["item"]["session"].take();
+    async fn id_and_start(&self, key: &str) -> [Value; 2] {
+        let session = self.check_session(key).await["item"]["session"].take();
         [session["id"].clone(), session["startTime"].clone()]
     }
 
@@ -64,51 +65,57 @@ impl Api {
     }
 
     async fn put_token(&self, key: &str) -> Result<Value, String> {
-        let request = json!({ "name": session(key), "json": "1", "sessionStamp": self.stamp(ANN).await });
+        let request = json!({ "name": name_of(key), "json": "1", "sessionStamp": self.stamp(ANN).await });
         self.call("PutItem", request).await.map_err(|error| error.reason)
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_slide_writes_one_row_and_a_late_copy_does_nothing() {
-    let (cluster, api) = world(3, json!({})).await;
+    let (cluster, api) = start_cluster(3, json!({})).await;
     api.log_in(ANN, "a").await;
-    wait(5).await;
-    let (check, records) = (api.check("a").await, rows(&cluster, RowKind::Request));
+    sleep_seconds(5).await;
+    let (check, records) = (
+        api.check_session("a").await,
+        count_rows(&cluster, RowKind::Request),
+    );
     let first = &check["item"];
-    assert_eq!(seconds(&first["updateTime"], &first["session"]["slideTime"]), 2);
-    assert_eq!(first["session"]["idleTimeout"], "20s");
-    let slid = api.ok("SlideSession", slide_after(&check)).await;
-    assert_eq!(seconds(&check["checkTime"], &slid["expireTime"]), 20);
-    wait(16).await;
     assert_eq!(
-        api.ok("SlideSession", slide_after(&check)).await["expireTime"],
+        seconds_between(&first["updateTime"], &first["session"]["slideTime"]),
+        2
+    );
+    assert_eq!(first["session"]["idleTimeout"], "20s");
+    let slid = api.ok("SlideSession", slide_request(&check)).await;
+    assert_eq!(seconds_between(&check["checkTime"], &slid["expireTime"]), 20);
+    sleep_seconds(16).await;
+    assert_eq!(
+        api.ok("SlideSession", slide_request(&check)).await["expireTime"],
         slid["expireTime"]
     );
     // The second answer comes from the cache.
     for _ in 0..2 {
-        let again = api.check("a").await;
+        let again = api.check_session("a").await;
         assert_eq!(again["item"]["etag"], first["etag"]);
         assert_eq!(again["item"]["updateTime"], check["checkTime"]);
-        assert_eq!(seconds(&check["checkTime"], &again["checkTime"]), 16);
+        assert_eq!(seconds_between(&check["checkTime"], &again["checkTime"]), 16);
     }
-    assert_eq!(rows(&cluster, RowKind::Request), records);
+    assert_eq!(count_rows(&cluster, RowKind::Request), records);
     // The inventory still has the revision of the login.
     let shortened = api
-        .ok("UpdateItem", json!({ "name": session("a"), "ttl": "1s" }))
+        .ok("UpdateItem", json!({ "name": name_of("a"), "ttl": "1s" }))
         .await;
     assert_eq!(shortened["etag"], "2");
     assert_eq!(
-        api.fails("SlideSession", slide_after(&check)).await,
+        api.fails("SlideSession", slide_request(&check)).await,
         "ETAG_MISMATCH"
     );
 
     api.log_in(ANN, "b").await;
-    let mut forged = slide_after(&api.check("b").await);
+    let mut forged = slide_request(&api.check_session("b").await);
     forged["checkTime"] = "2100-01-01T00:00:00Z".into();
     let slid = api.ok("SlideSession", forged.clone()).await;
     assert_eq!(
-        seconds(&api.check("b").await["checkTime"], &slid["expireTime"]),
+        seconds_between(&api.check_session("b").await["checkTime"], &slid["expireTime"]),
         20
     );
     api.ok("AddRestriction", json!({ "name": ANN, "code": "fraud" }))
@@ -118,70 +125,70 @@ async fn a_slide_writes_one_row_and_a_late_copy_does_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_session_slides_by_its_own_ttl_and_keeps_a_fixed_expiry() {
-    let (_cluster, api) = world(1, json!({})).await;
+    let (_cluster, api) = start_cluster(1, json!({})).await;
     api.log_in(ANN, "a").await;
-    api.ok("UpdateItem", json!({ "name": session("a"), "ttl": "10s" }))
+    api.ok("UpdateItem", json!({ "name": name_of("a"), "ttl": "10s" }))
         .await;
-    wait(5).await;
+    sleep_seconds(5).await;
     // A new value must not postpone the slide, because it does not extend the session.
-    api.ok("UpdateItem", json!({ "name": session("a"), "json": "1" }))
+    api.ok("UpdateItem", json!({ "name": name_of("a"), "json": "1" }))
         .await;
-    let check = api.check("a").await;
+    let check = api.check_session("a").await;
     assert_eq!(
-        seconds(&check["item"]["session"]["slideTime"], &check["checkTime"]),
+        seconds_between(&check["item"]["session"]["slideTime"], &check["checkTime"]),
         4
     );
     let end = api.slide("a").await["expireTime"].take();
-    assert_eq!(seconds(&check["checkTime"], &end), 10);
-    api.ok("UpdateItem", json!({ "name": session("a"), "expireTime": end }))
+    assert_eq!(seconds_between(&check["checkTime"], &end), 10);
+    api.ok("UpdateItem", json!({ "name": name_of("a"), "expireTime": end }))
         .await;
-    wait(5).await;
+    sleep_seconds(5).await;
     assert_eq!(api.slide("a").await["expireTime"], end);
-    assert!(api.check("a").await["item"]["session"]["idleTimeout"].is_null());
+    assert!(api.check_session("a").await["item"]["session"]["idleTimeout"].is_null());
 }
 
 #[tokio::test(start_paused = true)]
 async fn no_write_gets_round_the_absolute_timeout() {
-    let (_cluster, api) = world(1, json!({ "ttlMax": "30s" })).await;
+    let (_cluster, api) = start_cluster(1, json!({ "ttlMax": "30s" })).await;
     api.log_in(ANN, "a").await;
-    let details = api.details("a").await;
+    let details = api.id_and_start("a").await;
     assert_eq!(
-        api.fails("UpdateItem", json!({ "name": session("a"), "ttl": "31s" }))
+        api.fails("UpdateItem", json!({ "name": name_of("a"), "ttl": "31s" }))
             .await,
         "INVALID_FIELD ttl"
     );
-    wait(15).await;
+    sleep_seconds(15).await;
     let writes = json!([{ "collection": "sessions", "key": "b", "take": true }, { "collection": "sessions", "key": "c", "json": "1" }]);
     for (verb, request) in [
-        ("SlideSession", slide_after(&api.check("a").await)),
-        ("UpdateItem", json!({ "name": session("a"), "ttl": "30s" })),
-        ("PutItem", json!({ "name": session("a"), "json": "1" })),
-        ("RotateSession", json!({ "name": session("a"), "newKey": "b" })),
+        ("SlideSession", slide_request(&api.check_session("a").await)),
+        ("UpdateItem", json!({ "name": name_of("a"), "ttl": "30s" })),
+        ("PutItem", json!({ "name": name_of("a"), "json": "1" })),
+        ("RotateSession", json!({ "name": name_of("a"), "newKey": "b" })),
     ] {
         assert_eq!(
-            seconds(&details[1], &api.ok(verb, request).await["expireTime"]),
+            seconds_between(&details[1], &api.ok(verb, request).await["expireTime"]),
             30,
             "{verb}"
         );
     }
     api.ok("Transact", json!({ "name": ANN, "writes": writes })).await;
-    assert_eq!(api.details("c").await, details);
-    wait(14).await;
+    assert_eq!(api.id_and_start("c").await, details);
+    sleep_seconds(14).await;
     assert!(api.has_session(ANN, "c").await);
-    wait(3).await;
+    sleep_seconds(3).await;
     assert!(!api.has_session(ANN, "c").await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_shorter_absolute_timeout_ends_sessions_for_good() {
-    let (_cluster, api) = world(1, json!({})).await;
+    let (_cluster, api) = start_cluster(1, json!({})).await;
     let declare = async |rules: Value| {
         api.set_rule(REALM, "collections", json!({ "sessions": rules }))
             .await
     };
     declare(json!({ "defaultTtl": "600s" })).await;
     api.log_in(ANN, "old").await;
-    wait(20).await;
+    sleep_seconds(20).await;
     api.log_in(ANN, "new").await;
     declare(json!({ "defaultTtl": "10s", "ttlMax": "10s" })).await;
     assert_eq!(api.session_keys().await, "new");
@@ -195,17 +202,17 @@ async fn a_shorter_absolute_timeout_ends_sessions_for_good() {
         .await;
     assert_eq!(rules["collection"]["ttlMax"], "10s");
     declare(json!({ "defaultTtl": "600s", "ttlMax": "0s" })).await;
-    wait(15).await;
+    sleep_seconds(15).await;
     assert_eq!(api.session_keys().await, "new");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_device_is_ended_by_its_id_under_any_key() {
-    let (_cluster, api) = world(3, json!({})).await;
+    let (_cluster, api) = start_cluster(3, json!({})).await;
     for (account, key) in [(ANN, "a"), (ANN, "b"), (ANN, "c"), (BOB, "bob")] {
         api.log_in(account, key).await;
     }
-    let [id, _] = api.details("a").await;
+    let [id, _] = api.id_and_start("a").await;
     let by_key = item(&format!("{REALM}/accounts/-"), "sessions/a");
     let rotate = |key: &str| json!({ "name": by_key, "newKey": key, "requestId": request_id() });
     for taken in ["a", "b", "bob"] {
@@ -236,12 +243,12 @@ async fn a_device_is_ended_by_its_id_under_any_key() {
     let rotated = json!({ "name": ANN, "keptSession": { "collection": "sessions", "key": "a" } });
     assert_eq!(api.fails("EndSessions", rotated).await, "ITEM_NOT_FOUND");
     assert_eq!(api.session_keys().await, "b c");
-    let details = api.details("c").await;
+    let details = api.id_and_start("c").await;
     let kept = json!({ "collection": "sessions", "key": "c" });
     api.ok("EndSessions", json!({ "name": ANN, "keptSession": kept }))
         .await;
     assert_eq!(
-        (api.session_keys().await, api.details("c").await),
+        (api.session_keys().await, api.id_and_start("c").await),
         ("c".into(), details)
     );
     assert!(api.has_session(BOB, "bob").await);
@@ -249,12 +256,12 @@ async fn a_device_is_ended_by_its_id_under_any_key() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_login_evicts_and_expired_sessions_go_first() {
-    let (_cluster, api) = world(1, json!({ "itemsMax": 2, "evictOldest": true })).await;
+    let (_cluster, api) = start_cluster(1, json!({ "itemsMax": 2, "evictOldest": true })).await;
     for key in ["c", "b", "a"] {
         api.log_in(ANN, key).await;
     }
     assert_eq!(api.session_keys().await, "a b");
-    api.ok("RotateSession", json!({ "name": session("b"), "newKey": "d" }))
+    api.ok("RotateSession", json!({ "name": name_of("b"), "newKey": "d" }))
         .await;
     for key in ["t1", "t2"] {
         api.put_token(key).await.unwrap();
@@ -262,7 +269,7 @@ async fn only_a_login_evicts_and_expired_sessions_go_first() {
     assert_eq!(api.put_token("t3").await.unwrap_err(), "LIMIT_EXCEEDED");
     api.log_in(ANN, "e").await;
     assert_eq!(api.session_keys().await, "a e t1 t2");
-    api.ok("UpdateItem", json!({ "name": session("e"), "ttl": "0.001s" }))
+    api.ok("UpdateItem", json!({ "name": name_of("e"), "ttl": "0.001s" }))
         .await;
     api.put(ANN, "notes/tick", 1).await;
     api.log_in(ANN, "f").await;
@@ -271,7 +278,7 @@ async fn only_a_login_evicts_and_expired_sessions_go_first() {
 
 #[tokio::test(start_paused = true)]
 async fn without_eviction_only_expired_sessions_make_room() {
-    let (_cluster, api) = world(1, json!({ "itemsMax": 1 })).await;
+    let (_cluster, api) = start_cluster(1, json!({ "itemsMax": 1 })).await;
     api.log_in(ANN, "a").await;
     let write = json!({ "collection": "sessions", "key": "b", "json": "1", "sessionStamp": api.stamp(ANN).await, "isLogin": true });
     let login = json!({ "name": ANN, "writes": [write] });
@@ -280,7 +287,7 @@ async fn without_eviction_only_expired_sessions_make_room() {
             .await
             .starts_with("LIMIT_EXCEEDED")
     );
-    api.ok("UpdateItem", json!({ "name": session("a"), "ttl": "0.001s" }))
+    api.ok("UpdateItem", json!({ "name": name_of("a"), "ttl": "0.001s" }))
         .await;
     api.put(ANN, "notes/tick", 1).await;
     api.ok("Transact", login).await;
@@ -289,20 +296,20 @@ async fn without_eviction_only_expired_sessions_make_room() {
 
 #[tokio::test(start_paused = true)]
 async fn each_session_expires_by_its_own_deadline_without_a_pass() {
-    let (cluster, api) = world(1, json!({})).await;
-    api.fill(ANN, "notes", 1_000).await;
+    let (cluster, api) = start_cluster(1, json!({})).await;
+    api.put_many(ANN, "notes", 1_000).await;
     for key in ["idle", "busy", "ended", "rotated"] {
         api.log_in(ANN, key).await;
     }
     api.log_in(BOB, "purged").await;
-    api.ok("DeleteItem", json!({ "name": session("ended") })).await;
+    api.ok("DeleteItem", json!({ "name": name_of("ended") })).await;
     api.ok(
         "RotateSession",
-        json!({ "name": session("rotated"), "newKey": "new" }),
+        json!({ "name": name_of("rotated"), "newKey": "new" }),
     )
     .await;
     // A cleanup of the whole account would need a deadline row for it.
-    let stored = || [RowKind::Item, RowKind::SessionDue, RowKind::Due].map(|kind| rows(&cluster, kind));
+    let stored = || [RowKind::Item, RowKind::SessionDue, RowKind::Due].map(|kind| count_rows(&cluster, kind));
     assert_eq!(stored(), [1_004, 4, 0]);
     api.ok(
         "PurgeAccount",
@@ -313,26 +320,26 @@ async fn each_session_expires_by_its_own_deadline_without_a_pass() {
         stored() == [1_003, 3, 0]
     })
     .await;
-    let etag = api.check("busy").await["item"]["etag"].take();
+    let etag = api.check_session("busy").await["item"]["etag"].take();
     for _ in 0..4 {
         api.slide("busy").await;
-        wait(10).await;
+        sleep_seconds(10).await;
     }
     assert_eq!(
-        (stored(), &api.check("busy").await["item"]["etag"]),
+        (stored(), &api.check_session("busy").await["item"]["etag"]),
         ([1_001, 1, 0], &etag)
     );
-    wait(16).await;
+    sleep_seconds(16).await;
     assert_eq!((stored(), api.usage(REALM).await[1]), ([1_000, 0, 0], 1_000));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_bad_setting_names_its_field() {
-    let (_cluster, api) = world(1, json!({})).await;
+    let (_cluster, api) = start_cluster(1, json!({})).await;
     for (rules, field) in [
-        (declared(json!({ "ttlMax": "19s" })), "default_ttl"),
-        (declared(json!({ "ttlMax": "-1s" })), "ttl_max"),
-        (declared(json!({ "evictOldest": true })), "items_max"),
+        (session_rules(json!({ "ttlMax": "19s" })), "default_ttl"),
+        (session_rules(json!({ "ttlMax": "-1s" })), "ttl_max"),
+        (session_rules(json!({ "evictOldest": true })), "items_max"),
         (
             json!({ "notes": { "evictOldest": true, "itemsMax": 1 } }),
             "evict_oldest",
@@ -346,7 +353,7 @@ async fn a_bad_setting_names_its_field() {
 
 #[tokio::test(start_paused = true)]
 async fn a_bad_call_names_its_field() {
-    let (_cluster, api) = world(1, json!({})).await;
+    let (_cluster, api) = start_cluster(1, json!({})).await;
     api.put(ANN, "notes/a", 1).await;
     let (now, nobody) = ("2020-01-01T00:00:00Z", format!("{REALM}/accounts/-"));
     let unstamped = json!([{ "collection": "sessions", "key": "a", "json": "1", "isLogin": true }]);
@@ -363,12 +370,12 @@ async fn a_bad_call_names_its_field() {
         ),
         (
             "SlideSession",
-            json!({ "name": session("a"), "checkTime": now }),
+            json!({ "name": name_of("a"), "checkTime": now }),
             "etag",
         ),
         (
             "SlideSession",
-            json!({ "name": session("a"), "etag": "1" }),
+            json!({ "name": name_of("a"), "etag": "1" }),
             "check_time",
         ),
         (
@@ -376,10 +383,10 @@ async fn a_bad_call_names_its_field() {
             json!({ "name": item(ANN, "notes/a"), "newKey": "b" }),
             "name",
         ),
-        ("RotateSession", json!({ "name": session("a") }), "new_key"),
+        ("RotateSession", json!({ "name": name_of("a") }), "new_key"),
         (
             "RotateSession",
-            json!({ "name": session("a"), "newKey": "b", "json": "{" }),
+            json!({ "name": name_of("a"), "newKey": "b", "json": "{" }),
             "json",
         ),
         (
@@ -413,13 +420,13 @@ async fn a_bad_call_names_its_field() {
 
 #[tokio::test(start_paused = true)]
 async fn sessions_of_the_release_before_go_on_and_get_all_of_it() {
-    let mut cluster = stored::of_level(6).await;
+    let mut cluster = stored::stopped_at_level(6).await;
     for id in 1..=3 {
         cluster.start(id).await;
     }
     cluster.wait_ready().await;
     let api = Api::of(&cluster, cluster.follower());
-    api.set_rule(REALM, "collections", declared(json!({ "itemsMax": 2 })))
+    api.set_rule(REALM, "collections", session_rules(json!({ "itemsMax": 2 })))
         .await;
     api.account(REALM, "ann").await;
     for key in ["b", "a"] {
@@ -427,20 +434,23 @@ async fn sessions_of_the_release_before_go_on_and_get_all_of_it() {
     }
     // New values must not shorten the idle timeout, although no row has it.
     for _ in 0..3 {
-        wait(9).await;
+        sleep_seconds(9).await;
         for key in ["b", "a"] {
-            api.ok("UpdateItem", json!({ "name": session(key), "json": "1" }))
+            api.ok("UpdateItem", json!({ "name": name_of(key), "json": "1" }))
                 .await;
             api.slide(key).await;
         }
     }
-    let check = api.check("a").await;
-    assert_eq!(seconds(&check["checkTime"], &check["item"]["expireTime"]), 20);
+    let check = api.check_session("a").await;
+    assert_eq!(
+        seconds_between(&check["checkTime"], &check["item"]["expireTime"]),
+        20
+    );
     assert!(check["item"]["session"]["id"].is_null());
-    assert_eq!(rows(&cluster, RowKind::SessionDue), 0);
+    assert_eq!(count_rows(&cluster, RowKind::SessionDue), 0);
     let write = json!({ "collection": "sessions", "key": "c", "json": "1", "sessionStamp": api.stamp(ANN).await, "isLogin": true });
     for (verb, request) in [
-        ("RotateSession", json!({ "name": session("a"), "newKey": "c" })),
+        ("RotateSession", json!({ "name": name_of("a"), "newKey": "c" })),
         (
             "EndSession",
             json!({ "parent": format!("{ANN}/collections/sessions") }),
@@ -458,25 +468,25 @@ async fn sessions_of_the_release_before_go_on_and_get_all_of_it() {
         json!({ "ttlMax": "60s" }),
         json!({ "itemsMax": 2, "evictOldest": true }),
     ] {
-        let refused = api.try_rule(REALM, "collections", declared(more)).await;
+        let refused = api.try_rule(REALM, "collections", session_rules(more)).await;
         assert_eq!(refused.unwrap_err().reason, "UPGRADE_UNFINISHED");
     }
 
     api.ok("FinalizeUpgrade", json!({})).await;
-    api.set_rule(REALM, "collections", declared(all)).await;
-    let details = api.details("a").await;
+    api.set_rule(REALM, "collections", session_rules(all)).await;
+    let details = api.id_and_start("a").await;
     assert_eq!(details[1], check["item"]["updateTime"]);
     for _ in 0..3 {
-        wait(10).await;
+        sleep_seconds(10).await;
         api.slide("a").await;
         api.slide("b").await;
     }
-    assert_eq!(api.details("a").await, details);
+    assert_eq!(api.id_and_start("a").await, details);
     api.log_in(ANN, "c").await;
     assert_eq!(
         (
             api.session_keys().await.as_str(),
-            rows(&cluster, RowKind::SessionDue)
+            count_rows(&cluster, RowKind::SessionDue)
         ),
         ("a c", 2)
     );

@@ -8,12 +8,12 @@ use holdfast_types::{Family, LoginNamespace, RowKind};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{ANN, BOB, REALM, item, rows};
+use super::{ANN, BOB, REALM, count_rows, item};
 use crate::common::json::Api;
 use crate::common::{Cluster, eventually, request_id, stored};
 
-const ANY: &str = "realms/default/accounts/-";
-const NONE: &str = "ITEM_NOT_FOUND";
+const ANY_ACCOUNT: &str = "realms/default/accounts/-";
+const NOT_FOUND: &str = "ITEM_NOT_FOUND";
 
 fn collections() -> Value {
     json!({
@@ -24,13 +24,13 @@ fn collections() -> Value {
     })
 }
 
-pub(super) async fn world(nodes: u64) -> (Cluster, Api) {
-    let (cluster, api) = super::world(nodes).await;
+pub(super) async fn start_cluster(nodes: u64) -> (Cluster, Api) {
+    let (cluster, api) = super::start_cluster(nodes).await;
     api.set_rule(REALM, "collections", collections()).await;
     (cluster, api)
 }
 
-fn claims(cluster: &Cluster) -> usize {
+fn count_claims(cluster: &Cluster) -> usize {
     let view = cluster.nodes[&1].group().view();
     let all = view.scan(Family::Claim, Unbounded, Unbounded, Direction::Forward);
     all.filter(|row| row.as_ref().unwrap().0[8] == LoginNamespace::External as u8)
@@ -55,10 +55,10 @@ async fn assert_taken(api: &Api, account: &str, place: &str) {
 #[tokio::test(start_paused = true)]
 async fn a_key_is_free_once_its_item_is_dead_and_the_pass_spares_the_next_owner() {
     for (verb, request) in [
-        ("DeleteItem", json!({ "name": item(ANY, "keys/k") })),
+        ("DeleteItem", json!({ "name": item(ANY_ACCOUNT, "keys/k") })),
         (
             "UpdateItem",
-            json!({ "name": item(ANY, "keys/k"), "ttl": "0.001s" }),
+            json!({ "name": item(ANY_ACCOUNT, "keys/k"), "ttl": "0.001s" }),
         ),
         (
             "DeleteCollection",
@@ -69,9 +69,9 @@ async fn a_key_is_free_once_its_item_is_dead_and_the_pass_spares_the_next_owner(
             json!({ "name": ANN, "context": { "reason": "asked" } }),
         ),
     ] {
-        let (cluster, api) = world(1).await;
+        let (cluster, api) = start_cluster(1).await;
         // These items postpone the cleanup.
-        api.fill(ANN, "notes", 300).await;
+        api.put_many(ANN, "notes", 300).await;
         api.put(ANN, "keys/k", 1).await;
         assert_taken(&api, BOB, "keys/k").await;
         assert_eq!(api.look_up(REALM, "keys/k").await, "ann=1");
@@ -79,26 +79,31 @@ async fn a_key_is_free_once_its_item_is_dead_and_the_pass_spares_the_next_owner(
         if verb == "UpdateItem" {
             sleep(Duration::from_millis(1_100)).await;
         }
-        assert_eq!(api.look_up(REALM, "keys/k").await, NONE, "{verb}");
-        assert_eq!(claims(&cluster), usize::from(verb != "DeleteItem"), "{verb}");
+        assert_eq!(api.look_up(REALM, "keys/k").await, NOT_FOUND, "{verb}");
+        assert_eq!(
+            count_claims(&cluster),
+            usize::from(verb != "DeleteItem"),
+            "{verb}"
+        );
         api.put(BOB, "keys/k", 2).await;
         eventually("the old row is gone", async || {
-            [1, 301].contains(&rows(&cluster, RowKind::Item))
+            [1, 301].contains(&count_rows(&cluster, RowKind::Item))
         })
         .await;
         assert_eq!(api.look_up(REALM, "keys/k").await, "bob=2", "{verb}");
         api.purge(BOB).await;
-        eventually("no claim is left", async || claims(&cluster) == 0).await;
+        eventually("no claim is left", async || count_claims(&cluster) == 0).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_retry_of_a_take_by_key_leaves_the_next_owner_alone() {
-    let (_cluster, api) = world(3).await;
-    let [early, take] = [(); 2].map(|()| json!({ "name": item(ANY, "keys/k"), "requestId": request_id() }));
-    assert_eq!(api.fails("TakeItem", early.clone()).await, NONE);
+    let (_cluster, api) = start_cluster(3).await;
+    let [early, take] =
+        [(); 2].map(|()| json!({ "name": item(ANY_ACCOUNT, "keys/k"), "requestId": request_id() }));
+    assert_eq!(api.fails("TakeItem", early.clone()).await, NOT_FOUND);
     api.put(ANN, "keys/k", 1).await;
-    assert_eq!(api.fails("TakeItem", early).await, NONE);
+    assert_eq!(api.fails("TakeItem", early).await, NOT_FOUND);
     api.ok("DeleteAccount", json!({ "name": ANN })).await;
     let found = api
         .ok(
@@ -119,7 +124,7 @@ async fn the_retry_of_a_take_by_key_leaves_the_next_owner_alone() {
     assert_eq!(api.look_up(REALM, "keys/k").await, "bob=3");
     assert_eq!(api.look_up(REALM, "notes/k").await, "INVALID_FIELD");
     assert_eq!(
-        api.fails("TakeItem", json!({ "name": item(ANY, "notes/k") }))
+        api.fails("TakeItem", json!({ "name": item(ANY_ACCOUNT, "notes/k") }))
             .await,
         "INVALID_FIELD name"
     );
@@ -127,19 +132,19 @@ async fn the_retry_of_a_take_by_key_leaves_the_next_owner_alone() {
 
 #[tokio::test(start_paused = true)]
 async fn keys_follow_a_merge_and_its_undoing_even_while_their_collection_is_dropped() {
-    let (cluster, api) = world(1).await;
+    let (cluster, api) = start_cluster(1).await;
     let places = ["keys/k", "aside/k", "gone/k"];
     let found = async || futures::future::join_all(places.map(|place| api.look_up(REALM, place))).await;
     for place in places {
         api.put(BOB, place, 1).await;
     }
     api.merge_bob_into_ann().await;
-    assert_eq!(found().await, ["ann=1", NONE, NONE]);
+    assert_eq!(found().await, ["ann=1", NOT_FOUND, NOT_FOUND]);
     assert_taken(&api, ANN, "aside/k").await;
     assert_eq!(
-        api.fails("TakeItem", json!({ "name": item(ANY, "aside/k") }))
+        api.fails("TakeItem", json!({ "name": item(ANY_ACCOUNT, "aside/k") }))
             .await,
-        NONE
+        NOT_FOUND
     );
     api.put(ANN, "gone/k", 2).await;
     api.set_rule(REALM, "collections", json!({})).await;
@@ -149,13 +154,13 @@ async fn keys_follow_a_merge_and_its_undoing_even_while_their_collection_is_drop
 
     api.set_rule(REALM, "deletionGrace", json!("2s")).await;
     api.merge_bob_into_ann().await;
-    eventually("the merge is final", async || claims(&cluster) == 2).await;
+    eventually("the merge is final", async || count_claims(&cluster) == 2).await;
     api.put(ANN, "aside/k", 3).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_a_new_collection_without_items_gets_unique_keys() {
-    let (_cluster, api) = world(3).await;
+    let (_cluster, api) = start_cluster(3).await;
     let refuses = async |name: &str, is_unique: bool, why: &str| {
         let rules = json!({ name: { "uniqueKeys": is_unique } });
         let error = api.try_rule(REALM, "collections", rules).await.unwrap_err();
@@ -166,7 +171,7 @@ async fn only_a_new_collection_without_items_gets_unique_keys() {
         );
         assert!(wrong.description.contains(why), "{wrong:?}");
     };
-    api.fill(ANN, "keys", 2_100).await;
+    api.put_many(ANN, "keys", 2_100).await;
     api.put(BOB, "notes/k", 1).await;
     refuses("notes", true, "cannot change").await;
     refuses("keys", false, "cannot change").await;
@@ -187,7 +192,7 @@ async fn only_a_new_collection_without_items_gets_unique_keys() {
 
 #[tokio::test(start_paused = true)]
 async fn an_update_keeps_what_it_does_not_name_and_a_hold_keeps_no_key() {
-    let (_cluster, api) = world(1).await;
+    let (_cluster, api) = start_cluster(1).await;
     let name = item(ANN, "keys/k");
     let put = api
         .ok("PutItem", json!({ "name": name, "json": "1", "ttl": "5s" }))
@@ -212,7 +217,7 @@ async fn an_update_keeps_what_it_does_not_name_and_a_hold_keeps_no_key() {
     sleep(Duration::from_secs(10)).await;
     assert_eq!(api.look_up(REALM, "keys/k").await, "ann=2");
     sleep(Duration::from_secs(7)).await;
-    assert_eq!(api.fails("UpdateItem", extend).await, NONE);
+    assert_eq!(api.fails("UpdateItem", extend).await, NOT_FOUND);
     eventually("each value is kept once", async || {
         api.list(ANN, "_held", "").await == ["keys/k/1=1", "keys/k/3=2"]
     })
@@ -222,7 +227,7 @@ async fn an_update_keeps_what_it_does_not_name_and_a_hold_keeps_no_key() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lookup_waits_for_the_disk_twice() {
-    let (mut cluster, api) = world(1).await;
+    let (mut cluster, api) = start_cluster(1).await;
     api.put(ANN, "keys/k", 1).await;
     cluster.stop(1).await;
     cluster.start(1).await;
@@ -236,7 +241,7 @@ async fn a_lookup_waits_for_the_disk_twice() {
 
 #[tokio::test(start_paused = true)]
 async fn nothing_new_is_stored_while_the_upgrade_can_be_undone() {
-    let mut cluster = stored::of_level(3).await;
+    let mut cluster = stored::stopped_at_level(3).await;
     for id in 1..=3 {
         cluster.start(id).await;
     }
@@ -259,7 +264,7 @@ async fn nothing_new_is_stored_while_the_upgrade_can_be_undone() {
     let put = json!([{ "collection": "notes", "key": "k", "json": "2" }]);
     for (verb, request) in [
         ("UpdateItem", json!({ "name": item(ANN, "notes/k"), "json": "2" })),
-        ("TakeItem", json!({ "name": item(ANY, "notes/k") })),
+        ("TakeItem", json!({ "name": item(ANY_ACCOUNT, "notes/k") })),
         ("Transact", json!({ "name": ANN, "writes": add })),
         (
             "Transact",
@@ -272,7 +277,7 @@ async fn nothing_new_is_stored_while_the_upgrade_can_be_undone() {
 
 #[tokio::test(start_paused = true)]
 async fn an_undone_merge_brings_back_no_session_that_was_logged_out_and_a_hold_keeps_its_value() {
-    let (cluster, api) = world(1).await;
+    let (cluster, api) = start_cluster(1).await;
     api.put(BOB, "aside/k", 1).await;
     api.merge_bob_into_ann().await;
     api.ok(
@@ -285,15 +290,15 @@ async fn an_undone_merge_brings_back_no_session_that_was_logged_out_and_a_hold_k
         json!({ "name": format!("{ANN}/collections/aside") }),
     )
     .await;
-    eventually("its rows are gone", async || claims(&cluster) == 0).await;
+    eventually("its rows are gone", async || count_claims(&cluster) == 0).await;
     api.ok("UndoMerge", json!({ "name": BOB })).await;
-    assert_eq!(api.look_up(REALM, "aside/k").await, NONE);
+    assert_eq!(api.look_up(REALM, "aside/k").await, NOT_FOUND);
     assert_eq!(api.list(BOB, "_held", "").await, ["aside/k/1=1"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn one_key_that_is_set_aside_can_be_deleted_and_a_hold_keeps_its_value() {
-    let (_cluster, api) = world(1).await;
+    let (_cluster, api) = start_cluster(1).await;
     api.put(BOB, "aside/k", 1).await;
     api.put(BOB, "aside/other", 2).await;
     api.merge_bob_into_ann().await;
@@ -302,7 +307,7 @@ async fn one_key_that_is_set_aside_can_be_deleted_and_a_hold_keeps_its_value() {
         json!({ "name": ANN, "caseReference": "case 1" }),
     )
     .await;
-    api.ok("DeleteItem", json!({ "name": item(ANY, "aside/k") }))
+    api.ok("DeleteItem", json!({ "name": item(ANY_ACCOUNT, "aside/k") }))
         .await;
     api.put(ANN, "aside/k", 3).await;
     api.ok("UndoMerge", json!({ "name": BOB })).await;
@@ -313,11 +318,11 @@ async fn one_key_that_is_set_aside_can_be_deleted_and_a_hold_keeps_its_value() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dash_finds_an_existing_key_but_neither_creates_nor_clears() {
-    let (_cluster, api) = world(1).await;
-    let name = item(ANY, "keys/k");
+    let (_cluster, api) = start_cluster(1).await;
+    let name = item(ANY_ACCOUNT, "keys/k");
     let add = json!({ "name": name, "delta": 2 });
-    assert_eq!(api.fails("IncrementItem", add.clone()).await, NONE);
-    assert_eq!(api.get(ANY, "keys/k").await, NONE);
+    assert_eq!(api.fails("IncrementItem", add.clone()).await, NOT_FOUND);
+    assert_eq!(api.get(ANY_ACCOUNT, "keys/k").await, NOT_FOUND);
     api.put(ANN, "keys/k", 1).await;
     assert_eq!(api.ok("IncrementItem", add).await["account"], ANN);
     let found = api
@@ -327,10 +332,10 @@ async fn a_dash_finds_an_existing_key_but_neither_creates_nor_clears() {
     let writes = json!([{ "collection": "keys", "key": "k", "take": true }]);
     for (verb, request, field) in [
         ("PutItem", json!({ "name": name, "json": "0" }), "name"),
-        ("GetItem", json!({ "name": item(ANY, "notes/k") }), "name"),
+        ("GetItem", json!({ "name": item(ANY_ACCOUNT, "notes/k") }), "name"),
         (
             "DeleteCollection",
-            json!({ "name": format!("{ANY}/collections/keys") }),
+            json!({ "name": format!("{ANY_ACCOUNT}/collections/keys") }),
             "name",
         ),
         (
@@ -340,7 +345,7 @@ async fn a_dash_finds_an_existing_key_but_neither_creates_nor_clears() {
         ),
         (
             "Transact",
-            json!({ "name": ANY, "writes": writes }),
+            json!({ "name": ANY_ACCOUNT, "writes": writes }),
             "writes[0].collection",
         ),
     ] {
@@ -350,5 +355,5 @@ async fn a_dash_finds_an_existing_key_but_neither_creates_nor_clears() {
             "{verb}"
         );
     }
-    assert_eq!(api.get(ANY, "keys/k").await, "3");
+    assert_eq!(api.get(ANY_ACCOUNT, "keys/k").await, "3");
 }

@@ -8,7 +8,7 @@ use holdfast_types::RowKind;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{ANN, BOB, REALM, item, rows, world};
+use super::{ANN, BOB, REALM, count_rows, item, start_cluster};
 use crate::common::eventually;
 use crate::common::json::Api;
 
@@ -29,8 +29,8 @@ impl Api {
 
 #[tokio::test(start_paused = true)]
 async fn a_purge_is_one_entry_and_leaves_no_row() {
-    let (cluster, api) = world(1).await;
-    api.fill(ANN, "notes", 500).await;
+    let (cluster, api) = start_cluster(1).await;
+    api.put_many(ANN, "notes", 500).await;
     api.ok("DeleteAccount", json!({ "name": ANN })).await;
     assert_eq!(
         api.fails("PutItem", json!({ "name": item(ANN, "notes/0"), "json": "1" }))
@@ -40,7 +40,7 @@ async fn a_purge_is_one_entry_and_leaves_no_row() {
     api.ok("DeleteItem", json!({ "name": item(ANN, "notes/0") }))
         .await;
     api.purge(ANN).await;
-    assert_eq!(rows(&cluster, RowKind::Item), 499);
+    assert_eq!(count_rows(&cluster, RowKind::Item), 499);
     assert_eq!(api.get(ANN, "notes/1").await, "ACCOUNT_PURGED");
     assert!(
         api.list(&format!("{REALM}/accounts/-"), "notes", "")
@@ -48,7 +48,7 @@ async fn a_purge_is_one_entry_and_leaves_no_row() {
             .is_empty()
     );
     eventually("no row is left", async || {
-        rows(&cluster, RowKind::Item) + rows(&cluster, RowKind::Inventory) == 0
+        count_rows(&cluster, RowKind::Item) + count_rows(&cluster, RowKind::Inventory) == 0
     })
     .await;
     assert_eq!(api.usage(REALM).await[..2], [1, 0]);
@@ -57,7 +57,7 @@ async fn a_purge_is_one_entry_and_leaves_no_row() {
 /// Each sync adds more items than the cleanups of one log entry remove.
 #[tokio::test(start_paused = true)]
 async fn expired_items_go_as_fast_as_new_ones_come() {
-    let (cluster, api) = world(1).await;
+    let (cluster, api) = start_cluster(1).await;
     let mut accounts = Vec::new();
     for id in 0..20 {
         accounts.push(api.account(REALM, &format!("user-{id}")).await);
@@ -76,13 +76,13 @@ async fn expired_items_go_as_fast_as_new_ones_come() {
         }
     };
     join_all(accounts.iter().map(client)).await;
-    let (left, written) = (rows(&cluster, RowKind::Item), written.get());
+    let (left, written) = (count_rows(&cluster, RowKind::Item), written.get());
     assert!(written > 10_000 && left < written / 3, "{left} of {written}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_legal_hold_keeps_what_is_replaced_or_removed_until_it_is_lifted() {
-    let (cluster, api) = world(1).await;
+    let (cluster, api) = start_cluster(1).await;
     api.put(ANN, "notes/a", 1).await;
     api.put(ANN, "few/b", 2).await;
     api.put(ANN, "tokens/c", 3).await;
@@ -105,15 +105,15 @@ async fn a_legal_hold_keeps_what_is_replaced_or_removed_until_it_is_lifted() {
     assert!(api.list(ANN, "_held", "").await.is_empty());
     // The item, and the copy for retries of the take.
     eventually("the kept rows are gone", async || {
-        rows(&cluster, RowKind::Item) == 2
+        count_rows(&cluster, RowKind::Item) == 2
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_merge_moves_items_and_its_undoing_brings_back_what_is_left() {
-    let (_cluster, api) = world(3).await;
-    api.fill(BOB, "notes", 300).await;
+    let (_cluster, api) = start_cluster(3).await;
+    api.put_many(BOB, "notes", 300).await;
     for (place, value) in [
         ("notes/both", 1),
         ("notes/changed", 2),
@@ -155,7 +155,7 @@ async fn a_merge_moves_items_and_its_undoing_brings_back_what_is_left() {
 #[tokio::test(start_paused = true)]
 async fn what_was_set_aside_goes_with_the_survivor_or_when_the_merge_is_final() {
     for is_purged in [true, false] {
-        let (cluster, api) = world(1).await;
+        let (cluster, api) = start_cluster(1).await;
         if !is_purged {
             api.set_rule(REALM, "deletionGrace", json!("2s")).await;
         }
@@ -164,13 +164,16 @@ async fn what_was_set_aside_goes_with_the_survivor_or_when_the_merge_is_final() 
         if is_purged {
             api.purge(ANN).await;
         }
-        eventually("no row is left", async || rows(&cluster, RowKind::Item) == 0).await;
+        eventually("no row is left", async || {
+            count_rows(&cluster, RowKind::Item) == 0
+        })
+        .await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_hold_of_a_survivor_keeps_an_item_that_expires_while_it_is_set_aside() {
-    let (_cluster, api) = world(1).await;
+    let (_cluster, api) = start_cluster(1).await;
     let put = json!({ "name": item(BOB, "few/aside"), "json": "1", "ttl": "10s" });
     api.ok("PutItem", put).await;
     api.merge_bob_into_ann().await;
@@ -186,11 +189,11 @@ async fn the_hold_of_a_survivor_keeps_an_item_that_expires_while_it_is_set_aside
 
 #[tokio::test(start_paused = true)]
 async fn a_full_collection_does_not_wait_for_the_other_items_of_its_account() {
-    let (_cluster, api) = world(1).await;
+    let (_cluster, api) = start_cluster(1).await;
     let collections = json!({ "notes": {}, "links": { "itemsMax": 1, "defaultTtl": "1s" } });
     api.set_rule(REALM, "collections", collections).await;
     // These items postpone the cleanup for 20 seconds.
-    api.fill(ANN, "notes", 2_000).await;
+    api.put_many(ANN, "notes", 2_000).await;
     api.put(ANN, "links/old", 1).await;
     tokio::time::sleep(std::time::Duration::from_secs(10)).await;
     api.put(ANN, "links/new", 2).await;

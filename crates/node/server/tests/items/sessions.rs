@@ -7,19 +7,19 @@ use holdfast_types::RowKind;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{ANN, BOB, REALM, item, rows};
+use super::{ANN, BOB, REALM, count_rows, item};
 use crate::common::json::Api;
 use crate::common::{Cluster, request_id, stored};
 
-const GONE: &str = "ITEM_NOT_FOUND";
+const NOT_FOUND: &str = "ITEM_NOT_FOUND";
 
-pub(super) fn declared() -> Value {
+pub(super) fn session_collections() -> Value {
     json!({ "sessions": { "sessions": true, "defaultTtl": "1800s" }, "notes": {} })
 }
 
-pub(super) async fn world(nodes: u64) -> (Cluster, Api) {
-    let (cluster, api) = super::world(nodes).await;
-    api.set_rule(REALM, "collections", declared()).await;
+pub(super) async fn start_cluster(nodes: u64) -> (Cluster, Api) {
+    let (cluster, api) = super::start_cluster(nodes).await;
+    api.set_rule(REALM, "collections", session_collections()).await;
     (cluster, api)
 }
 
@@ -28,7 +28,7 @@ pub(super) fn password(word: &str) -> Value {
 }
 
 impl Api {
-    async fn record(&self, name: &str) -> Value {
+    async fn login_record(&self, name: &str) -> Value {
         let kinds = ["CREDENTIAL_KIND_PASSWORD_HASH"];
         self.ok(
             "GetLoginRecord",
@@ -38,7 +38,7 @@ impl Api {
     }
 
     pub(super) async fn stamp(&self, name: &str) -> Value {
-        self.record(name).await["sessionStamp"].take()
+        self.login_record(name).await["sessionStamp"].take()
     }
 
     pub(super) async fn log_in(&self, name: &str, key: &str) {
@@ -47,10 +47,10 @@ impl Api {
         self.ok("CompleteLogin", login).await;
     }
 
-    /// Whether a session is there. Every way to read it must agree.
+    /// Whether a session exists. Asserts that every way to read it agrees.
     pub(super) async fn has_session(&self, name: &str, key: &str) -> bool {
         let place = format!("sessions/{key}");
-        let is_found = self.look_up(REALM, &place).await != GONE;
+        let is_found = self.look_up(REALM, &place).await != NOT_FOUND;
         assert_eq!(self.get(name, &place).await == "1", is_found);
         assert_eq!(
             self.get(&format!("{REALM}/accounts/-"), &place).await == "1",
@@ -66,7 +66,7 @@ impl Api {
         self.ok("AddCredential", request).await["credential"]["credentialId"].take()
     }
 
-    async fn code(&self, name: &str) -> Value {
+    async fn reset_request(&self, name: &str) -> Value {
         let id = name.rsplit('/').next().unwrap();
         let email = json!({ "kind": "IDENTIFIER_KIND_EMAIL", "value": format!("{id}@example.com") });
         let request = json!({ "name": name, "identifier": email, "method": "mail", "purpose": "CODE_PURPOSE_SET_PASSWORD" });
@@ -77,7 +77,7 @@ impl Api {
 
 /// Events, each with whether it ends the sessions of `$A`. `$B` is another account, and `$P` the
 /// password of `$A`.
-fn events() -> Vec<(bool, Vec<(&'static str, Value)>)> {
+fn session_events() -> Vec<(bool, Vec<(&'static str, Value)>)> {
     let named = |verb| (verb, json!({ "name": "$A" }));
     let with = |verb, mut request: Value| {
         request["name"] = "$A".into();
@@ -141,8 +141,8 @@ fn events() -> Vec<(bool, Vec<(&'static str, Value)>)> {
 
 #[tokio::test(start_paused = true)]
 async fn only_the_listed_events_end_sessions_and_their_stamp() {
-    let (_cluster, api) = world(3).await;
-    for (at, (ends, calls)) in events().into_iter().enumerate() {
+    let (_cluster, api) = start_cluster(3).await;
+    for (at, (ends, calls)) in session_events().into_iter().enumerate() {
         let (a, b) = (
             api.account(REALM, &format!("a{at}")).await,
             api.account(REALM, &format!("b{at}")).await,
@@ -176,17 +176,18 @@ async fn only_the_listed_events_end_sessions_and_their_stamp() {
 
 #[tokio::test(start_paused = true)]
 async fn a_code_that_sets_a_first_password_ends_sessions_and_a_rehash_ends_nothing() {
-    let (_cluster, api) = world(1).await;
+    let (_cluster, api) = start_cluster(1).await;
     api.log_in(ANN, "stranger").await;
-    api.ok("RedeemVerificationCode", api.code(ANN).await).await;
+    api.ok("RedeemVerificationCode", api.reset_request(ANN).await)
+        .await;
     assert!(!api.has_session(ANN, "stranger").await);
 
     let id = api.give_password(BOB, "old").await;
     let login = json!({ "name": BOB, "result": "LOGIN_RESULT_SUCCESS", "method": "password", "password": { "credentialId": id } });
     api.ok("RecordLogin", login).await;
     let (code, used) = (
-        api.code(BOB).await,
-        api.record(BOB).await["credentials"][0]["lastUseTime"].take(),
+        api.reset_request(BOB).await,
+        api.login_record(BOB).await["credentials"][0]["lastUseTime"].take(),
     );
     let mut rehash =
         json!({ "name": BOB, "credentialId": id, "credential": password("new"), "samePassword": true });
@@ -196,7 +197,7 @@ async fn a_code_that_sets_a_first_password_ends_sessions_and_a_rehash_ends_nothi
     );
     rehash["etag"] = "1".into();
     api.ok("ReplaceCredential", rehash).await;
-    let now = api.record(BOB).await["credentials"][0].take();
+    let now = api.login_record(BOB).await["credentials"][0].take();
     assert!(used.is_string() && now["lastUseTime"] == used);
     assert_eq!(now["passwordHash"]["hash"], invented_hash("new"));
     api.ok("RedeemVerificationCode", code).await;
@@ -204,7 +205,7 @@ async fn a_code_that_sets_a_first_password_ends_sessions_and_a_rehash_ends_nothi
 
 #[tokio::test(start_paused = true)]
 async fn a_new_password_keeps_one_live_session_of_its_own_account() {
-    let (_cluster, api) = world(3).await;
+    let (_cluster, api) = start_cluster(3).await;
     let id = api.give_password(ANN, "old").await;
     for (name, key) in [(ANN, "phone"), (ANN, "thief"), (BOB, "bob")] {
         api.log_in(name, key).await;
@@ -229,7 +230,7 @@ async fn a_new_password_keeps_one_live_session_of_its_own_account() {
 
 #[tokio::test(start_paused = true)]
 async fn a_write_needs_a_stamp_or_a_live_session_and_a_lifetime() {
-    let (cluster, api) = world(3).await;
+    let (cluster, api) = start_cluster(3).await;
     let (name, stamp) = (item(ANN, "sessions/a"), api.stamp(ANN).await);
     let put = |stamp: &Value| json!({ "name": name, "json": "1", "sessionStamp": stamp });
     let rotation = |old: &str, new: &[&str]| {
@@ -256,7 +257,7 @@ async fn a_write_needs_a_stamp_or_a_live_session_and_a_lifetime() {
     ] {
         assert_eq!(api.fails(verb, request).await, reason);
     }
-    assert_eq!(rows(&cluster, RowKind::Item), 0);
+    assert_eq!(count_rows(&cluster, RowKind::Item), 0);
 
     api.ok("PutItem", put(&stamp)).await;
     let endless = json!({ "name": name, "removeExpiry": true });
@@ -280,7 +281,7 @@ async fn a_write_needs_a_stamp_or_a_live_session_and_a_lifetime() {
     assert!(found["account"]["identifiers"].is_null());
 
     api.ok("EndSessions", json!({ "name": ANN })).await;
-    assert_eq!(api.fails("UpdateItem", extension).await, GONE);
+    assert_eq!(api.fails("UpdateItem", extension).await, NOT_FOUND);
     assert_eq!(
         api.fails("Transact", rotation("b", &["c"])).await,
         "SESSION_STAMP_MISSING"
@@ -289,7 +290,7 @@ async fn a_write_needs_a_stamp_or_a_live_session_and_a_lifetime() {
 
 #[tokio::test(start_paused = true)]
 async fn ended_sessions_free_their_keys_their_places_and_their_rows() {
-    let (cluster, api) = world(1).await;
+    let (cluster, api) = start_cluster(1).await;
     let few = json!({ "sessions": { "itemsMax": 1, "defaultTtl": "1800s" } });
     api.set_rule(REALM, "collections", few).await;
     api.log_in(ANN, "a").await;
@@ -300,7 +301,7 @@ async fn ended_sessions_free_their_keys_their_places_and_their_rows() {
     api.ok("EndSessions", end).await;
     assert!(api.has_session(ANN, "b").await, "a retry ends no later session");
     sleep(Duration::from_secs(10)).await;
-    assert_eq!(rows(&cluster, RowKind::Item), 2);
+    assert_eq!(count_rows(&cluster, RowKind::Item), 2);
     assert_eq!(api.look_up(REALM, "sessions/a").await, "bob=1");
     assert!(
         api.list(ANN, "-", "").await.is_empty(),
@@ -315,16 +316,19 @@ async fn ended_sessions_free_their_keys_their_places_and_their_rows() {
     )
     .await;
     sleep(Duration::from_secs(10)).await;
-    assert_eq!(rows(&cluster, RowKind::Item), 1);
+    assert_eq!(count_rows(&cluster, RowKind::Item), 1);
     sleep(Duration::from_secs(1_800)).await;
-    assert_eq!((rows(&cluster, RowKind::Item), api.usage(REALM).await[1]), (0, 0));
+    assert_eq!(
+        (count_rows(&cluster, RowKind::Item), api.usage(REALM).await[1]),
+        (0, 0)
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn no_collection_becomes_one_of_sessions_or_stops_being_one() {
-    let (_cluster, api) = world(1).await;
+    let (_cluster, api) = start_cluster(1).await;
     let wrong = async |name: &str, rules: Value| {
-        let mut all = declared();
+        let mut all = session_collections();
         all[name] = rules;
         let error = api.try_rule(REALM, "collections", all).await.unwrap_err();
         error.violations[0].field.rsplit('.').next().unwrap().to_owned()
@@ -357,7 +361,7 @@ async fn no_collection_becomes_one_of_sessions_or_stops_being_one() {
 
 #[tokio::test(start_paused = true)]
 async fn all_of_it_is_refused_until_the_upgrade_is_final() {
-    let mut cluster = stored::of_level(5).await;
+    let mut cluster = stored::stopped_at_level(5).await;
     for id in 1..=3 {
         cluster.start(id).await;
     }
@@ -405,7 +409,11 @@ async fn all_of_it_is_refused_until_the_upgrade_is_final() {
         }
         assert!(api.stamp(ANN).await.is_null());
         let refused = api
-            .try_rule(REALM, "collections", json!({ "s": declared()["sessions"] }))
+            .try_rule(
+                REALM,
+                "collections",
+                json!({ "s": session_collections()["sessions"] }),
+            )
             .await;
         assert_eq!(refused.unwrap_err().reason, "UPGRADE_UNFINISHED");
     }
@@ -413,7 +421,7 @@ async fn all_of_it_is_refused_until_the_upgrade_is_final() {
     api.set_rule(
         REALM,
         "collections",
-        json!({ "sessions": declared()["sessions"] }),
+        json!({ "sessions": session_collections()["sessions"] }),
     )
     .await;
     api.log_in(ANN, "a").await;

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::realm_owned::{OWN, world};
+use super::realm_owned::{REALM_ITEMS, start_cluster};
 use super::{ANN, BOB, REALM};
 use crate::common::request_id;
 
@@ -11,7 +11,7 @@ fn sign_up(code: u64, id: &str, address: &str) -> Value {
     json!({ "parent": REALM, "requestId": request_id(), "parts": [
         { "newAccount": { "accountId": id, "account": { "identifiers": [email] } },
           "writes": [{ "collection": "notes", "key": "welcome", "json": "1" }] },
-        { "name": OWN,
+        { "name": REALM_ITEMS,
           "conditions": [{ "collection": "cards", "key": "invitation", "json": code.to_string() }],
           "writes": [{ "collection": "cards", "key": "invitation", "take": true }] },
     ] })
@@ -19,8 +19,8 @@ fn sign_up(code: u64, id: &str, address: &str) -> Value {
 
 #[tokio::test(start_paused = true)]
 async fn an_invitation_is_used_exactly_when_its_account_is_made() {
-    let (_cluster, api) = world(3).await;
-    api.put(OWN, "cards/invitation", 7).await;
+    let (_cluster, api) = start_cluster(3).await;
+    api.put(REALM_ITEMS, "cards/invitation", 7).await;
     for (request, refusal) in [
         (sign_up(8, "", "ann@example.com"), "ITEM_VALUE_MISMATCH"),
         (sign_up(7, "", "ann@example.com"), "IDENTIFIER_UNAVAILABLE"),
@@ -57,7 +57,7 @@ async fn an_invitation_is_used_exactly_when_its_account_is_made() {
 
 #[tokio::test(start_paused = true)]
 async fn takes_pay_an_active_account_once_and_a_purge_does_not_deny_that() {
-    let (_cluster, api) = world(1).await;
+    let (_cluster, api) = start_cluster(1).await;
     api.put(BOB, "notes/a", 10).await;
     api.put(BOB, "notes/b", 20).await;
     let takes = ["b", "a"].map(|key| json!({ "collection": "notes", "key": key, "take": true }));

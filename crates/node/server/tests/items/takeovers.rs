@@ -6,17 +6,17 @@ use holdfast_accounts::testing::invented_hash;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::sessions::{declared, password, world};
+use super::sessions::{password, session_collections, start_cluster};
 use super::{ANN, BOB, REALM};
 use crate::common::json::Api;
 use crate::common::{request_id, stored};
 
-fn required(key: &str) -> Value {
+fn required_session(key: &str) -> Value {
     json!({ "collection": "sessions", "key": key, "required": true })
 }
 
 /// Each way to change the credentials of Ann, who has the password `id`.
-fn changes(id: &Value, session: &Value) -> [(&'static str, Value); 3] {
+fn credential_changes(id: &Value, session: &Value) -> [(&'static str, Value); 3] {
     let codes = json!({ "recoveryCodes": { "codes": [{ "hash": invented_hash("code") }] } });
     [
         ("AddCredential", json!({ "credential": codes })),
@@ -34,7 +34,7 @@ fn changes(id: &Value, session: &Value) -> [(&'static str, Value); 3] {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_valid_session_changes_credentials_if_it_is_required() {
-    let (_cluster, api) = world(3).await;
+    let (_cluster, api) = start_cluster(3).await;
     let id = api.give_password(ANN, "old").await;
     api.log_in(ANN, "thief").await;
     let reset = json!({ "name": ANN, "credentialId": id, "credential": password("reset") });
@@ -44,7 +44,7 @@ async fn only_a_valid_session_changes_credentials_if_it_is_required() {
     api.log_in(BOB, "bob").await;
     let before = api.ok("ListCredentials", json!({ "name": ANN })).await;
     for key in ["thief", "expired", "bob", "never"] {
-        for (verb, request) in changes(&id, &required(key)) {
+        for (verb, request) in credential_changes(&id, &required_session(key)) {
             let refused = api.call(verb, request).await.unwrap_err();
             assert_eq!(refused.reason, "ITEM_NOT_FOUND", "{verb} {key}");
             assert_eq!(refused.metadata["field"], "kept_session");
@@ -54,7 +54,7 @@ async fn only_a_valid_session_changes_credentials_if_it_is_required() {
     assert_eq!(before["credentials"], after["credentials"]);
 
     api.log_in(ANN, "owner").await;
-    for (verb, mut request) in changes(&id, &required("owner")) {
+    for (verb, mut request) in credential_changes(&id, &required_session("owner")) {
         request["requestId"] = request_id().into();
         api.ok(verb, request.clone()).await;
         assert!(api.has_session(ANN, "owner").await, "{verb}");
@@ -69,16 +69,16 @@ async fn only_a_valid_session_changes_credentials_if_it_is_required() {
 
 #[tokio::test(start_paused = true)]
 async fn a_first_password_ends_sessions_only_if_the_request_asks() {
-    let (_cluster, api) = world(1).await;
+    let (_cluster, api) = start_cluster(1).await;
     for key in ["stranger", "owner"] {
         api.log_in(ANN, key).await;
     }
-    let first = json!({ "name": ANN, "credential": password("first"), "keptSession": required("owner"), "endSessions": true });
+    let first = json!({ "name": ANN, "credential": password("first"), "keptSession": required_session("owner"), "endSessions": true });
     api.ok("AddCredential", first).await;
     assert!(api.has_session(ANN, "owner").await && !api.has_session(ANN, "stranger").await);
 
     api.log_in(BOB, "bob").await;
-    // This is how a program for 0.6.0 sets it.
+    // A program written for release 0.6.0 sets the first password like this.
     let first = json!({ "name": BOB, "credential": password("first") });
     api.ok("AddCredential", first).await;
     assert!(api.has_session(BOB, "bob").await);
@@ -86,33 +86,33 @@ async fn a_first_password_ends_sessions_only_if_the_request_asks() {
 
 #[tokio::test(start_paused = true)]
 async fn no_session_can_be_required_until_the_upgrade_is_final() {
-    let mut cluster = stored::of_level(6).await;
+    let mut cluster = stored::stopped_at_level(6).await;
     for id in 1..=3 {
         cluster.start(id).await;
     }
     cluster.wait_ready().await;
     let api = Api::of(&cluster, cluster.follower());
-    api.set_rule(REALM, "collections", declared()).await;
+    api.set_rule(REALM, "collections", session_collections()).await;
     api.account(REALM, "ann").await;
     api.log_in(ANN, "own").await;
     let kept = json!({ "collection": "sessions", "key": "own" });
     let first = json!({ "name": ANN, "credential": password("first"), "keptSession": kept });
     let id = api.ok("AddCredential", first).await["credential"]["credentialId"].take();
     for node in 1..=3 {
-        for (verb, request) in changes(&id, &required("own")) {
+        for (verb, request) in credential_changes(&id, &required_session("own")) {
             let refused = Api::of(&cluster, node).fails(verb, request).await;
             assert_eq!(refused, "UPGRADE_UNFINISHED", "{verb}");
         }
     }
     api.ok("FinalizeUpgrade", json!({})).await;
-    for (verb, request) in changes(&id, &required("own")) {
+    for (verb, request) in credential_changes(&id, &required_session("own")) {
         api.ok(verb, request).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_hold_shows_ended_sessions_before_and_after_their_rows_go() {
-    let (_cluster, api) = world(1).await;
+    let (_cluster, api) = start_cluster(1).await;
     for (name, key) in [(ANN, "a"), (ANN, "b"), (ANN, "c"), (BOB, "bob")] {
         api.log_in(name, key).await;
     }
@@ -138,8 +138,8 @@ async fn a_hold_shows_ended_sessions_before_and_after_their_rows_go() {
 
 #[tokio::test(start_paused = true)]
 async fn the_end_of_sessions_is_in_the_history_and_names_its_reach() {
-    let (_cluster, api) = world(3).await;
-    let mut all = declared();
+    let (_cluster, api) = start_cluster(3).await;
+    let mut all = session_collections();
     all["plain"] = json!({ "uniqueKeys": true });
     all["tokens"] = json!({ "secret": true });
     all["guests"] = json!({ "owner": "COLLECTION_OWNER_REALM", "defaultTtl": "60s" });

@@ -4,7 +4,7 @@ use holdfast_wire::v1;
 use holdfast_wire::v1::privacy_service_client::PrivacyServiceClient;
 use serde_json::{Value, json};
 
-use super::{ANN, BOB, REALM, World, decided};
+use super::{ANN, BOB, PrivacyCluster, REALM, consent_request};
 use crate::common::json::Api;
 use crate::common::request_id;
 
@@ -22,24 +22,24 @@ impl Api {
 
 #[tokio::test(start_paused = true)]
 async fn a_key_lasts_as_long_as_the_consent_and_never_comes_again() {
-    let World { api, .. } = &World::new(3, true).await;
+    let PrivacyCluster { api, .. } = &PrivacyCluster::new(3, true).await;
     assert_eq!(api.keys(ANN, "ads").await, []);
-    let mut grant = decided(ANN, "ads", "GRANTED");
+    let mut grant = consent_request(ANN, "ads", "GRANTED");
     grant["requestId"] = request_id().into();
     api.ok("RecordConsent", grant.clone()).await;
-    api.decide(ANN, "mail", "GRANTED").await;
+    api.record_consent(ANN, "mail", "GRANTED").await;
     let (first, mail) = (api.keys(ANN, "ads").await, api.keys(ANN, "mail").await);
     assert!(first.len() == 1 && first != mail);
 
     // Consent to a new text keeps the key.
-    api.decide(ANN, "ads", "GRANTED").await;
+    api.record_consent(ANN, "ads", "GRANTED").await;
     assert_eq!(api.keys(ANN, "ads").await, first);
     api.ok(
         "PlaceLegalHold",
         json!({ "name": ANN, "caseReference": "case 1" }),
     )
     .await;
-    api.decide(ANN, "ads", "WITHDRAWN").await;
+    api.record_consent(ANN, "ads", "WITHDRAWN").await;
     // A late retry of the grant does not undo the withdrawal.
     api.ok("RecordConsent", grant).await;
     assert_eq!(api.keys(ANN, "ads").await, []);
@@ -47,7 +47,7 @@ async fn a_key_lasts_as_long_as_the_consent_and_never_comes_again() {
     assert_eq!(listed["grantedPurposes"], json!(["mail"]));
     assert_eq!(listed["records"].as_array().unwrap().len(), 4);
 
-    api.decide(ANN, "ads", "GRANTED").await;
+    api.record_consent(ANN, "ads", "GRANTED").await;
     let second = api.keys(ANN, "ads").await;
     assert!(second.len() == 1 && second != first);
     assert_eq!(api.keys(ANN, "mail").await, mail);
@@ -59,9 +59,9 @@ async fn a_key_lasts_as_long_as_the_consent_and_never_comes_again() {
 
 #[tokio::test(start_paused = true)]
 async fn keys_follow_a_merge_and_its_undoing() {
-    let World { api, .. } = &World::new(1, true).await;
+    let PrivacyCluster { api, .. } = &PrivacyCluster::new(1, true).await;
     for (account, purpose) in [(ANN, "ads"), (BOB, "ads"), (BOB, "mail")] {
-        api.decide(account, purpose, "GRANTED").await;
+        api.record_consent(account, purpose, "GRANTED").await;
     }
     let (of_ann, of_bob) = (api.keys(ANN, "ads").await, api.keys(BOB, "ads").await);
     api.ok("MergeAccounts", json!({ "name": ANN, "mergedAccount": BOB }))
@@ -70,7 +70,7 @@ async fn keys_follow_a_merge_and_its_undoing() {
     assert_eq!(api.keys(ANN, "ads").await, both);
     assert_eq!(api.keys(BOB, "ads").await, both);
 
-    api.decide(ANN, "mail", "WITHDRAWN").await;
+    api.record_consent(ANN, "mail", "WITHDRAWN").await;
     api.ok("UndoMerge", json!({ "name": BOB })).await;
     assert_eq!(api.keys(ANN, "ads").await, of_ann);
     assert_eq!(api.keys(BOB, "ads").await, of_bob);
@@ -79,11 +79,11 @@ async fn keys_follow_a_merge_and_its_undoing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_merge_creates_and_destroys_keys_as_the_latest_decision_would() {
-    let World { api, .. } = &World::new(1, true).await;
+    let PrivacyCluster { api, .. } = &PrivacyCluster::new(1, true).await;
     let merge = json!({ "name": ANN, "mergedAccount": BOB });
-    api.decide(ANN, "ads", "GRANTED").await;
-    api.decide(BOB, "ads", "WITHDRAWN").await;
-    api.decide(BOB, "mail", "GRANTED").await;
+    api.record_consent(ANN, "ads", "GRANTED").await;
+    api.record_consent(BOB, "ads", "WITHDRAWN").await;
+    api.record_consent(BOB, "mail", "GRANTED").await;
     let (ads, of_bob) = (api.keys(ANN, "ads").await, api.keys(BOB, "mail").await);
     api.ok("MergeAccounts", merge.clone()).await;
     let mail = api.keys(ANN, "mail").await;
@@ -91,27 +91,28 @@ async fn a_merge_creates_and_destroys_keys_as_the_latest_decision_would() {
     assert_eq!(mail[1..], [(of_bob[0].0.clone(), true)]);
 
     api.ok("UndoMerge", json!({ "name": BOB })).await;
-    // What services have encrypted during the merge stays readable for the one who consents.
+    // What services have encrypted during the merge stays readable for the account that has the
+    // consent.
     assert_eq!(
         api.keys(BOB, "mail").await,
         [of_bob[0].clone(), (mail[0].0.clone(), true)]
     );
     assert!(api.ok("ListConsents", json!({ "name": ANN })).await["grantedPurposes"].is_null());
     for (purpose, lost) in [("ads", &ads[0]), ("mail", &mail[0])] {
-        api.decide(ANN, purpose, "GRANTED").await;
+        api.record_consent(ANN, purpose, "GRANTED").await;
         assert_ne!(&api.keys(ANN, purpose).await[0], lost, "{purpose}");
     }
 
     // The survivor's later withdrawal destroys the key that arrives.
-    api.decide(ANN, "mail", "WITHDRAWN").await;
+    api.record_consent(ANN, "mail", "WITHDRAWN").await;
     api.ok("MergeAccounts", merge).await;
-    api.decide(ANN, "mail", "GRANTED").await;
+    api.record_consent(ANN, "mail", "GRANTED").await;
     assert_eq!(api.keys(ANN, "mail").await.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_bad_decision_names_its_field() {
-    let World { api, .. } = &World::new(1, false).await;
+    let PrivacyCluster { api, .. } = &PrivacyCluster::new(1, false).await;
     for (field, value, expected) in [
         ("purpose", json!("unknown"), "INVALID_FIELD purpose"),
         ("decision", json!(0), "INVALID_FIELD decision"),
@@ -119,19 +120,19 @@ async fn a_bad_decision_names_its_field() {
         ("source", json!("x".repeat(129)), "INVALID_FIELD source"),
         ("name", json!(format!("{ANN}e")), "ACCOUNT_NOT_FOUND"),
     ] {
-        let mut request = decided(ANN, "ads", "GRANTED");
+        let mut request = consent_request(ANN, "ads", "GRANTED");
         request[field] = value;
         assert_eq!(api.fails("RecordConsent", request).await, expected);
     }
     // A person can still withdraw after the purpose was removed.
-    api.decide(ANN, "ads", "GRANTED").await;
+    api.record_consent(ANN, "ads", "GRANTED").await;
     api.set_rule(REALM, "purposes", json!({})).await;
-    api.decide(ANN, "ads", "WITHDRAWN").await;
+    api.record_consent(ANN, "ads", "WITHDRAWN").await;
 }
 
 #[tokio::test]
 async fn an_export_has_the_whole_person_and_no_secret() {
-    let World { api, .. } = &World::new(1, true).await;
+    let PrivacyCluster { api, .. } = &PrivacyCluster::new(1, true).await;
     let collections = json!({ "notes": { "feed": true }, "tokens": { "readRoles": ["ROLE_LOGIN"] } });
     api.set_rule(REALM, "collections", collections).await;
     api.account(REALM, "cem").await;
@@ -140,7 +141,7 @@ async fn an_export_has_the_whole_person_and_no_secret() {
     api.put(ANN, "tokens/hidden-key", 7_654_321).await;
     api.put(BOB, "notes/of-bob", 2).await;
     api.add_secret(BOB, "hidden-hash").await;
-    api.decide(BOB, "ads", "GRANTED").await;
+    api.record_consent(BOB, "ads", "GRANTED").await;
     api.ok("MergeAccounts", json!({ "name": ANN, "mergedAccount": BOB }))
         .await;
     api.get(ANN, "notes/of-bob").await;
@@ -150,7 +151,7 @@ async fn an_export_has_the_whole_person_and_no_secret() {
     )
     .await;
 
-    let all = exported(api, BOB).await;
+    let all = export_person(api, BOB).await;
     let names = all.accounts.iter().map(|one| &one.account.as_ref().unwrap().name);
     assert!(names.eq([ANN, BOB]));
     assert_eq!(all.accounts[0].consents[0].merged_account, BOB);
@@ -170,7 +171,7 @@ async fn an_export_has_the_whole_person_and_no_secret() {
     }
 }
 
-async fn exported(api: &Api, account: &str) -> v1::ExportPersonalDataResponse {
+async fn export_person(api: &Api, account: &str) -> v1::ExportPersonalDataResponse {
     let request = v1::ExportPersonalDataRequest {
         name: account.into(),
         ..Default::default()
@@ -186,7 +187,7 @@ async fn exported(api: &Api, account: &str) -> v1::ExportPersonalDataResponse {
 
 #[tokio::test]
 async fn a_collection_says_whether_an_export_withholds_it() {
-    let World { api, .. } = &World::new(1, true).await;
+    let PrivacyCluster { api, .. } = &PrivacyCluster::new(1, true).await;
     let rules = json!({ "health": { "callers": ["clinic"], "secret": false }, "links": { "secret": true } });
     api.set_rule(REALM, "collections", rules).await;
     // An older client that does not know the setting leaves it unchanged.
@@ -198,7 +199,7 @@ async fn a_collection_says_whether_an_export_withholds_it() {
     .await;
     api.put(ANN, "health/pulse", 61).await;
     api.put(ANN, "links/a", 1).await;
-    let all = exported(api, ANN).await;
+    let all = export_person(api, ANN).await;
     assert_eq!(all.withheld_collections, ["links"]);
     let values: Vec<_> = all.items.into_iter().map(|item| item.value).collect();
     assert_eq!(values, [Some(v1::item::Value::Json("61".into())), None]);

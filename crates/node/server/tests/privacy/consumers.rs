@@ -10,7 +10,7 @@ use holdfast_wire::v1::AccountState;
 use holdfast_wire::v1::ChangeKind::{Created, Purged};
 use serde_json::json;
 
-use super::{ANN, BOB, REALM, World};
+use super::{ANN, BOB, PrivacyCluster, REALM};
 use crate::common::consumer::Consumer;
 use crate::common::json::Api;
 use crate::common::request_id;
@@ -38,7 +38,7 @@ async fn create_many(api: &Api, realm: &str, count: usize) {
 
 #[tokio::test]
 async fn a_cursor_counts_only_up_to_the_first_purge_that_its_stream_lacks() {
-    let World { api, .. } = &World::new(1, true).await;
+    let PrivacyCluster { api, .. } = &PrivacyCluster::new(1, true).await;
     let only_new = json!({ "kinds": ["CHANGE_KIND_CREATED"] });
     let mut filtered = api.consume(REALM, "filtered", only_new.clone()).await;
     // A start without the cursor is harmless as long as no account was purged.
@@ -88,7 +88,7 @@ async fn a_cursor_counts_only_up_to_the_first_purge_that_its_stream_lacks() {
 
 #[tokio::test]
 async fn a_consumer_that_lacks_a_merge_has_not_erased_the_merged_account() {
-    let World { api, .. } = &World::new(1, true).await;
+    let PrivacyCluster { api, .. } = &PrivacyCluster::new(1, true).await;
     let mut kinds = vec!["CHANGE_KIND_CREATED", "CHANGE_KIND_PURGED"];
     let mut without = api.consume(REALM, "without", json!({ "kinds": kinds })).await;
     kinds.push("CHANGE_KIND_MERGED");
@@ -105,7 +105,7 @@ async fn a_consumer_that_lacks_a_merge_has_not_erased_the_merged_account() {
 
 #[tokio::test]
 async fn a_consumer_that_lacks_the_undoing_of_a_merge_has_the_person_in_the_survivor() {
-    let World { api, .. } = &World::new(1, true).await;
+    let PrivacyCluster { api, .. } = &PrivacyCluster::new(1, true).await;
     let mut kinds = vec!["CHANGE_KIND_CREATED", "CHANGE_KIND_PURGED", "CHANGE_KIND_MERGED"];
     let mut without = api.consume(REALM, "without", json!({ "kinds": kinds })).await;
     kinds.push("CHANGE_KIND_MERGE_UNDONE");
@@ -125,7 +125,7 @@ async fn a_consumer_that_lacks_the_undoing_of_a_merge_has_the_person_in_the_surv
 
 #[tokio::test]
 async fn a_consumer_that_was_registered_after_a_merge_is_no_witness_for_that_person() {
-    let World { api, .. } = &World::new(1, true).await;
+    let PrivacyCluster { api, .. } = &PrivacyCluster::new(1, true).await;
     api.ok("MergeAccounts", json!({ "name": ANN, "mergedAccount": BOB }))
         .await;
     let mut late = api.consume(REALM, "late", json!({})).await;
@@ -145,7 +145,7 @@ async fn a_consumer_that_was_registered_after_a_merge_is_no_witness_for_that_per
 
 #[tokio::test]
 async fn a_purge_during_a_filtered_snapshot_leaves_no_gap() {
-    let World { api, .. } = &World::new(1, true).await;
+    let PrivacyCluster { api, .. } = &PrivacyCluster::new(1, true).await;
     create_many(api, REALM, 100).await;
     let mut request = json!({ "snapshot": {}, "states": ["ACCOUNT_STATE_ACTIVE"] });
     let first = api.consume(REALM, "lake", request.clone()).await;
@@ -166,7 +166,7 @@ async fn a_purge_during_a_filtered_snapshot_leaves_no_gap() {
 
 #[tokio::test]
 async fn a_purged_realm_empties_its_copies_and_has_receipts() {
-    let World { api, .. } = &World::new(1, true).await;
+    let PrivacyCluster { api, .. } = &PrivacyCluster::new(1, true).await;
     let shop = json!({ "realm": { "name": SHOP }, "rulesOf": REALM });
     api.ok("CreateRealm", shop.clone()).await;
     let mut lake = api
@@ -175,13 +175,13 @@ async fn a_purged_realm_empties_its_copies_and_has_receipts() {
     let away = api.consume(SHOP, "away", json!({})).await.cursor;
     create_many(api, SHOP, 260).await;
     let (early, zoe) = (api.account(SHOP, "early").await, api.account(SHOP, "zoe").await);
-    lake.reach(&zoe, Created).await;
+    lake.read_until(&zoe, Created).await;
     let deletion = |grace: &str| json!({ "name": SHOP, "confirm": "shop", "grace": grace });
 
     api.ok("DeleteRealm", deletion("600s")).await;
-    api.decide(&zoe, "ads", "WITHDRAWN").await;
+    api.record_consent(&zoe, "ads", "WITHDRAWN").await;
     api.erase(&early).await;
-    lake.reach(&early, Purged).await;
+    lake.read_until(&early, Purged).await;
     lake.acknowledge().await;
     assert_eq!(
         api.receipt(&early).await["acknowledgedConsumers"],
@@ -198,8 +198,8 @@ async fn a_purged_realm_empties_its_copies_and_has_receipts() {
     api.ok("DeleteRealm", deletion("0s")).await;
     let before = lake.cursor.clone();
     lake.changes.clear();
-    lake.reach(&early, Purged).await;
-    // Neither an earlier cursor nor one from among the purges counts.
+    lake.read_until(&early, Purged).await;
+    // Neither an earlier cursor nor one from the middle of the purges counts.
     for cursor in [before, lake.cursor.clone()] {
         lake.cursor = cursor;
         lake.acknowledge().await;
@@ -215,7 +215,7 @@ async fn a_purged_realm_empties_its_copies_and_has_receipts() {
             json!({ "cursor": lake.cursor, "includeAccounts": true }),
         )
         .await;
-    rest.reach(&zoe, Purged).await;
+    rest.read_until(&zoe, Purged).await;
     let all = || lake.changes.iter().chain(&rest.changes);
     assert_eq!(
         (
@@ -237,7 +237,8 @@ async fn a_purged_realm_empties_its_copies_and_has_receipts() {
     receipts_and_cursors_outlast_the_name(api, &away).await;
 }
 
-/// `away` is the cursor of a consumer that has had nothing of the purged realm's end.
+/// Checks receipts and cursors after a new realm has taken the purged realm's name. `away` is the
+/// cursor of a consumer that has received none of that realm's purges.
 async fn receipts_and_cursors_outlast_the_name(api: &Api, away: &str) {
     let [early, zoe] = ["early", "zoe"].map(|id| format!("{SHOP}/accounts/{id}"));
     for (name, line) in [
@@ -258,7 +259,7 @@ async fn receipts_and_cursors_outlast_the_name(api: &Api, away: &str) {
         "ACCOUNT_NOT_FOUND"
     );
     let mut back = api.consume(SHOP, "away", json!({ "cursor": away })).await;
-    back.reach(&zoe, Purged).await;
+    back.read_until(&zoe, Purged).await;
     back.acknowledge().await;
     assert_eq!(
         api.receipt(SHOP).await["acknowledgedConsumers"],
@@ -268,7 +269,7 @@ async fn receipts_and_cursors_outlast_the_name(api: &Api, away: &str) {
 
 #[tokio::test]
 async fn a_restored_cluster_takes_no_acknowledgement_for_a_realm_that_was_purged_before() {
-    let mut world = World::new(1, true).await;
+    let mut world = PrivacyCluster::new(1, true).await;
     let api = &world.api;
     api.ok("CreateRealm", json!({ "realm": { "name": SHOP } })).await;
     let ann = api.account(SHOP, "ann").await;
@@ -278,7 +279,7 @@ async fn a_restored_cluster_takes_no_acknowledgement_for_a_realm_that_was_purged
         json!({ "name": SHOP, "confirm": "shop", "grace": "0s" }),
     )
     .await;
-    lake.reach(&ann, Purged).await;
+    lake.read_until(&ann, Purged).await;
     drop(lake);
 
     // A restore marks all entries of the ledger as inherited.
@@ -300,7 +301,7 @@ async fn a_restored_cluster_takes_no_acknowledgement_for_a_realm_that_was_purged
 
     let api = Api::of(&world.cluster, 1);
     let mut lake = api.consume(SHOP, "lake", json!({})).await;
-    lake.reach(&ann, Purged).await;
+    lake.read_until(&ann, Purged).await;
     assert!(lake.acknowledge().await);
     assert_eq!(api.receipt(SHOP).await["pendingConsumers"], json!(["lake"]));
 }

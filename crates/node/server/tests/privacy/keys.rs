@@ -4,7 +4,7 @@ use holdfast_accounts::testing::invented_hash;
 use holdfast_keys::{key_file, note};
 use serde_json::json;
 
-use super::{ANN, BOB, REALM, World, from_file, number};
+use super::{ANN, BOB, PrivacyCluster, REALM, from_file, parse_u64};
 use crate::common::eventually;
 use crate::common::json::Api;
 
@@ -33,16 +33,16 @@ impl Api {
         status.is_ok_and(|status| status["node"]["alarms"].to_string().contains(kind))
     }
 
-    pub(super) async fn sealed(&self, generation: u64) {
+    pub(super) async fn wait_until_sealed(&self, generation: u64) {
         eventually("all secrets are sealed", async || {
             let keys = &self.privacy().await["keys"];
-            keys["state"] == "KEY_STATE_SEALED" && number(&keys["generation"]) == generation
+            keys["state"] == "KEY_STATE_SEALED" && parse_u64(&keys["generation"]) == generation
         })
         .await;
     }
 }
 
-impl World {
+impl PrivacyCluster {
     /// Restarts a node with a file of the folder as its root key.
     pub(super) async fn restart_with(&mut self, id: u64, file: Option<&str>) -> Api {
         self.cluster.stop(id).await;
@@ -56,7 +56,7 @@ impl World {
 
 #[tokio::test]
 async fn secrets_are_sealed_once_every_member_has_the_root_key() {
-    let mut world = World::new(3, false).await;
+    let mut world = PrivacyCluster::new(3, false).await;
     world.api.add_secret(ANN, "zq9ann").await;
     world.api.put(ANN, "notes/a", 987_654_321).await;
     eventually("a node warns", async || {
@@ -68,12 +68,12 @@ async fn secrets_are_sealed_once_every_member_has_the_root_key() {
         world.restart_with(id, Some("root.key")).await;
     }
     Api::of(&world.cluster, 3).add_secret(BOB, "zq9bob").await;
-    eventually("all have it", async || world.having("zq9bob").len() == 3).await;
+    eventually("all have it", async || world.disks_with("zq9bob").len() == 3).await;
 
     let api = world.restart_with(3, Some("root.key")).await;
-    api.sealed(1).await;
-    api.forget().await;
-    assert!(world.having("zq9").is_empty() && world.having("987654321").is_empty());
+    api.wait_until_sealed(1).await;
+    api.compact_erasures().await;
+    assert!(world.disks_with("zq9").is_empty() && world.disks_with("987654321").is_empty());
     assert_eq!(api.has_secret(ANN, "zq9ann").await, Ok(true));
     assert_eq!(api.has_secret(BOB, "zq9bob").await, Ok(true));
     assert_eq!(api.get(ANN, "notes/a").await, "987654321");
@@ -85,9 +85,9 @@ async fn secrets_are_sealed_once_every_member_has_the_root_key() {
 
 #[tokio::test]
 async fn a_node_without_the_root_key_says_so_and_loses_nothing() {
-    let mut world = World::new(1, true).await;
+    let mut world = PrivacyCluster::new(1, true).await;
     world.api.add_secret(ANN, "zq9ann").await;
-    assert!(world.having("zq9ann").is_empty());
+    assert!(world.disks_with("zq9ann").is_empty());
     key_file::create(&world.folder.path().join("wrong.key")).unwrap();
     for file in [None, Some("wrong.key"), Some("later.key")] {
         let api = world.restart_with(1, file).await;
@@ -111,12 +111,12 @@ async fn a_node_without_the_root_key_says_so_and_loses_nothing() {
         api.has_secret(ANN, "zq9ann").await == Ok(true)
     })
     .await;
-    assert!(world.having("zq9").is_empty());
+    assert!(world.disks_with("zq9").is_empty());
 }
 
 #[tokio::test]
 async fn a_rotation_waits_for_a_member_that_lacks_the_new_root_key() {
-    let mut world = World::new(3, true).await;
+    let mut world = PrivacyCluster::new(3, true).await;
     world.api.add_secret(ANN, "zq9ann").await;
     let (new, old) = (
         world.folder.path().join("root.key"),
@@ -137,7 +137,7 @@ async fn a_rotation_waits_for_a_member_that_lacks_the_new_root_key() {
     world.cluster.stop(leader).await;
     std::fs::copy(&new, &old).unwrap();
     world.cluster.start(leader).await;
-    api.sealed(2).await;
+    api.wait_until_sealed(2).await;
     assert_eq!(
         api.privacy().await["keys"]["dataKeys"].as_array().unwrap().len(),
         1
@@ -158,14 +158,14 @@ async fn a_rotation_waits_for_a_member_that_lacks_the_new_root_key() {
 
 #[tokio::test]
 async fn another_root_key_is_taken_only_on_request() {
-    let mut world = World::new(1, true).await;
+    let mut world = PrivacyCluster::new(1, true).await;
     world.api.add_secret(ANN, "zq9ann").await;
     let file = world.folder.path().join("root.key");
     std::fs::remove_file(&file).unwrap();
     key_file::create(&file).unwrap();
     assert_eq!(world.api.fails("RotateKeys", json!({})).await, "ROOT_KEY_MISSING");
     world.api.ok("RotateKeys", json!({ "rootKeyLost": true })).await;
-    world.api.sealed(2).await;
+    world.api.wait_until_sealed(2).await;
     let api = world.restart_with(1, Some("root.key")).await;
     eventually("it reads", async || {
         api.has_secret(ANN, "zq9ann").await == Ok(true)
@@ -175,7 +175,7 @@ async fn another_root_key_is_taken_only_on_request() {
 
 #[tokio::test]
 async fn a_new_receipt_key_signs_only_once_every_member_has_it() {
-    let mut world = World::new(3, true).await;
+    let mut world = PrivacyCluster::new(3, true).await;
     world.api.erase(ANN).await;
     let api = Api::of(&world.cluster, world.cluster.leader().unwrap());
     let key = async || {
@@ -205,11 +205,11 @@ async fn a_new_receipt_key_signs_only_once_every_member_has_it() {
     assert!(key().await == old && signs_with(&api, &old).await);
 
     world.cluster.start(away).await;
-    api.sealed(3).await;
+    api.wait_until_sealed(3).await;
     let new = key().await;
     assert!(signs_with(&api, &new).await && !signs_with(&api, &old).await);
     api.ok("RotateKeys", json!({ "rootOnly": true })).await;
-    api.sealed(4).await;
+    api.wait_until_sealed(4).await;
     assert_eq!(api.privacy().await["keys"]["earlierVerifierKeys"], json!([old]));
     let restarted = world.restart_with(away, Some("root.key")).await;
     eventually("it signs with the new key", async || {

@@ -5,19 +5,19 @@ use holdfast_wire::v1;
 use holdfast_wire::v1::privacy_admin_service_client::PrivacyAdminServiceClient;
 use serde_json::{Value, json};
 
-use super::{ANN, BOB, REALM, World, from_file};
+use super::{ANN, BOB, PrivacyCluster, REALM, from_file};
 use crate::common::eventually;
 use crate::common::json::Api;
 
-const ALARM: &str = "ROOT_KEY_UNAVAILABLE";
+const KEY_ALARM: &str = "ROOT_KEY_UNAVAILABLE";
 
-/// The request that gives this account a passkey, which is always the same one.
+/// The request that adds a fixed passkey to this account.
 fn passkey(account: &str) -> Value {
     let passkey = json!({ "rawId": "AAAAAAAAAAAAAAAAAAAAAA==", "publicKey": "pQ==" });
     json!({ "name": account, "credential": { "passkey": passkey } })
 }
 
-impl World {
+impl PrivacyCluster {
     /// Puts another key into the file. Returns the request that gives up the secrets.
     async fn lose_root_key(&self) -> Value {
         let file = self.folder.path().join("root.key");
@@ -29,15 +29,15 @@ impl World {
 
     async fn restart_without_keys(&mut self, id: u64) -> Api {
         let api = self.restart_with(id, Some("root.key")).await;
-        eventually("it warns", async || api.has_alarm(ALARM).await).await;
+        eventually("it warns", async || api.has_alarm(KEY_ALARM).await).await;
         api
     }
 }
 
 impl Api {
     /// Waits for the new keys, which members unwrap only after the secrets are deleted.
-    async fn has_new_keys(&self) {
-        self.sealed(2).await;
+    async fn wait_for_new_keys(&self) {
+        self.wait_until_sealed(2).await;
         eventually("all members have the keys", async || {
             let status = self.privacy().await;
             let mut members = status["members"].as_array().unwrap().iter();
@@ -46,14 +46,14 @@ impl Api {
         .await;
     }
 
-    async fn is_barred(&self, account: &str) -> bool {
+    async fn is_restricted(&self, account: &str) -> bool {
         let found = self.ok("GetAccount", json!({ "name": account })).await;
         found["account"]["restrictions"]
             .to_string()
             .contains("secrets_lost")
     }
 
-    async fn refuses_to_give_up(&self, request: &Value, words: &str) {
+    async fn expect_refusal(&self, request: &Value, words: &str) {
         let request = v1::GiveUpSecretsRequest {
             lost_root_key: request["lostRootKey"].as_str().unwrap().into(),
             context: Some(v1::RequestContext {
@@ -72,20 +72,20 @@ impl Api {
 
 #[tokio::test]
 async fn a_running_node_notices_the_loss_in_time() {
-    let world = World::new(1, true).await;
+    let world = PrivacyCluster::new(1, true).await;
     let api = &world.api;
     api.add_secret(ANN, "zq9ann").await;
     world.lose_root_key().await;
-    eventually("it warns", async || api.has_alarm(ALARM).await).await;
+    eventually("it warns", async || api.has_alarm(KEY_ALARM).await).await;
     assert!(api.privacy().await.to_string().contains("do not restart"));
     assert_eq!(api.has_secret(ANN, "zq9ann").await, Ok(true));
     api.ok("RotateKeys", json!({ "rootKeyLost": true })).await;
-    eventually("the warning ends", async || !api.has_alarm(ALARM).await).await;
+    eventually("the warning ends", async || !api.has_alarm(KEY_ALARM).await).await;
 }
 
 #[tokio::test]
 async fn secrets_are_given_up_only_if_no_member_can_save_them() {
-    let mut world = World::new(3, true).await;
+    let mut world = PrivacyCluster::new(3, true).await;
     world.api.add_secret(ANN, "zq9ann").await;
     let request = world.lose_root_key().await;
     let unexplained = json!({ "lostRootKey": request["lostRootKey"] });
@@ -98,12 +98,12 @@ async fn secrets_are_given_up_only_if_no_member_can_save_them() {
     );
     let api = world.restart_without_keys(1).await;
     world.restart_without_keys(2).await;
-    api.refuses_to_give_up(&request, "--root-key-lost").await;
+    api.expect_refusal(&request, "--root-key-lost").await;
     world.cluster.stop(3).await;
-    api.refuses_to_give_up(&request, "node 3 may have the keys").await;
+    api.expect_refusal(&request, "node 3 may have the keys").await;
     world.cluster.start(3).await;
     let other = json!({ "lostRootKey": "version 9" });
-    api.refuses_to_give_up(&other, "is not the one").await;
+    api.expect_refusal(&other, "is not the one").await;
     eventually("it begins", async || {
         api.call("GiveUpSecrets", request.clone()).await.is_ok()
     })
@@ -117,15 +117,15 @@ async fn secrets_are_given_up_only_if_no_member_can_save_them() {
         api.has_secret(ANN, "zq9ann").await == Ok(false)
     })
     .await;
-    assert!(api.is_barred(ANN).await && !api.is_barred(BOB).await);
-    api.has_new_keys().await;
+    assert!(api.is_restricted(ANN).await && !api.is_restricted(BOB).await);
+    api.wait_for_new_keys().await;
     api.add_secret(BOB, "zq9bob").await;
-    api.refuses_to_give_up(&request, "is not the one").await;
+    api.expect_refusal(&request, "is not the one").await;
 }
 
 #[tokio::test]
 async fn nobody_is_active_with_fewer_factors() {
-    let mut world = World::new(1, true).await;
+    let mut world = PrivacyCluster::new(1, true).await;
     let api = &world.api;
     api.ok("AddCredential", passkey(ANN)).await;
     api.put(BOB, "notes/phone", 1).await;
@@ -137,7 +137,7 @@ async fn nobody_is_active_with_fewer_factors() {
     )
     .await;
     let cem = format!("{REALM}/accounts/cem");
-    api.decide(&cem, "ads", "GRANTED").await;
+    api.record_consent(&cem, "ads", "GRANTED").await;
     // So many accounts need more than one step.
     let mut many = Vec::new();
     for number in 0..140 {
@@ -161,7 +161,7 @@ async fn nobody_is_active_with_fewer_factors() {
     let request = world.lose_root_key().await;
     let api = world.restart_without_keys(1).await;
     api.ok("GiveUpSecrets", request).await;
-    api.has_new_keys().await;
+    api.wait_for_new_keys().await;
     api.ok("UndeleteAccount", deleted).await;
     api.ok(
         "UpdateAccount",
@@ -169,7 +169,7 @@ async fn nobody_is_active_with_fewer_factors() {
     )
     .await;
     for account in many.iter().map(String::as_str).chain([ANN, BOB]) {
-        assert!(api.is_barred(account).await, "{account}");
+        assert!(api.is_restricted(account).await, "{account}");
     }
     assert_eq!(
         api.fails("UndoMerge", json!({ "name": merged })).await,
@@ -191,14 +191,14 @@ async fn nobody_is_active_with_fewer_factors() {
     )
     .await;
     api.put(BOB, "notes/phone", 2).await;
-    assert!(!api.is_barred(BOB).await && api.usage(REALM).await[1] == 1);
+    assert!(!api.is_restricted(BOB).await && api.usage(REALM).await[1] == 1);
     api.erase(ANN).await;
-    api.forget().await;
+    api.compact_erasures().await;
 }
 
 #[tokio::test]
 async fn a_source_that_fails_is_not_taken_for_a_lost_key() {
-    let mut world = World::new(1, true).await;
+    let mut world = PrivacyCluster::new(1, true).await;
     let request = world.lose_root_key().await;
     let api = world.restart_with(1, Some("mistyped.key")).await;
     eventually("it refuses", async || {
@@ -208,5 +208,5 @@ async fn a_source_that_fails_is_not_taken_for_a_lost_key() {
     let mistyped = from_file(&world.folder.path().join("mistyped.key"));
     world.cluster.configs.get_mut(&1).unwrap().previous_root_key = Some(mistyped);
     let api = world.restart_without_keys(1).await;
-    api.refuses_to_give_up(&request, "[previous_root_key]").await;
+    api.expect_refusal(&request, "[previous_root_key]").await;
 }

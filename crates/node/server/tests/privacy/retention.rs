@@ -6,7 +6,7 @@ use holdfast_types::Clock;
 use serde_json::json;
 use uuid::{NoContext, Timestamp, Uuid};
 
-use super::{ANN, Ahead, BOB, REALM, World};
+use super::{ANN, BOB, HoursAhead, PrivacyCluster, REALM};
 use crate::common::eventually;
 use crate::common::json::Api;
 
@@ -18,7 +18,7 @@ impl Api {
 
 #[tokio::test]
 async fn a_dry_run_lists_what_the_rules_then_remove_up_to_the_daily_limit() {
-    let World { api, .. } = &World::new(1, false).await;
+    let PrivacyCluster { api, .. } = &PrivacyCluster::new(1, false).await;
     let (cem, held) = (api.account(REALM, "cem").await, api.account(REALM, "held").await);
     let all = [ANN, BOB, &cem, &held];
     for name in all {
@@ -79,7 +79,7 @@ async fn a_dry_run_lists_what_the_rules_then_remove_up_to_the_daily_limit() {
 
 #[tokio::test]
 async fn an_account_is_deleted_only_if_nothing_shows_that_it_is_needed() {
-    let mut world = World::new(1, false).await;
+    let mut world = PrivacyCluster::new(1, false).await;
     let api = &world.api;
     let (held, banned) = (
         api.account(REALM, "held").await,
@@ -97,7 +97,7 @@ async fn an_account_is_deleted_only_if_nothing_shows_that_it_is_needed() {
     api.set_rule(REALM, "retention", rules).await;
 
     let (api, _) = world.restart_after(30).await;
-    let id = || Uuid::new_v7(Timestamp::from_unix(NoContext, Ahead(30).now().0 / 1_000, 0)).to_string();
+    let id = || Uuid::new_v7(Timestamp::from_unix(NoContext, HoursAhead(30).now().0 / 1_000, 0)).to_string();
     let login = json!({ "name": BOB, "result": "LOGIN_RESULT_SUCCESS", "method": "link", "requestId": id() });
     api.ok("RecordLogin", login).await;
     let item = crate::items::item(&with_item, "notes/a");
@@ -126,14 +126,14 @@ async fn set_address(api: &Api, account: &str) {
     .await;
 }
 
-async fn is_in(api: &Api, account: &str, state: &str) -> bool {
+async fn has_state(api: &Api, account: &str, state: &str) -> bool {
     api.ok("GetAccount", json!({ "name": account })).await["account"]["state"]
         == format!("ACCOUNT_STATE_{state}")
 }
 
 #[tokio::test]
 async fn changes_that_the_cluster_makes_by_itself_are_no_activity() {
-    let mut world = World::new(1, false).await;
+    let mut world = PrivacyCluster::new(1, false).await;
     let api = &world.api;
     let (locked, used) = (
         api.account(REALM, "locked").await,
@@ -157,7 +157,7 @@ async fn changes_that_the_cluster_makes_by_itself_are_no_activity() {
     api.set_rule(REALM, "retention", rules).await;
 
     let (api, _) = world.restart_after(30).await;
-    let id = || Uuid::new_v7(Timestamp::from_unix(NoContext, Ahead(30).now().0 / 1_000, 0)).to_string();
+    let id = || Uuid::new_v7(Timestamp::from_unix(NoContext, HoursAhead(30).now().0 / 1_000, 0)).to_string();
     let login =
         json!({ "name": locked, "result": "LOGIN_RESULT_FAILURE", "method": "link", "requestId": id() });
     assert_eq!(
@@ -166,7 +166,7 @@ async fn changes_that_the_cluster_makes_by_itself_are_no_activity() {
     );
     eventually("the attributes, the item and the lock have expired", async || {
         let has_attribute = api.has_attribute(ANN, "ip").await || api.has_attribute(&used, "ip").await;
-        !has_attribute && api.usage(REALM).await[1] == 0 && is_in(&api, &locked, "ACTIVE").await
+        !has_attribute && api.usage(REALM).await[1] == 0 && has_state(&api, &locked, "ACTIVE").await
     })
     .await;
     let account = json!({ "name": used, "displayName": "Used" });
@@ -178,15 +178,15 @@ async fn changes_that_the_cluster_makes_by_itself_are_no_activity() {
 
     let (api, _) = world.restart_after(60).await;
     for name in [ANN, BOB, &locked] {
-        eventually(name, async || is_in(&api, name, "PENDING_DELETION").await).await;
+        eventually(name, async || has_state(&api, name, "PENDING_DELETION").await).await;
     }
-    assert!(is_in(&api, &used, "ACTIVE").await);
-    assert!(is_in(&api, &banned, "ACTIVE").await);
+    assert!(has_state(&api, &used, "ACTIVE").await);
+    assert!(has_state(&api, &banned, "ACTIVE").await);
 }
 
 #[tokio::test]
 async fn attributes_have_their_own_limit_and_a_backlog_raises_an_alarm() {
-    let mut world = World::new(1, false).await;
+    let mut world = PrivacyCluster::new(1, false).await;
     let cem = world.api.account(REALM, "cem").await;
     let all = [ANN, BOB, &cem];
     for name in all {
@@ -199,7 +199,7 @@ async fn attributes_have_their_own_limit_and_a_backlog_raises_an_alarm() {
     let counts = async || {
         let mut counts = [0; 2];
         for name in all {
-            counts[0] += usize::from(is_in(&api, name, "PENDING_DELETION").await);
+            counts[0] += usize::from(has_state(&api, name, "PENDING_DELETION").await);
             counts[1] += usize::from(!api.has_attribute(name, "ip").await);
         }
         counts

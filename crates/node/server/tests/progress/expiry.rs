@@ -6,7 +6,7 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{ANN, REALM, REPLICA, World};
+use super::{ANN, ProxiedCluster, REALM, REPLICA};
 use crate::common::json::Api;
 use crate::common::{Cluster, eventually};
 use crate::items::item;
@@ -45,7 +45,7 @@ async fn only_the_lasting_item_is_read(api: Api, consistency: Value) {
 
 #[tokio::test(start_paused = true)]
 async fn the_first_reads_after_a_restart_have_no_expired_item() {
-    let mut world = World::new().await;
+    let mut world = ProxiedCluster::new().await;
     // After more than a minute, the leader must first compare its clock.
     for outage_s in [25, 90] {
         put_items(&world.api(), "20s").await;
@@ -79,7 +79,7 @@ async fn the_first_lookup_after_a_restart_finds_no_expired_session() {
 
 #[tokio::test(start_paused = true)]
 async fn items_expire_at_a_replica_without_a_quorum() {
-    let world = World::with_replica().await;
+    let world = ProxiedCluster::with_replica().await;
     put_items(&world.api(), "4s").await;
     let index = world.applied(world.leader());
     eventually("it is replicated", || async { world.applied(REPLICA) >= index }).await;

@@ -3,7 +3,7 @@
 use holdfast_accounts::testing::invented_hash;
 use serde_json::{Value, json};
 
-use super::{SHOP, with_roles, with_shop};
+use super::{SHOP, create_shop, with_roles};
 use crate::common::json::Api;
 use crate::common::{Cluster, request_id};
 
@@ -38,12 +38,12 @@ fn ann() -> Value {
     user("ann", "ann@example.com")
 }
 
-fn with(mut item: Value, pointer: &str, value: Value) -> Value {
+fn with_field(mut item: Value, pointer: &str, value: Value) -> Value {
     *item.pointer_mut(pointer).unwrap() = value;
     item
 }
 
-/// Returns the options of an import under this mirror.
+/// Makes the realm a mirror. Returns the options of an import into it.
 async fn set_mirror(api: &Api, switched: bool) -> Value {
     let etag = api.ok("GetRealm", json!({ "name": SHOP })).await["realm"]["etag"].take();
     let request = json!({ "name": SHOP, "etag": etag, "mirror": { "source": "old", "switched": switched } });
@@ -51,7 +51,7 @@ async fn set_mirror(api: &Api, switched: bool) -> Value {
     json!({ "mode": "IMPORT_MODE_MIRROR", "mirrorGeneration": generation })
 }
 
-/// The item's action, or else the reason with the fields.
+/// Imports one item. Returns its action, or else the reason of its rejection with the fields.
 async fn import(api: &Api, options: &Value, mut item: Value) -> String {
     let mut options = options.clone();
     (options["parent"], item["index"]) = (SHOP.into(), 1.into());
@@ -87,7 +87,7 @@ async fn compare(api: &Api, item: Value) -> String {
 }
 
 /// The secrets of the realm's only account.
-async fn secrets(api: &Api) -> Result<Value, String> {
+async fn export_secrets(api: &Api) -> Result<Value, String> {
     let request = [json!({ "parent": SHOP, "includeSecrets": true })];
     Ok(api.stream("AccountService/ExportAccounts", &request, 3).await?[1]["batch"]["secrets"][0].take())
 }
@@ -95,7 +95,7 @@ async fn secrets(api: &Api) -> Result<Value, String> {
 async fn with_ann() -> (Cluster, Api, Value) {
     let cluster = Cluster::started(3).await;
     let api = Api::of(&cluster, cluster.follower());
-    with_shop(&api).await;
+    create_shop(&api).await;
     let mirror = set_mirror(&api, false).await;
     assert_eq!(import(&api, &mirror, ann()).await, "CREATED");
     (cluster, api, mirror)
@@ -126,7 +126,7 @@ async fn each_field_is_compared_and_follows_its_source_both_ways() {
         ("credentials", "/secrets/credentials", json!([])),
         ("consents", "/secrets/consents/0/granted", json!(false)),
     ] {
-        for item in [with(ann(), pointer, value), ann()] {
+        for item in [with_field(ann(), pointer, value), ann()] {
             assert_eq!(
                 compare(&api, item.clone()).await,
                 format!("ACCOUNT_DIFFERS {field}")
@@ -136,7 +136,7 @@ async fn each_field_is_compared_and_follows_its_source_both_ways() {
             assert_eq!(compare(&api, item).await, "SKIPPED", "{pointer}");
         }
     }
-    let later = with(ann(), "/secrets/activity/lastSuccess/time", json!(LATE));
+    let later = with_field(ann(), "/secrets/activity/lastSuccess/time", json!(LATE));
     assert_eq!(compare(&api, later).await, "ACCOUNT_DIFFERS activity");
     assert_eq!(
         compare(&api, user("bob", "bob@example.com")).await,
@@ -152,7 +152,7 @@ async fn addresses_are_swapped_and_used_again_and_a_ban_does_not_wait_for_that()
         import(&api, &mirror, user("bob", "bob@example.com")).await,
         "CREATED"
     );
-    let banned = with(
+    let banned = with_field(
         user("ann", "bob@example.com"),
         "/account/restrictions",
         json!([{ "code": "fraud" }]),
@@ -204,7 +204,7 @@ async fn only_one_side_writes_and_late_requests_have_no_effect() {
     assert_eq!(import(&api, &repeated, ann()).await, "SKIPPED");
     let name = json!([{ "kind": "IDENTIFIER_KIND_EXTERNAL", "issuer": "shop", "value": "dj ★" }]);
     assert_eq!(
-        import(&api, &new, with(ann(), "/account/identifiers", name)).await,
+        import(&api, &new, with_field(ann(), "/account/identifiers", name)).await,
         "UPDATED"
     );
     assert_eq!(import(&api, &repeated, ann()).await, "SKIPPED");
@@ -230,7 +230,7 @@ async fn only_one_side_writes_and_late_requests_have_no_effect() {
 async fn a_used_code_reaches_the_source_and_stays_used_and_a_withdrawal_ends_a_key() {
     let (_cluster, api, _) = with_ann().await;
     set_mirror(&api, true).await;
-    let first = secrets(&api).await.unwrap();
+    let first = export_secrets(&api).await.unwrap();
     let token = api.ok("GetAccount", json!({ "name": ANN })).await["consistencyToken"].take();
     let code = json!({ "credentialId": first["credentials"][1]["credentialId"] });
     api.ok(
@@ -252,17 +252,30 @@ async fn a_used_code_reaches_the_source_and_stays_used_and_a_withdrawal_ends_a_k
     let mirror = set_mirror(&api, false).await;
     assert_eq!(import(&api, &mirror, ann()).await, "SKIPPED");
     assert_eq!(
-        import(&api, &mirror, with(ann(), "/secrets/credentials", json!([]))).await,
+        import(
+            &api,
+            &mirror,
+            with_field(ann(), "/secrets/credentials", json!([]))
+        )
+        .await,
         "UPDATED"
     );
-    assert_eq!(secrets(&api).await.unwrap()["consentKeys"], first["consentKeys"]);
+    assert_eq!(
+        export_secrets(&api).await.unwrap()["consentKeys"],
+        first["consentKeys"]
+    );
     let decisions =
         [false, true].map(|granted| json!({ "purpose": "ads", "granted": granted, "time": LATE }));
     assert_eq!(
-        import(&api, &mirror, with(ann(), "/secrets/consents", json!(decisions))).await,
+        import(
+            &api,
+            &mirror,
+            with_field(ann(), "/secrets/consents", json!(decisions))
+        )
+        .await,
         "UPDATED"
     );
-    let last = secrets(&api).await.unwrap();
+    let last = export_secrets(&api).await.unwrap();
     assert!(is_used(&last));
     assert_eq!(last["consentKeys"].as_array().unwrap().len(), 1);
     assert_ne!(last["consentKeys"], first["consentKeys"]);
@@ -281,7 +294,7 @@ async fn secrets_need_a_role_of_their_own_and_leave_an_audit_record() {
         .await
     };
     allow("1", &["ROLE_PIPELINE", "ROLE_LOGIN"]).await;
-    assert_eq!(secrets(&shop).await, Err("ROLE_MISSING".into()));
+    assert_eq!(export_secrets(&shop).await, Err("ROLE_MISSING".into()));
     let watch = [json!({ "parent": SHOP, "includeAccounts": true, "includeSecrets": true })];
     assert_eq!(
         shop.stream("ChangeService/WatchAccounts", &watch, 1).await,
@@ -290,7 +303,7 @@ async fn secrets_need_a_role_of_their_own_and_leave_an_audit_record() {
     assert_eq!(compare(&shop, ann()).await, "ended: ROLE_MISSING");
     allow("2", &["ROLE_PIPELINE", "ROLE_LOGIN", "ROLE_MOVER"]).await;
     assert_eq!(
-        secrets(&shop).await.unwrap()["credentials"][0]["passwordHash"]["hash"],
+        export_secrets(&shop).await.unwrap()["credentials"][0]["passwordHash"]["hash"],
         invented_hash("a")
     );
     assert_eq!(compare(&shop, ann()).await, "SKIPPED");
@@ -306,7 +319,7 @@ async fn secrets_need_a_role_of_their_own_and_leave_an_audit_record() {
 async fn a_ban_that_has_run_out_is_no_difference_while_its_end_is_held_back() {
     let (mut cluster, api, mirror) = with_ann().await;
     let end = holdfast_backup::time_text(holdfast_types::Clock::now(&*cluster.clocks[&1]).plus(60_000));
-    let banned = with(ann(), "/account/restrictions/0/expireTime", json!(end));
+    let banned = with_field(ann(), "/account/restrictions/0/expireTime", json!(end));
     assert_eq!(import(&api, &mirror, banned).await, "UPDATED");
     for id in 1..=3 {
         cluster.stop(id).await;

@@ -4,14 +4,14 @@ use holdfast_accounts::testing::invented_hash;
 use serde_json::{Value, json};
 
 use super::{DEFAULT, SHOP, with_roles};
-use crate::common::http::ask;
+use crate::common::http::send_request;
 use crate::common::json::Api;
 use crate::common::{Cluster, request_id, stored};
 
 const ANN: &str = "realms/default/accounts/ann";
 
-/// Requests that succeed in this order, each with the name of its etag.
-fn conditional() -> [(&'static str, &'static str, Value); 4] {
+/// Requests that succeed in this order, each with the name of its etag field.
+fn etag_requests() -> [(&'static str, &'static str, Value); 4] {
     let (id, ban) = (request_id(), json!({ "name": ANN, "code": "fraud" }));
     let hash = json!({ "passwordHash": { "hash": invented_hash("a") } });
     [
@@ -50,7 +50,7 @@ async fn restrictions_credentials_and_imports_obey_an_etag() {
     let absent = import(&api, "UPSERT", json!({ "etag": "1" })).await.unwrap();
     assert_eq!(absent["reason"], "REASON_ACCOUNT_NOT_FOUND");
     api.account(DEFAULT, "ann").await;
-    for (revision, (verb, field, mut request)) in (1..).zip(conditional()) {
+    for (revision, (verb, field, mut request)) in (1..).zip(etag_requests()) {
         if request["requestId"].is_null() {
             request["requestId"] = request_id().into();
         }
@@ -103,7 +103,7 @@ async fn restrictions_credentials_and_imports_obey_an_etag() {
 
 #[tokio::test(start_paused = true)]
 async fn they_wait_for_the_end_of_an_upgrade() {
-    let mut cluster = stored::of_level(3).await;
+    let mut cluster = stored::stopped_at_level(3).await;
     for id in 1..=3 {
         cluster.start(id).await;
     }
@@ -120,7 +120,7 @@ async fn they_wait_for_the_end_of_an_upgrade() {
                 .is_none()
         );
         for (verb, field, mut request) in
-            conditional()
+            etag_requests()
                 .into_iter()
                 .chain([("StopCaller", "caller", json!({}))])
         {
@@ -173,7 +173,7 @@ async fn a_stopped_caller_keeps_its_roles_and_an_open_console_does_not_name_it()
     let port = tokio::net::TcpStream::connect(secured.cluster.configs[&1].listen_metrics())
         .await
         .unwrap();
-    let page = ask(port, "GET /overview.json", &[], b"").await.json();
+    let page = send_request(port, "GET /overview.json", &[], b"").await.json();
     assert_eq!(page["callersHidden"], true);
     assert!(
         page["stoppedCallers"].is_null() && !page.to_string().contains("boss"),

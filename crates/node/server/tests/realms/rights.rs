@@ -4,7 +4,7 @@ use holdfast_wire::v1;
 use holdfast_wire::v1::account_service_client::AccountServiceClient;
 use serde_json::{Value, json};
 
-use super::{DEFAULT, SHOP, deletion, with_roles, with_shop};
+use super::{DEFAULT, SHOP, create_shop, delete_request, with_roles};
 use crate::common::json::Api;
 use crate::common::{eventually, request_id};
 use crate::items::item;
@@ -23,8 +23,8 @@ async fn the_purge_of_a_realm_adds_no_right_but_its_pipeline_can_finish() {
     let ann = ops.account(SHOP, "ann").await;
     let mut lake = shop.consume(SHOP, "lake", json!({})).await;
     lake.acknowledge().await;
-    ops.ok("DeleteRealm", deletion("0s")).await;
-    lake.reach(&ann, v1::ChangeKind::Purged).await;
+    ops.ok("DeleteRealm", delete_request("0s")).await;
+    lake.read_until(&ann, v1::ChangeKind::Purged).await;
     lake.acknowledge().await;
 
     // A program may send the rules back as it has read them.
@@ -43,7 +43,7 @@ async fn the_purge_of_a_realm_adds_no_right_but_its_pipeline_can_finish() {
     );
 
     // The old realm and a new one of its name share no pipeline.
-    with_shop(&ops).await;
+    create_shop(&ops).await;
     set_access(&ops, json!({ "realmRules": pipeline("boss") })).await;
     assert_eq!(shop.fails("AcknowledgeChanges", register).await, "ROLE_MISSING");
     let of_old = json!({ "parent": SHOP, "consumer": "other", "cursor": lake.cursor });
@@ -92,7 +92,7 @@ async fn only_operators_see_the_case_and_the_reason_of_a_hold() {
             );
         }
     }
-    lake.reach(&ann, v1::ChangeKind::Updated).await;
+    lake.read_until(&ann, v1::ChangeKind::Updated).await;
     let request = v1::ExportAccountsRequest {
         parent: SHOP.into(),
         ..Default::default()

@@ -6,14 +6,14 @@ use holdfast_wire::v1;
 use holdfast_wire::v1::consistency::Mode;
 use tokio::time::{sleep, timeout};
 
-use crate::common::stored::{change_state, during_an_upgrade};
+use crate::common::stored::{change_state, upgrading_cluster};
 use crate::common::{Cluster, create, eventually, lookup, reason};
 
 const ANN: &str = "ann@example.com";
 
 /// Stops a follower, and writes something that it lacks. Returns the leader, the other follower and
 /// the stopped one.
-async fn one_down(cluster: &mut Cluster) -> [u64; 3] {
+async fn stop_one_follower(cluster: &mut Cluster) -> [u64; 3] {
     eventually("there is a leader", || async { cluster.leader().is_some() }).await;
     let absent = cluster.follower();
     cluster.stop(absent).await;
@@ -27,20 +27,20 @@ async fn one_down(cluster: &mut Cluster) -> [u64; 3] {
     [6 - absent - follower, follower, absent]
 }
 
-async fn damage(cluster: &mut Cluster, node: u64) {
+async fn corrupt_digest(cluster: &mut Cluster, node: u64) {
     cluster.stop(node).await;
     change_state(&cluster.disks[&node], |state| state.digest[0] ^= 1);
     cluster.start(node).await;
 }
 
-async fn become_suspects(cluster: &Cluster, nodes: [u64; 2]) {
+async fn wait_for_suspects(cluster: &Cluster, nodes: [u64; 2]) {
     eventually("both know that they differ", || async {
         nodes.iter().all(|node| cluster.nodes[node].group().is_suspect())
     })
     .await;
 }
 
-async fn serves_nothing(cluster: &Cluster, node: u64) {
+async fn assert_not_serving(cluster: &Cluster, node: u64) {
     let mut accounts = cluster.accounts(node);
     let stale = v1::LookupAccountRequest {
         consistency: Some(v1::Consistency {
@@ -67,7 +67,7 @@ async fn serves_nothing(cluster: &Cluster, node: u64) {
 }
 
 /// Waits until the damaged node has stopped permanently, and the two others serve.
-async fn is_judged(cluster: &Cluster, damaged: u64) {
+async fn wait_for_verdict(cluster: &Cluster, damaged: u64) {
     let failure = timeout(Duration::from_secs(30), cluster.nodes[&damaged].wait_fatal());
     let failure = failure.await.unwrap();
     assert!(failure.contains("differs from that of a majority"), "{failure}");
@@ -82,12 +82,12 @@ async fn is_judged(cluster: &Cluster, damaged: u64) {
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_skips_entries_never_denies_an_acknowledged_write() {
     let mut cluster = Cluster::started(3).await;
-    let [leader, damaged, absent] = one_down(&mut cluster).await;
+    let [leader, damaged, absent] = stop_one_follower(&mut cluster).await;
     // The write waits for the follower, so it is committed before the first comparison.
     cluster.stop(damaged).await;
     let mut accounts = cluster.accounts(leader);
     let write = tokio::spawn(async move { accounts.create_account(create("cy@example.com")).await });
-    damage(&mut cluster, damaged).await;
+    corrupt_digest(&mut cluster, damaged).await;
     let is_acknowledged = write.await.unwrap().is_ok();
     let read = cluster
         .accounts(damaged)
@@ -98,10 +98,10 @@ async fn a_follower_that_skips_entries_never_denies_an_acknowledged_write() {
         assert_eq!(reason(&refusal), "NODE_NOT_SERVING");
     }
 
-    become_suspects(&cluster, [leader, damaged]).await;
-    serves_nothing(&cluster, leader).await;
+    wait_for_suspects(&cluster, [leader, damaged]).await;
+    assert_not_serving(&cluster, leader).await;
     cluster.start(absent).await;
-    is_judged(&cluster, damaged).await;
+    wait_for_verdict(&cluster, damaged).await;
     let read = cluster
         .accounts(absent)
         .lookup_account(lookup("cy@example.com"))
@@ -112,9 +112,9 @@ async fn a_follower_that_skips_entries_never_denies_an_acknowledged_write() {
 #[tokio::test(start_paused = true)]
 async fn a_suspect_accepts_no_leadership() {
     let mut cluster = Cluster::started(3).await;
-    let [leader, damaged, _] = one_down(&mut cluster).await;
-    damage(&mut cluster, damaged).await;
-    become_suspects(&cluster, [leader, damaged]).await;
+    let [leader, damaged, _] = stop_one_follower(&mut cluster).await;
+    corrupt_digest(&mut cluster, damaged).await;
+    wait_for_suspects(&cluster, [leader, damaged]).await;
     let group = |node| cluster.nodes[&node].group();
     let term = group(damaged).voted_term();
     let deadline = tokio::time::Instant::now() + Duration::from_secs(2);
@@ -125,23 +125,23 @@ async fn a_suspect_accepts_no_leadership() {
 
 /// Both nodes restart, so there is no leader that could bring the third up to date.
 async fn judged_without_a_leader(mut cluster: Cluster) {
-    let [damaged, sound, absent] = one_down(&mut cluster).await;
-    damage(&mut cluster, damaged).await;
-    become_suspects(&cluster, [damaged, sound]).await;
+    let [damaged, sound, absent] = stop_one_follower(&mut cluster).await;
+    corrupt_digest(&mut cluster, damaged).await;
+    wait_for_suspects(&cluster, [damaged, sound]).await;
     cluster.stop(sound).await;
     cluster.stop(damaged).await;
     cluster.start(damaged).await;
-    serves_nothing(&cluster, damaged).await;
+    assert_not_serving(&cluster, damaged).await;
     cluster.start(sound).await;
     let terms = || [damaged, sound].map(|node| cluster.nodes[&node].group().voted_term());
     let before = terms();
     // Longer than an election timeout.
     sleep(Duration::from_secs(2)).await;
     assert_eq!(terms(), before, "no one stands for election");
-    serves_nothing(&cluster, sound).await;
+    assert_not_serving(&cluster, sound).await;
 
     cluster.start(absent).await;
-    is_judged(&cluster, damaged).await;
+    wait_for_verdict(&cluster, damaged).await;
     cluster.stop(sound).await;
     cluster.stop(absent).await;
     cluster.start(sound).await;
@@ -158,5 +158,5 @@ async fn suspicion_survives_a_restart_until_the_absent_voter_has_judged() {
 
 #[tokio::test(start_paused = true)]
 async fn entries_with_guards_are_judged_too() {
-    judged_without_a_leader(during_an_upgrade().await).await;
+    judged_without_a_leader(upgrading_cluster().await).await;
 }

@@ -11,13 +11,14 @@ use holdfast_types::{Feature, RealmId};
 use holdfast_wire::v1;
 use tonic::{Response, Status};
 
-use super::{Batch, QueuedCall, Running, needs_barrier};
+use super::{Batch, QueuedCall, RunningCalls, needs_barrier};
 use crate::call_group::CallGroup;
 use crate::point_reads::{self, PointRead, ReadyResponse};
 
-/// A group has the earliest deadline of its calls, which may shorten a call's timeout by one part
-/// in this many. Clients send their remaining time, so timeouts are rarely exactly equal.
-const TIMEOUT_PARTS: u32 = 100;
+/// A group has the earliest deadline of its calls, which may shorten a call's timeout by that
+/// timeout divided by this. Clients send their remaining time, so timeouts are rarely exactly
+/// equal.
+const TIMEOUT_DIVISOR: u32 = 100;
 
 /// What the calls of a group must have in common.
 #[derive(PartialEq)]
@@ -39,10 +40,10 @@ struct Group<M> {
 }
 
 /// Groups and starts these calls of one method.
-pub(super) fn begin<'b, M: PointRead + prost::Name>(
+pub(super) fn start_groups<'b, M: PointRead + prost::Name>(
     batch: &'b Batch,
     calls: Vec<QueuedCall>,
-    running: &Running<'b>,
+    running: &RunningCalls<'b>,
 ) {
     let mut groups: Vec<Group<M>> = Vec::new();
     // Most batches have one group, which then needs no reallocation.
@@ -57,7 +58,7 @@ pub(super) fn begin<'b, M: PointRead + prost::Name>(
             feature: message.feature(),
             exported: call.trace.span.map(|_| call.index),
         };
-        let at = groups.iter().position(|group| group.takes(&common, call.timeout));
+        let at = groups.iter().position(|one| one.accepts(&common, call.timeout));
         let at = at.unwrap_or_else(|| {
             groups.push(Group::new(common, call.timeout, std::mem::take(&mut capacity)));
             groups.len() - 1
@@ -88,11 +89,11 @@ impl<M: PointRead> Group<M> {
         (self.timeouts.0.min(timeout), self.timeouts.1.max(timeout))
     }
 
-    fn takes(&self, common: &GroupKey, timeout: Duration) -> bool {
+    fn accepts(&self, common: &GroupKey, timeout: Duration) -> bool {
         let (shortest, longest) = self.timeouts_with(timeout);
         let is_alike = self.common == *common
             || (planted!("frame-mixes-consistencies") && self.common.realm == common.realm);
-        is_alike && (longest - shortest) * TIMEOUT_PARTS <= longest
+        is_alike && (longest - shortest) * TIMEOUT_DIVISOR <= longest
     }
 
     async fn answer(mut self, batch: &Batch) {

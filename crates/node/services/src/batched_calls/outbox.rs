@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_node_calls::telemetry::STALENESS;
+use holdfast_node_calls::telemetry::STALENESS_HEADER;
 use holdfast_node_shard::Shard;
 use holdfast_node_transport::{Backlog, Charge};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
@@ -15,7 +15,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
 /// A response up to this size is sent even if large responses have used up the buffer memory.
-const SMALL_BYTES: usize = 4 << 10;
+const SMALL_RESPONSE_BYTES: usize = 4 << 10;
 /// A message takes no more responses once it has this size. Most clients accept 4 MiB.
 const MESSAGE_BYTES: usize = 256 << 10;
 
@@ -27,11 +27,11 @@ pub(super) struct Outbox {
     backlog: Backlog,
     /// Unbounded, but it gets at most one message for each call.
     sender: mpsc::UnboundedSender<ChargedMessage>,
-    state: Mutex<State>,
+    state: Mutex<OutboxState>,
 }
 
 #[derive(Default)]
-struct State {
+struct OutboxState {
     /// For each unanswered call, the `traceparent` to return. It is empty if the caller supplied
     /// the trace.
     open: Vec<Option<String>>,
@@ -52,7 +52,7 @@ impl Outbox {
         calls: usize,
     ) -> (Self, mpsc::UnboundedReceiver<ChargedMessage>) {
         let (sender, messages) = mpsc::unbounded_channel();
-        let state = Mutex::new(State {
+        let state = Mutex::new(OutboxState {
             open: vec![Some(String::new()); calls],
             next: (
                 v1::BatchResponse {
@@ -60,7 +60,7 @@ impl Outbox {
                 },
                 Vec::with_capacity(calls),
             ),
-            ..State::default()
+            ..OutboxState::default()
         });
         let outbox = Outbox {
             shard,
@@ -95,7 +95,7 @@ impl Outbox {
 
     /// Fails a call, unless it is already answered.
     pub(super) fn fail(&self, index: usize, status: &Status) {
-        self.add(index, failure(status));
+        self.add(index, error_answer(status));
     }
 
     fn add(&self, index: usize, mut answer: v1::BatchedAnswer) {
@@ -108,13 +108,13 @@ impl Outbox {
         }
         (answer.traceparent, answer.leader) = (traceparent, state.leader.clone());
         let bytes = answer.encoded_len();
-        match self.backlog.room_for(bytes, bytes <= SMALL_BYTES) {
+        match self.backlog.try_charge(bytes, bytes <= SMALL_RESPONSE_BYTES) {
             Some(room) => state.next.1.push(room),
             None => {
                 let why =
-                    "this node has no memory left for answers that are not read yet; repeat this call alone";
+                    "this node has no memory left for answers that are not read yet; retry this call alone";
                 let full = Problem::new(Reason::Overloaded, why).outcome(OutcomeView::Unknown);
-                answer = failure(&full.to_status());
+                answer = error_answer(&full.to_status());
             }
         }
         answer.index = u32::try_from(index).expect("a batch has few calls");
@@ -143,7 +143,7 @@ impl Outbox {
     }
 }
 
-fn failure(status: &Status) -> v1::BatchedAnswer {
+fn error_answer(status: &Status) -> v1::BatchedAnswer {
     v1::BatchedAnswer {
         code: status.code() as i32,
         message: status.message().to_owned(),
@@ -153,8 +153,8 @@ fn failure(status: &Status) -> v1::BatchedAnswer {
 }
 
 fn with_metadata(metadata: &MetadataMap) -> v1::BatchedAnswer {
-    // A lookup parses the key even if the map is empty, so skip it then.
-    let age = (!metadata.is_empty()).then(|| metadata.get(STALENESS)?.to_str().ok()?.parse().ok());
+    // Looking up a key parses it even if the map is empty, so skip the lookup then.
+    let age = (!metadata.is_empty()).then(|| metadata.get(STALENESS_HEADER)?.to_str().ok()?.parse().ok());
     v1::BatchedAnswer {
         staleness_ms: age.flatten(),
         ..v1::BatchedAnswer::default()

@@ -16,49 +16,49 @@ use holdfast_wire::convert::cursor::Cursor;
 
 /// The most ledger entries that one acknowledgement reads. The next acknowledgement continues from
 /// there.
-const ENTRIES_MAX: usize = 10_000;
+const LEDGER_SCAN_MAX: usize = 10_000;
 
-/// A consumer's proven progress.
+/// How far a consumer has provably received all purges.
 pub(super) struct ProvenProgress {
     /// The consumer has received every purge from its registration up to this stamp.
     pub(super) through: Stamp,
     /// The gap that blocks further progress, if any.
-    pub(super) missed: Option<Missed>,
+    pub(super) missed: Option<MissedPurge>,
 }
 
-/// What a consumer was not sent.
-pub(super) enum Missed {
+/// The purges that a consumer was not sent.
+pub(super) enum MissedPurge {
     /// The purge with this stamp.
     Purge(Stamp),
     /// The purges of accounts that a restore has lost, if its realm had any.
     LostAccounts,
 }
 
-pub(super) fn of(
+pub(super) fn proven_progress(
     view: &dyn View,
     realm: &KnownRealm,
     consumer: &Consumer,
     cursor: &Cursor,
 ) -> Result<ProvenProgress, EngineError> {
     let through = match realm {
-        KnownRealm::Present(_) => reached(view, &cursor.position)?,
+        KnownRealm::Present(_) => stamp_reached(view, &cursor.position)?,
         KnownRealm::Purged(purged)
             if cursor.position.is_ending() && cursor.position.accounts.is_complete() =>
         {
             let is_inherited = purged.entry <= ledger::stages(view)?.value.inherited;
             if is_inherited && consumer.acknowledged_stamp < purged.stamp.0 {
                 return Ok(ProvenProgress {
-                    through: before(purged.stamp),
-                    missed: Some(Missed::LostAccounts),
+                    through: stamp_before(purged.stamp),
+                    missed: Some(MissedPurge::LostAccounts),
                 });
             }
             purged.stamp
         }
         // The change log has no event for the purge of a realm, so the proof stops before it.
-        KnownRealm::Purged(purged) => reached(view, &cursor.position)?.min(before(purged.stamp)),
+        KnownRealm::Purged(purged) => stamp_reached(view, &cursor.position)?.min(stamp_before(purged.stamp)),
     };
     // Receipts never say that a consumer has acknowledged a purge from before its registration.
-    let registered = before(clock::corrections(view)?.stamp_at(Millis(consumer.create_time_ms + 1)));
+    let registered = stamp_before(clock::corrections(view)?.stamp_at(Millis(consumer.create_time_ms + 1)));
     let known = registered.max(Stamp(consumer.acknowledged_stamp));
     let doubtful = cursor.purges_after.min(through);
     if doubtful > known && !planted!("any-cursor-acknowledges") {
@@ -72,10 +72,10 @@ pub(super) fn of(
                 Erasure::Purged { .. } | Erasure::Merged { .. } | Erasure::MergeUndone(_)
             );
             let is_missed = entry.realm == cursor.realm && empties;
-            if is_missed || count > ENTRIES_MAX {
+            if is_missed || count > LEDGER_SCAN_MAX {
                 return Ok(ProvenProgress {
-                    through: before(entry.stamp),
-                    missed: is_missed.then_some(Missed::Purge(entry.stamp)),
+                    through: stamp_before(entry.stamp),
+                    missed: is_missed.then_some(MissedPurge::Purge(entry.stamp)),
                 });
             }
         }
@@ -86,12 +86,12 @@ pub(super) fn of(
     })
 }
 
-fn before(stamp: Stamp) -> Stamp {
+fn stamp_before(stamp: Stamp) -> Stamp {
     Stamp(stamp.0 - 1)
 }
 
 /// The stamp up to which a stream at this position has read the log. 0: that is not known.
-fn reached(view: &dyn View, position: &StreamPosition) -> Result<Stamp, EngineError> {
+fn stamp_reached(view: &dyn View, position: &StreamPosition) -> Result<Stamp, EngineError> {
     let log = ChangeLog::open(view, SHARD, position.index)?;
     let has_begun = match position.accounts {
         Delivered::Since(time) => time <= log.state.stamp.millis(),

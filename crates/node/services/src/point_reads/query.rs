@@ -58,7 +58,7 @@ pub(crate) trait Query: Send + Sync {
     /// must have no side effects.
     fn read(&self, rows: &RowView, clock: Millis) -> Result<Self::Rows, EngineError>;
 
-    /// Builds the response, and may cache it if the rows were [`CacheFootprint`].
+    /// Builds the response, and may cache it if `warm` has the footprint of its rows.
     fn finish(
         &self,
         rows: Self::Rows,
@@ -71,7 +71,7 @@ pub(crate) trait Query: Send + Sync {
 /// too rarely read to cache the response.
 pub(crate) type CacheFootprint<'a> = Option<&'a dyn Fn() -> Option<Footprint>>;
 
-/// The answer to a point read.
+/// The response to a point read, and the expiry of its item.
 pub(crate) struct Found<R> {
     pub(crate) response: ReadyResponse<R>,
     /// When the item in the response expires.
@@ -199,7 +199,7 @@ pub(crate) fn panic_error() -> Problem {
     Problem::new(Reason::Internal, why)
 }
 
-/// The general path of a point read, which may wait for anything. It serves the third phase, and
+/// The general path of a point read, which may wait for anything. It serves deferred calls, and
 /// reads that another node has forwarded.
 impl<M: PointRead> Read for M {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {

@@ -18,12 +18,12 @@ use holdfast_types::{
 use holdfast_wire::convert::accounts::{account_name, realm_name};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 
-const REMAINS: &str = "the account's id, who changed which fields when, and keyed hashes of identifiers until their quarantine ends";
+const REMAINS_OF_ACCOUNT: &str = "the account's id, who changed which fields when, and keyed hashes of identifiers until their quarantine ends";
 const REMAINS_OF_REALM: &str = "the realm's name, the ids of its accounts, and who changed which fields when";
 const ROLES: &[Role] = &[Role::Support];
 
-/// What was purged.
-pub(super) struct Subject {
+/// The purged account or realm that a receipt is about.
+pub(super) struct ReceiptSubject {
     pub(super) realm: RealmNumber,
     /// The number of the purge in the ledger. 0: it has none yet.
     pub(super) entry: u64,
@@ -58,12 +58,12 @@ impl SubjectLookup<'_> {
         result.map_err(|error| self.shard.stop_on_unreadable_row(&error))
     }
 
-    fn newest(&self) -> Result<KnownRealm, Failure> {
+    fn newest_realm(&self) -> Result<KnownRealm, Failure> {
         KnownRealm::find(self.shard, self.view, (self.realm, None), (self.caller, ROLES))
     }
 
     /// The purged realms that the caller may know of, oldest first.
-    fn purged(&self) -> Result<Vec<PurgedRealm>, Failure> {
+    fn purged_realms(&self) -> Result<Vec<PurgedRealm>, Failure> {
         match rules::enforced(self.shard)? {
             Some(rules) if !rules.value.allow(self.caller.as_str(), None, ROLES) => Ok(Vec::new()),
             _ => purged_realm::named(&**self.view, self.realm)
@@ -72,9 +72,9 @@ impl SubjectLookup<'_> {
     }
 
     /// The realm that was purged last.
-    pub(super) fn whole_realm(&self) -> Result<Subject, Failure> {
-        let newest = self.newest()?;
-        let Some(purged) = self.purged()?.pop() else {
+    pub(super) fn whole_realm(&self) -> Result<ReceiptSubject, Failure> {
+        let newest = self.newest_realm()?;
+        let Some(purged) = self.purged_realms()?.pop() else {
             let state = newest
                 .require_in_use()
                 .map_or(AccountState::PendingDeletion, |()| AccountState::Active);
@@ -85,7 +85,7 @@ impl SubjectLookup<'_> {
         } else {
             "yes"
         };
-        Ok(Subject {
+        Ok(ReceiptSubject {
             realm: purged.number,
             entry: purged.entry,
             purge_time: purged.stamp.millis(),
@@ -99,14 +99,14 @@ impl SubjectLookup<'_> {
     }
 
     /// The account with this ID in the newest realm that has had one.
-    pub(super) async fn account(&self, id: &AccountId) -> Result<Subject, Failure> {
-        if let KnownRealm::Present(realm) = self.newest()? {
+    pub(super) async fn account(&self, id: &AccountId) -> Result<ReceiptSubject, Failure> {
+        if let KnownRealm::Present(realm) = self.newest_realm()? {
             let person = self.read(|view| find_person(&self.shard.rows(view, realm.clone()), id));
             if let Some(person) = person.await? {
-                return self.person(&realm, id, &person).await;
+                return self.purged_account(&realm, id, &person).await;
             }
         }
-        for purged in self.purged()?.iter().rev() {
+        for purged in self.purged_realms()?.iter().rev() {
             let found = self.read(|view| Ok((purged.account(&*view, id)?, purged.is_complete(&*view)?)));
             let (former, is_complete) = found.await?;
             if let Some(former) = former {
@@ -116,13 +116,13 @@ impl SubjectLookup<'_> {
                 } else {
                     name.clone()
                 };
-                return Ok(Subject {
+                return Ok(ReceiptSubject {
                     realm: purged.number,
                     entry: former.entry,
                     purge_time: Millis(former.purge_time_ms),
                     merge_time: None,
                     lines: [("account", name), ("purged as", purged_as)],
-                    remains: REMAINS,
+                    remains: REMAINS_OF_ACCOUNT,
                 });
             }
             if !is_complete {
@@ -135,12 +135,12 @@ impl SubjectLookup<'_> {
 
     /// The subject for a purged account. `person` is the account with this ID, or the survivor of
     /// its merge.
-    async fn person(
+    async fn purged_account(
         &self,
         realm: &Arc<Versioned<Realm>>,
         id: &AccountId,
         person: &Account,
-    ) -> Result<Subject, Failure> {
+    ) -> Result<ReceiptSubject, Failure> {
         let deletion = person.deletion.filter(|deletion| deletion.purged);
         let deletion = deletion.ok_or_else(|| not_purged("account", person.state()))?;
         let entry = self
@@ -160,7 +160,7 @@ impl SubjectLookup<'_> {
             Ok(times.into_iter().min())
         });
         let merge_time = merge_time.await?;
-        Ok(Subject {
+        Ok(ReceiptSubject {
             realm: realm.value.number,
             merge_time,
             entry: entry.map_or(0, |entry| entry.number),
@@ -169,7 +169,7 @@ impl SubjectLookup<'_> {
                 ("account", account_name(self.realm, id)),
                 ("purged as", account_name(self.realm, &person.id)),
             ],
-            remains: REMAINS,
+            remains: REMAINS_OF_ACCOUNT,
         })
     }
 }

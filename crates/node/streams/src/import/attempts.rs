@@ -1,7 +1,7 @@
 //! Retries the items of an import: each is sent to the leader until it has a final result.
 //!
-//! The first attempt of a job may begin before its [`Turn`]. The leader then evaluates the items at
-//! once, and queues them when the turn comes. It evaluates an item again if earlier jobs have
+//! The first attempt of a job may begin before its [`JobTurn`]. The leader then evaluates the items
+//! at once, and queues them when the turn comes. It evaluates an item again if earlier jobs have
 //! changed its rows.
 
 use std::future::pending;
@@ -30,31 +30,31 @@ use crate::Streams;
 /// How long one item is retried.
 pub(super) const ITEM_RETRY_WINDOW: Duration = Duration::from_secs(60);
 /// The pause between two attempts for an item.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// How long a job that was evaluated in advance waits for its turn. After that, it begins again
 /// when its turn has come, so that the caller's roles are checked again.
 const ADVANCE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// When a job may take effect: once all items before it have their final results.
-pub(super) struct Turn(watch::Receiver<bool>);
+pub(super) struct JobTurn(watch::Receiver<bool>);
 
-/// The sender that starts the next job's [`Turn`].
+/// The sender that starts the next job's [`JobTurn`].
 pub(super) struct TurnSender(watch::Sender<bool>);
 
-impl Turn {
-    pub(super) fn new() -> (TurnSender, Turn) {
+impl JobTurn {
+    pub(super) fn new() -> (TurnSender, JobTurn) {
         let (sender, receiver) = watch::channel(false);
-        (TurnSender(sender), Turn(receiver))
+        (TurnSender(sender), JobTurn(receiver))
     }
 
-    fn has_come(&self) -> bool {
+    fn has_started(&self) -> bool {
         *self.0.borrow()
     }
 
     /// Never returns if an earlier job has failed. That failure ends the stream, and both jobs are
     /// sent again, so the later one must not have taken effect by then.
-    async fn comes(&self) {
+    async fn wait(&self) {
         let has_failed = self.0.clone().wait_for(|has_come| *has_come).await.is_err();
         if has_failed {
             pending().await
@@ -63,14 +63,14 @@ impl Turn {
 }
 
 /// The final results of consecutive items, and the failure that stopped the next item, if any.
-pub(super) struct Finished {
+pub(super) struct ItemResults {
     pub(super) results: Vec<v1::ImportItemResult>,
     pub(super) failure: Option<Failure>,
 }
 
 /// The context for sending and retrying items.
 #[derive(Clone)]
-pub(super) struct Attempts {
+pub(super) struct ItemSender {
     pub(super) calls: Arc<Calls>,
     pub(super) call: Call,
     pub(super) permit: Arc<Permit>,
@@ -78,64 +78,64 @@ pub(super) struct Attempts {
     pub(super) finished_through: u64,
 }
 
-impl Attempts {
+impl ItemSender {
     /// Executes a job in its turn, and starts the next job's turn if all items have a final result.
-    pub(super) async fn in_turn(
+    pub(super) async fn run_job(
         self,
         mut steps: ImportSteps,
-        turn: Option<Turn>,
+        turn: Option<JobTurn>,
         next: TurnSender,
-    ) -> Finished {
+    ) -> ItemResults {
         let mut results = Vec::new();
-        if let Some(turn) = turn.filter(|turn| !turn.has_come()) {
-            results = self.in_advance(&steps, &turn).await.unwrap_or_default();
+        if let Some(turn) = turn.filter(|turn| !turn.has_started()) {
+            results = self.try_in_advance(&steps, &turn).await.unwrap_or_default();
             steps.items.drain(..results.len());
-            turn.comes().await;
+            turn.wait().await;
         }
-        let finished = self.together(steps, results).await;
+        let finished = self.retry_job(steps, results).await;
         next.0.send_replace(finished.failure.is_none());
         finished
     }
 
-    /// An attempt that begins before the job's turn. Returns the results of the first items.
-    /// `None`: this node does not lead, the budget is too tight, or the attempt failed. The regular
-    /// attempt then reports any error.
-    async fn in_advance(&self, steps: &ImportSteps, turn: &Turn) -> Option<Vec<v1::ImportItemResult>> {
+    /// Attempts a job before its turn, so that it is evaluated in advance. Returns the results of
+    /// the first items. `None`: this node does not lead, the budget is too tight, or the attempt
+    /// failed. The regular attempt then reports any error.
+    async fn try_in_advance(&self, steps: &ImportSteps, turn: &JobTurn) -> Option<Vec<v1::ImportItemResult>> {
         let calls = &*self.calls;
         let call = self.call_until(Deadline::after(ITEM_RETRY_WINDOW));
-        proposal::leading(&calls.shard).ok()?;
+        proposal::leader_term(&calls.shard).ok()?;
         let _turn = calls.node.budget.early_turn()?;
         access::admit(&calls.shard, ImportSteps::CALLERS, &call)
             .await
             .ok()?;
         let permit = Some(self.permit.clone());
         let too_late = async {
-            if tokio::time::timeout(ADVANCE_WAIT_MAX, turn.comes()).await.is_ok() {
+            if tokio::time::timeout(ADVANCE_WAIT_MAX, turn.wait()).await.is_ok() {
                 pending().await
             }
         };
         reached!("import.job-in-advance");
         tokio::select! {
             biased;
-            batch = items::execute_in_advance(steps.clone(), calls, &call, permit, turn.comes()) => Some(batch.ok()?.results),
+            batch = items::execute_in_advance(steps.clone(), calls, &call, permit, turn.wait()) => Some(batch.ok()?.results),
             () = too_late => None,
         }
     }
 
     /// Retries items until all of them have a final result. They take effect in their order.
-    async fn together(self, mut steps: ImportSteps, mut results: Vec<v1::ImportItemResult>) -> Finished {
+    async fn retry_job(self, mut steps: ImportSteps, mut results: Vec<v1::ImportItemResult>) -> ItemResults {
         let mut give_up = Deadline::after(ITEM_RETRY_WINDOW);
         while let Some(next) = steps.items.first() {
             let index = next.index;
-            let first = match self.once(&steps, give_up).await {
+            let first = match self.send_once(&steps, give_up).await {
                 Ok(first) => first.results,
-                Err(failure) if self.is_forgotten(index, &failure) => vec![forgotten(index)],
+                Err(failure) if self.has_expired(index, &failure) => vec![expired_result(index)],
                 Err(failure) if self.is_retryable(&failure, give_up) => {
-                    pause().await;
+                    pause_before_retry().await;
                     continue;
                 }
                 Err(failure) => {
-                    return Finished {
+                    return ItemResults {
                         results,
                         failure: Some(failure),
                     };
@@ -145,13 +145,13 @@ impl Attempts {
             results.extend(first);
             give_up = Deadline::after(ITEM_RETRY_WINDOW);
         }
-        Finished {
+        ItemResults {
             results,
             failure: None,
         }
     }
 
-    pub(super) async fn once<M: OnLeader<Streams>>(
+    pub(super) async fn send_once<M: OnLeader<Streams>>(
         &self,
         step: &M,
         give_up: Deadline,
@@ -167,8 +167,8 @@ impl Attempts {
         }
     }
 
-    /// Whether an item was finished before, and its result is no longer known.
-    pub(super) fn is_forgotten(&self, index: u64, failure: &Failure) -> bool {
+    /// Whether an earlier stream finished this item, and its result has expired.
+    pub(super) fn has_expired(&self, index: u64, failure: &Failure) -> bool {
         index <= self.finished_through && failure.reason() == Reason::RequestIdExpired
     }
 
@@ -185,17 +185,17 @@ impl Attempts {
                 | Reason::ClockSkew
         );
         let is_stopping = self.calls.node.lifecycle.phase() >= Phase::Stopping;
-        passes && give_up.left() >= PAUSE * 2 && !is_stopping
+        passes && give_up.left() >= RETRY_PAUSE * 2 && !is_stopping
     }
 }
 
-pub(super) async fn pause() {
+pub(super) async fn pause_before_retry() {
     reached!("import.item-tried-again");
-    tokio::time::sleep(PAUSE).await;
+    tokio::time::sleep(RETRY_PAUSE).await;
 }
 
 /// The result of an item whose original result has expired with the request window.
-pub(super) fn forgotten(index: u64) -> v1::ImportItemResult {
+pub(super) fn expired_result(index: u64) -> v1::ImportItemResult {
     let why = "an earlier stream of this import finished this item, but the request window has passed and the result is \
                forgotten. Nothing was done again. Items up to `resume_after_index` need not be sent";
     import::rejected(index, &Problem::new(Reason::RequestIdExpired, why))

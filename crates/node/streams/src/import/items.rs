@@ -10,7 +10,7 @@ use holdfast_node_base::budget::yield_cpu;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::mutations::{Prepared, execute_all, requests_of};
+use holdfast_node_calls::mutations::{PreparedRequest, execute_all, requests_of};
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_write::{Answer, Done};
 use holdfast_types::Millis;
@@ -42,7 +42,7 @@ impl OnLeader<Streams> for ImportSteps {
         let (budget, birth) = (&calls.node.budget, Millis(self.birth_ms));
         if !calls.shard.uses_sequencer() {
             return results_before_failure(
-                level1::execute_first(&options, birth, self.items, calls, call, permit).await,
+                level1::execute_serially(&options, birth, self.items, calls, call, permit).await,
             );
         }
         let (mut items, mut results, began) = (self.items.into_iter(), Vec::new(), Instant::now());
@@ -122,8 +122,8 @@ async fn execute_in_one_entry(
     });
     let mut requests = requests_of(&calls.writer, converted.await.1, call).await?;
     // An item without a final result is retried, so later items must not take effect before it.
-    let has_result = |failure: &Failure| matches!(failure, Failure::Local(problem) if is_final(problem));
-    let unfinished = |request: &Prepared| request.as_ref().is_err_and(|failure| !has_result(failure));
+    let has_result = |failure: &Failure| matches!(failure, Failure::Local(problem) if is_permanent(problem));
+    let unfinished = |request: &PreparedRequest| request.as_ref().is_err_and(|failure| !has_result(failure));
     if let Some(at) = requests.iter().position(unfinished) {
         requests.truncate(at + 1);
     }
@@ -142,7 +142,7 @@ pub(super) fn result_of(
     match answer {
         Ok(done) => Ok(v1::ImportItemResult {
             index,
-            action: action(&done, options.mode).into(),
+            action: action_of(&done, options.mode).into(),
             name: accounts::account_name(&options.realm, &done.account.id),
             revision: done.revision,
             credentials_ignored: done.credentials_ignored,
@@ -159,14 +159,14 @@ pub(super) fn result_of(
                 ..v1::ImportItemResult::default()
             })
         }
-        Err(Failure::Local(problem)) if is_final(&problem) => Ok(import::rejected(index, &problem)),
+        Err(Failure::Local(problem)) if is_permanent(&problem) => Ok(import::rejected(index, &problem)),
         Err(failure) => Err(failure),
     }
 }
 
 /// What was done with an item. The request records of older releases do not say this, so it is
 /// derived from the revision.
-fn action(done: &Done, mode: ImportMode) -> v1::ImportAction {
+fn action_of(done: &Done, mode: ImportMode) -> v1::ImportAction {
     match (done.action, mode) {
         (Some(ImportAction::Created), _) => v1::ImportAction::Created,
         (Some(ImportAction::Updated), _) => v1::ImportAction::Updated,
@@ -178,7 +178,7 @@ fn action(done: &Done, mode: ImportMode) -> v1::ImportAction {
 }
 
 /// Whether the item itself causes the problem, so that a retry would have the same result.
-fn is_final(problem: &Problem) -> bool {
+fn is_permanent(problem: &Problem) -> bool {
     let own = matches!(
         problem.code(),
         Code::InvalidArgument | Code::NotFound | Code::AlreadyExists | Code::FailedPrecondition

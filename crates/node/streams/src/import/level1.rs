@@ -11,14 +11,14 @@ use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::execute;
 use holdfast_node_calls::router::OnLeader;
-use holdfast_node_write::level1::import_order::Turn;
+use holdfast_node_write::level1::import_order::ItemTurn;
 use holdfast_types::Millis;
 use holdfast_wire::convert::import::{self, ImportOptions};
 use holdfast_wire::internal::{ExtendedImportStep, ImportStep};
 use holdfast_wire::v1;
 
 use super::Import;
-use super::attempts::{Attempts, Finished, ITEM_RETRY_WINDOW, forgotten, pause};
+use super::attempts::{ITEM_RETRY_WINDOW, ItemResults, ItemSender, expired_result, pause_before_retry};
 use super::items::result_of;
 use crate::Streams;
 
@@ -30,7 +30,7 @@ pub(super) const WINDOW_MAX: usize = 256;
 
 impl Import<'_> {
     /// Starts items that are sent separately.
-    pub(super) fn take_alone(&mut self, attempts: Attempts, birth_ms: u64, items: Vec<v1::ImportItem>) {
+    pub(super) fn start_each(&mut self, attempts: ItemSender, birth_ms: u64, items: Vec<v1::ImportItem>) {
         for item in items {
             let (index, turn) = (item.index, self.order.add(&item));
             let restore = self.options.restore;
@@ -49,29 +49,29 @@ impl Import<'_> {
                     step: Some(step),
                     restore,
                 };
-                attempts.one(step, index, turn).boxed()
+                attempts.retry_item(step, index, turn).boxed()
             } else {
-                attempts.one(step, index, turn).boxed()
+                attempts.retry_item(step, index, turn).boxed()
             });
         }
     }
 }
 
-impl Attempts {
+impl ItemSender {
     /// Waits for an item's turn, then retries the item until it has a final result.
-    async fn one<M>(self, step: M, index: u64, mut turn: Turn) -> Finished
+    async fn retry_item<M>(self, step: M, index: u64, mut turn: ItemTurn) -> ItemResults
     where
         M: OnLeader<Streams, Response = v1::ImportItemResult>,
     {
-        turn.comes().await;
+        turn.wait().await;
         let give_up = Deadline::after(ITEM_RETRY_WINDOW);
         let result = loop {
-            match self.once(&step, give_up).await {
+            match self.send_once(&step, give_up).await {
                 Ok(result) => break result,
-                Err(failure) if self.is_forgotten(index, &failure) => break forgotten(index),
-                Err(failure) if self.is_retryable(&failure, give_up) => pause().await,
+                Err(failure) if self.has_expired(index, &failure) => break expired_result(index),
+                Err(failure) if self.is_retryable(&failure, give_up) => pause_before_retry().await,
                 Err(failure) => {
-                    return Finished {
+                    return ItemResults {
                         results: Vec::new(),
                         failure: Some(failure),
                     };
@@ -79,7 +79,7 @@ impl Attempts {
             }
         };
         turn.finish();
-        Finished {
+        ItemResults {
             results: vec![result],
             failure: None,
         }
@@ -110,7 +110,7 @@ impl OnLeader<Streams> for ExtendedImportStep {
 
 /// Executes the first items of a job one at a time. This happens if the sender has applied the
 /// finalization of an upgrade before this node.
-pub(super) async fn execute_first(
+pub(super) async fn execute_serially(
     options: &ImportOptions,
     birth: Millis,
     items: Vec<v1::ImportItem>,

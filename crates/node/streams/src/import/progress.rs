@@ -57,7 +57,7 @@ impl OnLeader<Streams> for ImportCheckpoint {
             _ => None,
         };
         if let Some(feature) = feature {
-            proposal::leading(&calls.shard)?;
+            proposal::leader_term(&calls.shard)?;
             feature_level::ensure(&calls.writer, feature, call.deadline).await?;
         }
         let change = calls
@@ -76,7 +76,7 @@ impl OnLeader<Streams> for ImportCheckpoint {
                 import::same_mode(before.and_then(|before| before.mode), mode)?;
                 import::require_unchanged_restore(before.and_then(|before| before.restore), self.restore)?;
                 let progress = after_checkpoint(before, options.import_id, &self, now, window_ms);
-                if before.is_some_and(|before| stores_the_same(before, &progress)) {
+                if before.is_some_and(|before| is_same_progress(before, &progress)) {
                     return Ok(Decision::keep(progress));
                 }
                 let expect = found
@@ -85,7 +85,7 @@ impl OnLeader<Streams> for ImportCheckpoint {
                 let mutation = row::mutation(realm, options.import_id, &call.caller, &progress, expect);
                 Ok(Decision::write(mutation, progress))
             });
-        Ok(state(&change.await?.value))
+        Ok(state_message(&change.await?.value))
     }
 }
 
@@ -153,7 +153,7 @@ fn after_checkpoint(
 }
 
 /// Whether the two differ only in details that need not be stored.
-fn stores_the_same(before: &ImportProgress, after: &ImportProgress) -> bool {
+fn is_same_progress(before: &ImportProgress, after: &ImportProgress) -> bool {
     (
         before.resume_after_index,
         before.reserved_through_index,
@@ -165,7 +165,7 @@ fn stores_the_same(before: &ImportProgress, after: &ImportProgress) -> bool {
     )
 }
 
-fn state(progress: &ImportProgress) -> ImportState {
+fn state_message(progress: &ImportProgress) -> ImportState {
     ImportState {
         resume_after_index: progress.resume_after_index,
         reserved_through_index: progress.reserved_through_index,
@@ -194,7 +194,7 @@ mod tests {
         }
     }
 
-    fn births(progress: &ImportProgress) -> Vec<(u64, u64)> {
+    fn segment_births(progress: &ImportProgress) -> Vec<(u64, u64)> {
         progress
             .segments
             .iter()
@@ -207,14 +207,14 @@ mod tests {
         let import = RequestId::from_parts(Millis(10_000), [0; 10]);
         // The import begins immediately, so its items have its birth.
         let first = after_checkpoint(None, import, &checkpoint(0, 100), Millis(10_100), WINDOW);
-        assert_eq!(births(&first), [(1, 10_000)]);
+        assert_eq!(segment_births(&first), [(1, 10_000)]);
         // Positions never go back.
         let second = after_checkpoint(Some(&first), import, &checkpoint(50, 20), Millis(10_200), WINDOW);
         assert_eq!(
             (second.resume_after_index, second.reserved_through_index),
             (50, 100)
         );
-        assert_eq!(births(&second), [(1, 10_000)]);
+        assert_eq!(segment_births(&second), [(1, 10_000)]);
         // Half a window later a new segment begins above everything that may have been tried.
         let third = after_checkpoint(
             Some(&second),
@@ -223,11 +223,11 @@ mod tests {
             Millis(10_600),
             WINDOW,
         );
-        assert_eq!(births(&third), [(1, 10_000), (101, 10_600)]);
+        assert_eq!(segment_births(&third), [(1, 10_000), (101, 10_600)]);
         // The request records of earlier attempts have expired. So the new segment begins after
         // the position, and not after everything that may have been tried.
         let fourth = after_checkpoint(Some(&third), import, &checkpoint(0, 300), Millis(99_000), WINDOW);
-        assert_eq!(births(&fourth), [(1, 10_000), (61, 99_000)]);
+        assert_eq!(segment_births(&fourth), [(1, 10_000), (61, 99_000)]);
     }
 
     #[test]
@@ -260,7 +260,7 @@ mod tests {
     fn an_import_with_an_old_id_gets_a_new_birth() {
         let import = RequestId::from_parts(Millis(5), [0; 10]);
         let begun = after_checkpoint(None, import, &checkpoint(0, 100), Millis(10_000), WINDOW);
-        assert_eq!(births(&begun), [(1, 10_000)]);
+        assert_eq!(segment_births(&begun), [(1, 10_000)]);
     }
 
     #[test]

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_accounts::{ChangeEvent, ChangeKind, Versioned, note_survivor};
+use holdfast_accounts::{ChangeEvent, ChangeKind, Versioned, refresh_undo_time};
 use holdfast_markers::planted;
 use holdfast_node_shard::collections::{self, CollectionAccess};
-use holdfast_node_shard::holds::HoldRedactor;
+use holdfast_node_shard::legal_holds::HoldRedactor;
 use holdfast_node_shard::{SHARD, Shard, realms};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
@@ -22,7 +22,7 @@ use holdfast_wire::v1;
 use prost::Message;
 
 use crate::changes::to_message;
-use crate::secrets::Secrets;
+use crate::secrets::SecretReader;
 
 /// A message is sent once it has this many bytes. The size is small, because there may be many
 /// streams, and each holds a few messages.
@@ -41,14 +41,14 @@ pub(super) enum FeedState {
     Expired,
 }
 
-/// A stream and its next message.
+/// The position of a change stream, and its next message.
 pub(super) struct Feed {
     pub(super) realm: Arc<Versioned<Realm>>,
     pub(super) caller: Caller,
     pub(super) filter: Filter,
     pub(super) include_accounts: bool,
     /// Set if the accounts come with their secrets.
-    pub(super) secrets: Option<Secrets>,
+    pub(super) secrets: Option<SecretReader>,
     /// Whether the consumer is registered, so that erasure receipts list it.
     pub(super) is_registered: bool,
     pub(super) position: StreamPosition,
@@ -99,7 +99,7 @@ impl Feed {
             let account = accounts.get(&row.event.value.account);
             // The account is loaded only if the filter names states. Otherwise any state passes.
             let state = account.map_or(AccountState::Active, Account::state);
-            if self.is_followed(&row) && self.filter.has_change(&row.event.value, state) {
+            if self.is_in_stream(&row) && self.filter.has_change(&row.event.value, state) {
                 self.add(to_message(&self.realm.value.id, row, account), account, view)?;
             } else if self.is_needed_purge(&row) {
                 self.purges_after = row.event.stamp;
@@ -124,7 +124,7 @@ impl Feed {
         let needed = changes
             .iter()
             .filter(|change| needs_all || self.depends_on_account(&change.event.value))
-            .filter(|change| self.is_followed(change));
+            .filter(|change| self.is_in_stream(change));
         let ids: BTreeSet<AccountId> = needed.map(|change| change.event.value.account.clone()).collect();
         let ids = Vec::from_iter(ids);
         let found = rows.accounts(&ids)?;
@@ -132,7 +132,7 @@ impl Feed {
         let accounts = accounts.filter_map(|(id, account)| Some((id, account?.value)));
         // The reason of a merge is hidden once the survivor is purged.
         accounts
-            .map(|(id, account)| Ok((id, note_survivor(rows, account)?)))
+            .map(|(id, account)| Ok((id, refresh_undo_time(rows, account)?)))
             .collect()
     }
 
@@ -143,12 +143,12 @@ impl Feed {
 
     /// Whether the change is one of this realm, its account has been delivered, and it is not older
     /// than the stream's beginning.
-    fn is_followed(&self, change: &ChangeRow) -> bool {
+    fn is_in_stream(&self, change: &ChangeRow) -> bool {
         let realm = &self.realm.value;
         let delivered = match &self.position.accounts {
             Delivered::All => true,
             Delivered::Since(time) => change.event.stamp.millis() >= *time,
-            Delivered::Through(_) => !self.is_still_to_come(&change.event.value.account),
+            Delivered::Through(_) => !self.is_ahead_of_snapshot(&change.event.value.account),
         };
         // Purges are sent even before the snapshot reaches their account. Otherwise they would
         // leave a gap in what a registered consumer acknowledges.
@@ -174,11 +174,11 @@ impl Feed {
             event.kind,
             ChangeKind::Purged | ChangeKind::Merged | ChangeKind::MergeUndone
         ) && change.realm == self.realm.value.number
-            && !(self.shows_tombstones() && self.is_still_to_come(&event.account))
+            && !(self.shows_tombstones() && self.is_ahead_of_snapshot(&event.account))
     }
 
     /// Whether the snapshot has yet to reach this account.
-    fn is_still_to_come(&self, account: &AccountId) -> bool {
+    fn is_ahead_of_snapshot(&self, account: &AccountId) -> bool {
         let key = |account: &AccountId| schema::account::key(&self.realm.value, account);
         match &self.position.accounts {
             Delivered::All | Delivered::Since(_) => false,
@@ -254,7 +254,7 @@ impl Feed {
     }
 
     /// Takes the next message.
-    pub(super) fn message(&mut self, shard: &Shard) -> v1::WatchAccountsResponse {
+    pub(super) fn take_message(&mut self, shard: &Shard) -> v1::WatchAccountsResponse {
         if self.filter.items {
             self.hide_forbidden_keys(shard);
         }

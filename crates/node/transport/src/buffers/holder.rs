@@ -9,19 +9,19 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::body::Body;
 
-use super::Buffers;
+use super::ConnectionBuffers;
 
 /// The memory overhead of a call: its task, its headers and tonic's first buffer.
 pub(super) const CALL_BYTES: usize = 8 << 10;
-/// The size up to which a holder counts as small.
+/// The size up to which a request or response counts as small.
 const SMALL_BYTES: usize = 64 << 10;
 /// A holder has stalled if its caller has made no progress for this long.
-pub(super) const STALL_TIME: Duration = Duration::from_secs(1);
-/// A caller must transfer one part in this many of the holder's bytes to make progress, so a
-/// trickle counts as a stall.
-const PROGRESS_PARTS: usize = 64;
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// A caller makes progress only if it transfers the holder's bytes divided by this. So a trickle
+/// counts as a stall.
+const PROGRESS_DIVISOR: usize = 64;
 
-/// Only small holders may use the reserve of a pool.
+/// The size class of a request or response. Only small ones may use the pool's reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Size {
     Small,
@@ -40,18 +40,18 @@ impl Size {
 
 /// The request or the response of one call, as a consumer of pool memory.
 pub(super) struct Holder {
-    pub(super) buffers: Arc<Buffers>,
+    pub(super) buffers: Arc<ConnectionBuffers>,
     pub(super) began: Instant,
-    meter: Mutex<Meter>,
+    meter: Mutex<TransferProgress>,
     /// `None`: the holder has ended or was evicted. The content refers back to its holder, so it
     /// must be cleared to break the cycle.
-    pub(super) content: Mutex<Option<Content>>,
+    pub(super) content: Mutex<Option<HeldMemory>>,
 }
 
 /// What is dropped when a holder is evicted. The holder owns it, because HTTP does not poll a
 /// response whose caller does not read.
 #[derive(Default)]
-pub(super) struct Content {
+pub(super) struct HeldMemory {
     /// The charge for the buffer in which messages are decoded or encoded.
     pub(super) charge: Option<Charge>,
     /// The part of the current response message that HTTP has not taken yet.
@@ -62,7 +62,7 @@ pub(super) struct Content {
     pub(super) task: Option<Waker>,
 }
 
-struct Meter {
+struct TransferProgress {
     bytes: usize,
     /// The number of reads and writes that wait for the caller. At zero, any delay is the node's.
     waits: usize,
@@ -71,25 +71,25 @@ struct Meter {
     moved: usize,
 }
 
-impl Meter {
+impl TransferProgress {
     fn note_progress(&mut self) {
         (self.progressed, self.moved) = (Instant::now(), 0);
     }
 }
 
 impl Holder {
-    pub(super) fn new(buffers: &Arc<Buffers>) -> Arc<Self> {
+    pub(super) fn new(buffers: &Arc<ConnectionBuffers>) -> Arc<Self> {
         let began = Instant::now();
         let holder = Arc::new(Holder {
             buffers: buffers.clone(),
             began,
-            meter: Mutex::new(Meter {
+            meter: Mutex::new(TransferProgress {
                 bytes: 0,
                 waits: 0,
                 progressed: began,
                 moved: 0,
             }),
-            content: Mutex::new(Some(Content::default())),
+            content: Mutex::new(Some(HeldMemory::default())),
         });
         buffers.add(&holder);
         holder
@@ -103,7 +103,7 @@ impl Holder {
     pub(super) fn stalled_for(&self, now: Instant) -> Option<Duration> {
         let meter = self.meter.lock();
         let idle = now.saturating_duration_since(meter.progressed);
-        (meter.waits > 0 && idle >= STALL_TIME).then_some(idle)
+        (meter.waits > 0 && idle >= STALL_TIMEOUT).then_some(idle)
     }
 
     /// Resets the stall timer, because the node itself may have paused between two messages.
@@ -116,16 +116,16 @@ impl Holder {
         self.meter.lock().waits += 1;
     }
 
-    /// Records that such a wait has ended.
+    /// Records that a read or write no longer waits for the caller.
     pub(super) fn end_wait(&self) {
         self.meter.lock().waits -= 1;
     }
 
     /// Records that the caller has sent or read these bytes.
-    pub(super) fn moved(&self, bytes: usize) {
+    pub(super) fn record_transfer(&self, bytes: usize) {
         let mut meter = self.meter.lock();
         meter.moved += bytes;
-        if meter.moved >= meter.bytes / PROGRESS_PARTS {
+        if meter.moved >= meter.bytes / PROGRESS_DIVISOR {
             meter.note_progress();
         }
     }
@@ -142,7 +142,7 @@ impl Holder {
         true
     }
 
-    /// Drops its content, because the call is done with it.
+    /// Drops the holder's content, because its call has finished.
     pub(super) fn end(&self) {
         let content = self.content.lock().take();
         drop(content);

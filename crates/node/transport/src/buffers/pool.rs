@@ -23,12 +23,12 @@ use holdfast_node_base::metric_definitions::BUFFERS_FULL_TOTAL;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::heads::HeaderLimit;
+use super::header_limit::HeaderLimit;
 use super::holder::{Holder, Size};
 
 /// After eviction has failed to make room, newer calls are refused for this long without another
 /// attempt, because each attempt scans all holders.
-const PAUSE: Duration = Duration::from_millis(20);
+const EVICTION_BACKOFF: Duration = Duration::from_millis(20);
 
 /// The memory for the requests and responses of one port.
 pub(crate) struct Pool {
@@ -36,7 +36,7 @@ pub(crate) struct Pool {
     /// The size of the pool. Small holders may use a reserve of another quarter.
     pub(super) bytes_max: usize,
     bytes: AtomicUsize,
-    connections: WeakList<Buffers>,
+    connections: WeakList<ConnectionBuffers>,
     /// When eviction last failed to make room. It is locked during an eviction.
     failed: Mutex<Option<Instant>>,
 }
@@ -53,8 +53,8 @@ impl Pool {
     }
 
     /// The buffers of a new connection.
-    pub(crate) fn connect(self: &Arc<Self>) -> Arc<Buffers> {
-        let buffers = Arc::new(Buffers {
+    pub(crate) fn connect(self: &Arc<Self>) -> Arc<ConnectionBuffers> {
+        let buffers = Arc::new(ConnectionBuffers {
             pool: self.clone(),
             heads: HeaderLimit::default(),
             holders: WeakList::new(),
@@ -93,15 +93,15 @@ impl Pool {
         }
         let mut failed = self.failed.lock();
         let now = Instant::now();
-        if failed.is_some_and(|failed| asker.began > failed && now < failed + PAUSE) {
+        if failed.is_some_and(|failed| asker.began > failed && now < failed + EVICTION_BACKOFF) {
             return self.bytes() <= limit;
         }
-        let fits = self.search(asker, limit, now);
+        let fits = self.evict_for(asker, limit, now);
         *failed = (!fits).then_some(now);
         fits
     }
 
-    fn search(&self, asker: &Holder, mut limit: usize, now: Instant) -> bool {
+    fn evict_for(&self, asker: &Holder, mut limit: usize, now: Instant) -> bool {
         let (mut open, mut large) = (Vec::new(), Vec::new());
         for connection in self.connections.all() {
             let holders = connection.holders.all();
@@ -150,7 +150,7 @@ impl Pool {
 
     /// Closes connections until stalled holders have at most a quarter of the pool. Returns the
     /// bytes that this will free.
-    fn close_stalled(&self, open: &[(Arc<Buffers>, Vec<Arc<Holder>>)], now: Instant) -> usize {
+    fn close_stalled(&self, open: &[(Arc<ConnectionBuffers>, Vec<Arc<Holder>>)], now: Instant) -> usize {
         let stalled_bytes = |holders: &[Arc<Holder>]| -> usize {
             let stalled = holders.iter().filter(|holder| holder.stalled_for(now).is_some());
             stalled.map(|holder| holder.bytes()).sum()
@@ -176,7 +176,7 @@ impl Pool {
 }
 
 /// The requests and responses of one connection.
-pub(crate) struct Buffers {
+pub(crate) struct ConnectionBuffers {
     pub(super) pool: Arc<Pool>,
     pub(crate) heads: HeaderLimit,
     holders: WeakList<Holder>,
@@ -184,7 +184,7 @@ pub(crate) struct Buffers {
     task: AtomicWaker,
 }
 
-impl Buffers {
+impl ConnectionBuffers {
     pub(super) fn add(&self, holder: &Arc<Holder>) {
         self.holders.add(holder);
     }

@@ -10,7 +10,7 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use tokio::time::advance;
 use tonic::Status;
 
-use super::holder::STALL_TIME;
+use super::holder::STALL_TIMEOUT;
 use super::*;
 
 const MIB: usize = 1 << 20;
@@ -23,16 +23,16 @@ fn is_overloaded(status: &Status) -> bool {
     Problem::of_status(status).is_some_and(|problem| problem.reason == Overloaded)
 }
 
-/// A request whose caller sends what the test says.
+/// A request body whose data the test sends.
 struct Upload {
     caller: UnboundedSender<Result<Frame<Bytes>, Status>>,
-    body: ArrivingBody,
+    body: RequestBody,
 }
 
 impl Upload {
-    fn new(buffers: &Arc<Buffers>, protocol: Protocol) -> Self {
+    fn new(buffers: &Arc<ConnectionBuffers>, protocol: Protocol) -> Self {
         let (caller, frames) = unbounded();
-        let body = ArrivingBody::new(
+        let body = RequestBody::new(
             Body::new(StreamBody::new(frames)),
             buffers,
             protocol,
@@ -41,13 +41,13 @@ impl Upload {
         Upload { caller, body }
     }
 
-    /// A request of gRPC that has announced a message, unless it is refused.
-    fn of(buffers: &Arc<Buffers>, length: usize) -> Option<Self> {
+    /// A gRPC request that has announced a message of this length. `None`: it was refused.
+    fn of(buffers: &Arc<ConnectionBuffers>, length: usize) -> Option<Self> {
         let mut upload = Upload::new(buffers, Protocol::Grpc);
-        upload.send(&prefix(length)).then_some(upload)
+        upload.send(&grpc_prefix(length)).then_some(upload)
     }
 
-    /// Sends data, and reads all that has arrived. Returns whether the request goes on.
+    /// Sends data, and reads all that has arrived. Returns `false` if the request was refused.
     fn send(&mut self, data: &[u8]) -> bool {
         let frame = Frame::data(Bytes::copy_from_slice(data));
         self.caller.unbounded_send(Ok(frame)).unwrap();
@@ -61,14 +61,14 @@ impl Upload {
     }
 }
 
-fn prefix(length: usize) -> Vec<u8> {
+fn grpc_prefix(length: usize) -> Vec<u8> {
     [&[0], &u32::try_from(length).unwrap().to_be_bytes()[..]].concat()
 }
 
-/// An answer of which HTTP has taken the first piece, unless it is refused.
-fn answer(buffers: &Arc<Buffers>, bytes: usize) -> Option<(Bytes, Body)> {
+/// A response of which HTTP has taken the first piece. `None`: it was refused.
+fn respond(buffers: &Arc<ConnectionBuffers>, bytes: usize) -> Option<(Bytes, Body)> {
     let response = Response::new(Body::new(Full::new(Bytes::from(vec![7; bytes]))));
-    let response = counted(response, buffers, Protocol::Grpc);
+    let response = charge_response(response, buffers, Protocol::Grpc);
     if let Some(status) = Status::from_header_map(response.headers()) {
         assert!(is_overloaded(&status), "{status:?}");
         return None;
@@ -78,8 +78,8 @@ fn answer(buffers: &Arc<Buffers>, bytes: usize) -> Option<(Bytes, Body)> {
     Some((piece.into_data().unwrap(), body))
 }
 
-/// Reads an answer to its end. Returns its length, or why it was cut off.
-async fn read((first, body): (Bytes, Body)) -> Result<usize, Status> {
+/// Reads a response to its end. Returns its length, or the status that cut it off.
+async fn drain((first, body): (Bytes, Body)) -> Result<usize, Status> {
     let rest = body.collect().await.unwrap();
     match rest.trailers().and_then(Status::from_header_map) {
         Some(status) => Err(status),
@@ -92,11 +92,11 @@ async fn callers_may_pause_while_there_is_room() {
     let pool = pool();
     let buffers = pool.connect();
     let mut upload = Upload::of(&buffers, 3 * MIB).unwrap();
-    let unread = answer(&buffers, 3 * MIB).unwrap();
+    let unread = respond(&buffers, 3 * MIB).unwrap();
     advance(Duration::from_secs(3_600)).await;
-    assert_eq!(read(answer(&buffers, 3 * MIB).unwrap()).await.unwrap(), 3 * MIB);
+    assert_eq!(drain(respond(&buffers, 3 * MIB).unwrap()).await.unwrap(), 3 * MIB);
     assert!(upload.send(&vec![0; 3 * MIB]));
-    assert_eq!(read(unread).await.unwrap(), 3 * MIB);
+    assert_eq!(drain(unread).await.unwrap(), 3 * MIB);
     drop(upload);
     assert_eq!(pool.bytes(), 0);
 }
@@ -105,19 +105,19 @@ async fn callers_may_pause_while_there_is_room() {
 async fn a_full_pool_refuses_large_calls_until_one_has_stalled() {
     let pool = pool();
     let buffers = pool.connect();
-    let paused_feed = answer(&buffers, MIB / 4).unwrap();
-    let unread: Vec<_> = std::iter::from_fn(|| answer(&buffers, 3 * MIB)).collect();
+    let paused_feed = respond(&buffers, MIB / 4).unwrap();
+    let unread: Vec<_> = std::iter::from_fn(|| respond(&buffers, 3 * MIB)).collect();
     assert_eq!(unread.len(), 5);
     assert!(Upload::of(&buffers, 3 * MIB).is_none());
-    let small: Vec<_> = (0..100).map(|_| answer(&buffers, 10_000).unwrap()).collect();
+    let small: Vec<_> = (0..100).map(|_| respond(&buffers, 10_000).unwrap()).collect();
     drop(small);
 
-    advance(STALL_TIME).await;
+    advance(STALL_TIMEOUT).await;
     let upload = Upload::of(&buffers, 3 * MIB).unwrap();
-    let ends = futures::future::join_all(unread.into_iter().map(read)).await;
+    let ends = futures::future::join_all(unread.into_iter().map(drain)).await;
     let cut: Vec<_> = ends.into_iter().filter_map(Result::err).collect();
     assert!(matches!(&cut[..], [one] if is_overloaded(one)), "{cut:?}");
-    assert_eq!(read(paused_feed).await.unwrap(), MIB / 4);
+    assert_eq!(drain(paused_feed).await.unwrap(), MIB / 4);
     assert!(buffers.check_open(Waker::noop()).is_ok());
     drop(upload);
     assert_eq!(pool.bytes(), 0);
@@ -128,7 +128,7 @@ async fn a_trickle_is_no_progress() {
     let buffers = pool().connect();
     let mut uploads: Vec<_> = std::iter::from_fn(|| Upload::of(&buffers, 3 * MIB)).collect();
     for _ in 0..4 {
-        advance(STALL_TIME / 2).await;
+        advance(STALL_TIMEOUT / 2).await;
         for (at, upload) in uploads.iter_mut().enumerate() {
             assert!(upload.send(&vec![0; if at == 2 { 100 } else { 100_000 }]));
         }
@@ -163,7 +163,7 @@ async fn the_rest_of_a_refused_request_is_no_head() {
     assert!(!upload.send(&vec![0; 3 * MIB]));
     let piece = vec![b' '; 16 << 10];
     for _ in 0..10 {
-        buffers.heads.read(&piece).unwrap();
+        buffers.heads.count(&piece).unwrap();
         assert!(upload.send(&piece));
     }
 }
@@ -172,10 +172,10 @@ async fn the_rest_of_a_refused_request_is_no_head() {
 async fn a_connection_is_closed_if_its_small_answers_fill_the_pool() {
     let pool = pool();
     let (flooding, other) = (pool.connect(), pool.connect());
-    let _slow = answer(&other, 10_000).unwrap();
-    let _unread: Vec<_> = std::iter::from_fn(|| answer(&flooding, 10_000)).collect();
-    advance(STALL_TIME).await;
-    assert!(answer(&other, 3 * MIB).is_some());
+    let _slow = respond(&other, 10_000).unwrap();
+    let _unread: Vec<_> = std::iter::from_fn(|| respond(&flooding, 10_000)).collect();
+    advance(STALL_TIMEOUT).await;
+    assert!(respond(&other, 3 * MIB).is_some());
     assert!(flooding.check_open(Waker::noop()).is_err());
     assert!(other.check_open(Waker::noop()).is_ok());
 }
@@ -184,9 +184,9 @@ async fn a_connection_is_closed_if_its_small_answers_fill_the_pool() {
 async fn a_stream_counts_its_largest_message_and_its_window() {
     let pool = pool();
     let mut upload = Upload::new(&pool.connect(), Protocol::Grpc);
-    let messages = [0, MIB, 10].map(|length| [prefix(length), vec![1; length]].concat());
+    let messages = [0, MIB, 10].map(|length| [grpc_prefix(length), vec![1; length]].concat());
     for _ in 0..20 {
-        // Prefixes are divided among frames, too.
+        // Message prefixes are split across frames, too.
         for frame in messages.concat().chunks(1 + MIB / 8) {
             assert!(upload.send(&frame[..3]) && upload.send(&frame[3..]));
         }
@@ -197,7 +197,7 @@ async fn a_stream_counts_its_largest_message_and_its_window() {
 #[tokio::test(start_paused = true)]
 async fn a_message_may_be_larger_than_the_pool() {
     let buffers = pool().connect();
-    let large = answer(&buffers, 30 * MIB).unwrap();
-    assert!(answer(&buffers, 10_000).is_some());
-    assert_eq!(read(large).await.unwrap(), 30 * MIB);
+    let large = respond(&buffers, 30 * MIB).unwrap();
+    assert!(respond(&buffers, 10_000).is_some());
+    assert_eq!(drain(large).await.unwrap(), 30 * MIB);
 }

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::token::invalid;
 
 /// How far an issuer's clock may be ahead, in milliseconds.
-const AHEAD_MS_MAX: u64 = 60_000;
+const CLOCK_SKEW_MS_MAX: u64 = 60_000;
 
 pub(super) struct Claims(Value);
 
@@ -44,7 +44,7 @@ impl Claims {
     pub(super) fn expiry(&self, now: Millis) -> Result<Millis, Problem> {
         let has_begun = self
             .time("nbf")
-            .is_some_and(|from| from <= now.plus(AHEAD_MS_MAX));
+            .is_some_and(|from| from <= now.plus(CLOCK_SKEW_MS_MAX));
         if self.0.get("nbf").is_some() && !has_begun {
             return Err(invalid(
                 "time",

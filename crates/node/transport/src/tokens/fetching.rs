@@ -14,14 +14,14 @@ use serde_json::Value;
 
 /// Common firewall rules block requests without a user agent.
 const USER_AGENT: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
-const ANSWER_BYTES_MAX: usize = 1 << 20;
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) async fn key_set(section: &IssuerSection) -> Result<Value, String> {
+pub(super) async fn fetch_key_set(section: &IssuerSection) -> Result<Value, String> {
     if let Some(file) = section.keys_file.clone() {
         return run_blocking(move || from_file(&file)).await;
     }
-    let first = get(section, first_address(section)?).await?;
+    let first = get_json(section, initial_url(section)?).await?;
     if section.keys_url.is_some() {
         return Ok(first);
     }
@@ -37,24 +37,25 @@ pub(super) async fn key_set(section: &IssuerSection) -> Result<Value, String> {
     if section.issuer.starts_with("https:") && !keys.starts_with("https:") {
         return Err("its `jwks_uri` must begin with https://".into());
     }
-    get(section, address(keys)?).await
+    get_json(section, parse_safe_url(keys)?).await
 }
 
 pub(super) fn from_file(file: &Path) -> Result<Value, String> {
-    serde_json::from_str(&text_of(file)?).map_err(|error| format!("{} is not JSON: {error}", file.display()))
+    serde_json::from_str(&read_text(file)?)
+        .map_err(|error| format!("{} is not JSON: {error}", file.display()))
 }
 
-/// The address of the keys, or of the document that names it.
-pub(super) fn first_address(section: &IssuerSection) -> Result<Url, String> {
+/// The URL of the keys, or else of the discovery document that names it.
+pub(super) fn initial_url(section: &IssuerSection) -> Result<Url, String> {
     let discovery = format!(
         "{}/.well-known/openid-configuration",
         section.issuer.trim_end_matches('/')
     );
-    address(section.keys_url.as_ref().unwrap_or(&discovery))
+    parse_safe_url(section.keys_url.as_ref().unwrap_or(&discovery))
 }
 
 /// Parses a URL, and refuses one at which an attacker on the network could replace the keys.
-fn address(text: &str) -> Result<Url, String> {
+fn parse_safe_url(text: &str) -> Result<Url, String> {
     let is_safe = |url: &Url| {
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
@@ -66,7 +67,7 @@ fn address(text: &str) -> Result<Url, String> {
     })
 }
 
-async fn get(section: &IssuerSection, url: Url) -> Result<Value, String> {
+async fn get_json(section: &IssuerSection, url: Url) -> Result<Value, String> {
     let (section, is_plain) = (section.clone(), url.scheme() == "http");
     let client = run_blocking(move || client(&section, is_plain)).await?;
     let failed = |error: reqwest::Error| format!("{url}: {}", root_cause(&error));
@@ -76,8 +77,8 @@ async fn get(section: &IssuerSection, url: Url) -> Result<Value, String> {
     }
     let mut body = Vec::new();
     while let Some(chunk) = answer.chunk().await.map_err(failed)? {
-        if body.len() + chunk.len() > ANSWER_BYTES_MAX {
-            return Err(format!("{url} sends more than {ANSWER_BYTES_MAX} bytes"));
+        if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
+            return Err(format!("{url} sends more than {RESPONSE_BYTES_MAX} bytes"));
         }
         body.extend_from_slice(&chunk);
     }
@@ -85,8 +86,8 @@ async fn get(section: &IssuerSection, url: Url) -> Result<Value, String> {
 }
 
 /// The CA certificates in the file that the setting `ca` names.
-pub(super) fn authorities(file: &Path) -> Result<Vec<Certificate>, String> {
-    let found = Certificate::from_pem_bundle(text_of(file)?.as_bytes()).ok();
+pub(super) fn read_ca_file(file: &Path) -> Result<Vec<Certificate>, String> {
+    let found = Certificate::from_pem_bundle(read_text(file)?.as_bytes()).ok();
     found
         .filter(|all| !all.is_empty())
         .ok_or_else(|| format!("{} is not PEM", file.display()))
@@ -100,14 +101,14 @@ fn client(section: &IssuerSection, is_plain: bool) -> Result<Client, String> {
     let mut builder = Client::builder()
         .user_agent(USER_AGENT)
         .redirect(reqwest::redirect::Policy::none())
-        .timeout(ANSWER_TIME_MAX);
+        .timeout(FETCH_TIMEOUT);
     if is_plain {
         builder = builder.no_proxy().tls_certs_only([]);
     } else if let Some(file) = &section.ca {
-        builder = builder.tls_certs_only(authorities(file)?);
+        builder = builder.tls_certs_only(read_ca_file(file)?);
     }
     if let Some(file) = &section.token_file {
-        let header = HeaderValue::try_from(format!("Bearer {}", text_of(file)?));
+        let header = HeaderValue::try_from(format!("Bearer {}", read_text(file)?));
         let mut header = header.map_err(|_| format!("{} has no token", file.display()))?;
         header.set_sensitive(true);
         builder = builder.default_headers(HeaderMap::from_iter([(AUTHORIZATION, header)]));
@@ -124,7 +125,7 @@ async fn run_blocking<T: Send + 'static>(
         .map_err(|error| error.to_string())?
 }
 
-fn text_of(file: &Path) -> Result<String, String> {
+fn read_text(file: &Path) -> Result<String, String> {
     let text =
         std::fs::read_to_string(file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
     Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
@@ -140,8 +141,7 @@ fn root_cause(error: &(dyn Error + 'static)) -> String {
         Some(rustls::Error::InvalidCertificate(CertificateError::Other(other)))
             if matches!(other.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)) =>
         {
-            "its server shows the certificate of an authority; give it one that this authority has signed"
-                .into()
+            "its server shows a CA certificate; give it one that this CA has signed".into()
         }
         _ => error.to_string(),
     }

@@ -18,19 +18,19 @@ use super::fetching;
 use crate::token::invalid;
 
 /// The minimum time between two fetches, however many tokens have unknown keys.
-const PAUSE_MS: u64 = 5_000;
-const PAUSE: Duration = Duration::from_millis(PAUSE_MS);
+const FETCH_PAUSE_MS: u64 = 5_000;
+const FETCH_PAUSE: Duration = Duration::from_millis(FETCH_PAUSE_MS);
 /// The additional wait before the next periodic fetch. A token with an unknown key ends it early.
 const REFRESH_DELAY: Duration = Duration::from_secs(55);
 
 pub(super) struct Issuer {
     pub(super) section: IssuerSection,
-    state: RwLock<State>,
+    state: RwLock<KeySet>,
     wanted: Notify,
 }
 
 #[derive(Default)]
-struct State {
+struct KeySet {
     keys: Vec<Arc<Key>>,
     /// When the fetch of these keys began.
     fetched: Millis,
@@ -65,7 +65,7 @@ impl Key {
         })
     }
 
-    fn fits(&self, header: &Header) -> bool {
+    fn matches(&self, header: &Header) -> bool {
         let about = &self.published.common;
         (header.kid.is_none() || header.kid == about.key_id)
             && self.public.family() == header.alg.family()
@@ -85,8 +85,8 @@ impl Issuer {
             wanted: Notify::new(),
         };
         let checked = match &section.keys_file {
-            Some(file) => fetching::from_file(file).and_then(|set| issuer.take(&set, Millis(0))),
-            None => fetching::first_address(section).map(drop),
+            Some(file) => fetching::from_file(file).and_then(|set| issuer.replace_keys(&set, Millis(0))),
+            None => fetching::initial_url(section).map(drop),
         };
         checked.map_err(|why| format!("issuer {}: {why}", section.name))?;
         Ok(issuer)
@@ -98,34 +98,34 @@ impl Issuer {
         state
             .keys
             .iter()
-            .filter(|key| key.fits(header))
+            .filter(|key| key.matches(header))
             .cloned()
             .collect()
     }
 
     /// The refusal of a token with an unknown key. It is final only if the keys are fresh, and
     /// newer than the token.
-    pub(super) fn lacks_key(&self, issued: Option<Millis>) -> Problem {
+    pub(super) fn unknown_key_error(&self, issued: Option<Millis>) -> Problem {
         let (name, fetched) = (&self.section.name, self.state.read().fetched);
         // Times in tokens are rounded down to seconds.
         let is_older = issued.is_none_or(|issued| issued.plus(1_000) <= fetched);
-        if is_older && SystemClock.now() < fetched.plus(PAUSE_MS) {
+        if is_older && SystemClock.now() < fetched.plus(FETCH_PAUSE_MS) {
             return invalid(
                 "key",
                 format!("has a key that the issuer {name} does not publish"),
             );
         }
-        self.wake();
+        self.request_fetch();
         let why = format!("this node does not know the token's key, and is asking the issuer {name} for it");
         Problem::new(Reason::TokenNotChecked, why)
     }
 
     /// Requests a fetch of the keys as soon as the minimum pause allows.
-    pub(super) fn wake(&self) {
+    pub(super) fn request_fetch(&self) {
         self.wanted.notify_one();
     }
 
-    pub(super) fn trouble(&self) -> Option<String> {
+    pub(super) fn fetch_error(&self) -> Option<String> {
         let why = self.state.read().trouble.clone()?;
         Some(format!(
             "the keys of the issuer {} cannot be read: {why}",
@@ -134,27 +134,28 @@ impl Issuer {
     }
 
     /// Fetches the keys periodically. After a failure, it retries with exponential backoff.
-    pub(super) async fn follow(&self) {
+    pub(super) async fn refresh_keys(&self) {
         let mut rest = Duration::ZERO;
         loop {
             let began = SystemClock.now();
-            let taken = fetching::key_set(&self.section)
+            let taken = fetching::fetch_key_set(&self.section)
                 .await
-                .and_then(|set| self.take(&set, began));
+                .and_then(|set| self.replace_keys(&set, began));
             let has_failed = taken.is_err();
             let had_failed = std::mem::replace(&mut self.state.write().trouble, taken.err()).is_some();
             rest = match (has_failed, had_failed) {
                 (false, _) => REFRESH_DELAY,
                 (true, false) => Duration::ZERO,
-                (true, true) => REFRESH_DELAY.min(rest * 2 + PAUSE),
+                (true, true) => REFRESH_DELAY.min(rest * 2 + FETCH_PAUSE),
             };
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(FETCH_PAUSE).await;
             drop(tokio::time::timeout(rest, self.wanted.notified()).await);
         }
     }
 
-    /// Replaces the keys. Even an empty set counts, because an issuer may withdraw all keys.
-    fn take(&self, set: &Value, fetched: Millis) -> Result<(), String> {
+    /// Replaces the keys with those of `set`, even if it is empty, because an issuer may withdraw
+    /// all keys.
+    fn replace_keys(&self, set: &Value, fetched: Millis) -> Result<(), String> {
         let published = set["keys"]
             .as_array()
             .ok_or("this is no JSON Web Key Set: it lacks the list `keys`")?;

@@ -20,9 +20,9 @@ pub(super) fn is_valid(token: &[u8], algorithm: Algorithm, key: &DecodingKey) ->
             // Some issuers publish the sign byte of the modulus.
             let (n, e) = (n.strip_prefix(&[0]).unwrap_or(n), &e[..]);
             let key = RsaPublicKeyComponents { n, e };
-            rsa(algorithm).is_some_and(|rsa| key.verify(rsa, message, &signed).is_ok())
+            rsa_parameters(algorithm).is_some_and(|rsa| key.verify(rsa, message, &signed).is_ok())
         }
-        DecodingKeyKind::SecretOrDer(point) => curve(algorithm).is_some_and(|curve| {
+        DecodingKeyKind::SecretOrDer(point) => curve_algorithm(algorithm).is_some_and(|curve| {
             UnparsedPublicKey::new(curve, point)
                 .verify(message, &signed)
                 .is_ok()
@@ -30,7 +30,7 @@ pub(super) fn is_valid(token: &[u8], algorithm: Algorithm, key: &DecodingKey) ->
     }
 }
 
-fn rsa(algorithm: Algorithm) -> Option<&'static RsaParameters> {
+fn rsa_parameters(algorithm: Algorithm) -> Option<&'static RsaParameters> {
     Some(match algorithm {
         Algorithm::RS256 => &signature::RSA_PKCS1_2048_8192_SHA256,
         Algorithm::RS384 => &signature::RSA_PKCS1_2048_8192_SHA384,
@@ -42,7 +42,7 @@ fn rsa(algorithm: Algorithm) -> Option<&'static RsaParameters> {
     })
 }
 
-fn curve(algorithm: Algorithm) -> Option<&'static dyn VerificationAlgorithm> {
+fn curve_algorithm(algorithm: Algorithm) -> Option<&'static dyn VerificationAlgorithm> {
     match algorithm {
         Algorithm::ES256 => Some(&signature::ECDSA_P256_SHA256_FIXED),
         Algorithm::ES384 => Some(&signature::ECDSA_P384_SHA384_FIXED),

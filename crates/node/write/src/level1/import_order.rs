@@ -14,11 +14,12 @@ use std::collections::HashMap;
 use holdfast_wire::v1;
 use tokio::sync::watch;
 
-use crate::level1::latches::hashed;
+use crate::level1::latches::hash_key;
 
-/// The last item of a stream for each key that the stream may change.
+/// The newest item of an import stream for each key (account ID or identifier) that the stream may
+/// change.
 #[derive(Default)]
-pub struct Order {
+pub struct ImportOrder {
     /// For each key, whether the newest item with this key is finished.
     newest: HashMap<u64, watch::Receiver<bool>>,
     /// The size of `newest` at which finished items are pruned.
@@ -26,34 +27,34 @@ pub struct Order {
 }
 
 /// One item's position in the order: the earlier items that it must wait for.
-pub struct Turn {
+pub struct ItemTurn {
     earlier: Vec<watch::Receiver<bool>>,
     finished: watch::Sender<bool>,
 }
 
-impl Order {
+impl ImportOrder {
     /// Adds the next item of the stream.
-    pub fn add(&mut self, item: &v1::ImportItem) -> Turn {
+    pub fn add(&mut self, item: &v1::ImportItem) -> ItemTurn {
         if self.newest.len() >= self.prune_at {
             self.newest.retain(|_, finished| !*finished.borrow());
             self.prune_at = self.newest.len() * 2 + 64;
         }
-        let keys = keys(item);
+        let keys = conflict_keys(item);
         let earlier = keys.iter().filter_map(|key| self.newest.get(key).cloned());
         let earlier = earlier.collect();
         let (finished, watched) = watch::channel(false);
         for key in keys {
             self.newest.insert(key, watched.clone());
         }
-        Turn { earlier, finished }
+        ItemTurn { earlier, finished }
     }
 }
 
-impl Turn {
+impl ItemTurn {
     /// Waits until the earlier items with the same keys are finished. If one of them fails without
     /// a final result, this never returns. The failure ends the stream, and both items are sent
     /// again, so the later one must not have taken effect by then.
-    pub async fn comes(&mut self) {
+    pub async fn wait(&mut self) {
         for earlier in &mut self.earlier {
             let failed = earlier.wait_for(|finished| *finished).await.is_err();
             if failed {
@@ -69,11 +70,11 @@ impl Turn {
 }
 
 /// The hashes of the account's ID and identifiers. Two keys with the same hash are harmless.
-fn keys(item: &v1::ImportItem) -> Vec<u64> {
-    let account = (!item.account_id.is_empty()).then(|| hashed(normalized(&item.account_id)));
+fn conflict_keys(item: &v1::ImportItem) -> Vec<u64> {
+    let account = (!item.account_id.is_empty()).then(|| hash_key(normalized(&item.account_id)));
     let identifiers = item.account.iter().flat_map(|account| &account.identifiers);
     let identifiers =
-        identifiers.map(|one| hashed((one.kind, normalized(&one.issuer), normalized(&one.value))));
+        identifiers.map(|one| hash_key((one.kind, normalized(&one.issuer), normalized(&one.value))));
     account.into_iter().chain(identifiers).collect()
 }
 
@@ -109,31 +110,31 @@ mod tests {
 
     #[test]
     fn an_item_waits_for_earlier_ones_with_its_account_or_identifier() {
-        let mut order = Order::default();
+        let mut order = ImportOrder::default();
         let mut first = order.add(&item("ann", "ann@example.com"));
         let mut same_account = order.add(&item("ann", "new@example.com"));
         let mut same_email = order.add(&item("", "Ann@example.com"));
         let mut other = order.add(&item("ben", "ben@example.com"));
-        assert!(first.comes().now_or_never().is_some());
-        assert!(other.comes().now_or_never().is_some());
-        assert!(same_account.comes().now_or_never().is_none());
-        assert!(same_email.comes().now_or_never().is_none());
+        assert!(first.wait().now_or_never().is_some());
+        assert!(other.wait().now_or_never().is_some());
+        assert!(same_account.wait().now_or_never().is_none());
+        assert!(same_email.wait().now_or_never().is_none());
         first.finish();
-        assert!(same_account.comes().now_or_never().is_some());
-        assert!(same_email.comes().now_or_never().is_some());
+        assert!(same_account.wait().now_or_never().is_some());
+        assert!(same_email.wait().now_or_never().is_some());
     }
 
     #[test]
     fn an_item_never_overtakes_one_that_failed() {
-        let mut order = Order::default();
+        let mut order = ImportOrder::default();
         drop(order.add(&item("ann", "ann@example.com")));
         let mut second = order.add(&item("ann", "ann@example.com"));
-        assert!(second.comes().now_or_never().is_none());
+        assert!(second.wait().now_or_never().is_none());
     }
 
     #[test]
     fn finished_items_are_forgotten() {
-        let mut order = Order::default();
+        let mut order = ImportOrder::default();
         for number in 0..10_000 {
             order.add(&item(&number.to_string(), "")).finish();
         }

@@ -25,21 +25,21 @@ use tokio::sync::oneshot;
 /// The latches of one node.
 #[derive(Debug)]
 pub(crate) struct Latches {
-    queues: Arc<Queues>,
+    queues: Arc<WaitQueues>,
 }
 
 /// A key's hash.
 type KeyHash = u64;
 
-/// A key with an entry is held. The entry lists the requests that wait for it.
+/// The wait queue of each latched key. A key is held while it has an entry, even an empty one.
 #[derive(Debug)]
-struct Queues(Mutex<HashMap<KeyHash, VecDeque<oneshot::Sender<HeldKey>>>>);
+struct WaitQueues(Mutex<HashMap<KeyHash, VecDeque<oneshot::Sender<HeldKey>>>>);
 
 /// One held key. Dropping it passes the key to the next request in the queue, even if the holder
 /// had stopped waiting before it got the key.
 #[derive(Debug)]
 struct HeldKey {
-    queues: Arc<Queues>,
+    queues: Arc<WaitQueues>,
     key: KeyHash,
 }
 
@@ -52,19 +52,19 @@ pub(crate) struct LatchGuard {
 impl Latches {
     pub(crate) fn new() -> Self {
         Latches {
-            queues: Arc::new(Queues(Mutex::default())),
+            queues: Arc::new(WaitQueues(Mutex::default())),
         }
     }
 
     /// Waits for all the keys. Dropping the future gives up its places in the queues.
     pub(crate) async fn acquire(&self, keys: impl IntoIterator<Item = impl Hash>) -> LatchGuard {
-        let mut keys: Vec<KeyHash> = keys.into_iter().map(hashed).collect();
+        let mut keys: Vec<KeyHash> = keys.into_iter().map(hash_key).collect();
         keys.sort_unstable();
         keys.dedup();
         let mut held = Vec::with_capacity(keys.len());
         for key in keys {
             let waiting = {
-                let mut queues = self.queues.lock();
+                let mut queues = self.queues.0.lock();
                 match queues.get_mut(&key) {
                     Some(queue) => {
                         reached!("latch.waited");
@@ -93,33 +93,27 @@ impl Latches {
 
     /// How many requests wait for a key.
     pub(crate) fn waiting(&self) -> usize {
-        self.queues.lock().values().map(VecDeque::len).sum()
+        self.queues.0.lock().values().map(VecDeque::len).sum()
     }
 
     /// How many keys are held.
     #[cfg(test)]
     fn held(&self) -> usize {
-        self.queues.lock().len()
+        self.queues.0.lock().len()
     }
 }
 
 /// The hash of a key. It is the same in every process, so that simulated runs repeat exactly.
-pub(crate) fn hashed(key: impl Hash) -> KeyHash {
+pub(crate) fn hash_key(key: impl Hash) -> KeyHash {
     let mut hasher = DefaultHasher::new();
     key.hash(&mut hasher);
     hasher.finish()
 }
 
-impl Queues {
-    fn lock(&self) -> parking_lot::MutexGuard<'_, HashMap<KeyHash, VecDeque<oneshot::Sender<HeldKey>>>> {
-        self.0.lock()
-    }
-}
-
 impl Drop for HeldKey {
     fn drop(&mut self) {
         let next = {
-            let mut queues = self.queues.lock();
+            let mut queues = self.queues.0.lock();
             // Skip requests that gave up. Otherwise each would get the key only to pass it on.
             let next = queues.get_mut(&self.key).and_then(|queue| {
                 while queue.front().is_some_and(oneshot::Sender::is_closed) {

@@ -40,18 +40,18 @@ use tokio::time::Instant;
 use tracing::Instrument;
 
 use super::evaluation::{
-    ATTEMPTS, NoPlan, applied, contention_error, count, current_stamp, evaluate_on, outcome,
-    require_disk_space_for, require_rights,
+    EVALUATIONS_MAX, NoPlan, applied_answer, contention_error, count_evaluation, current_stamp, evaluate_on,
+    outcome_label, require_disk_space_for, require_rights,
 };
-use super::proposal::{ProposalOutcome, leading, proposal_outcome, propose};
+use super::proposal::{ProposalOutcome, leader_term, proposal_outcome, propose};
 use super::wait_for_answer;
 use crate::Writer;
-use crate::jobs::{Answer, Done, Progress};
+use crate::jobs::{Answer, Done, ProposalState};
 use crate::level1::latches::LatchGuard;
 
 /// How many requests of one batch run concurrently. They share one permit, so they must not use
 /// much more memory than a single request.
-const AT_ONCE: usize = 16;
+const CONCURRENCY_MAX: usize = 16;
 
 /// Executes each request separately, and returns the answers in the same order.
 pub(super) async fn run_all(
@@ -64,7 +64,7 @@ pub(super) async fn run_all(
     let answers: Vec<_> = requests
         .map(|request| run(writer, request, deadline, permit.clone()).boxed())
         .collect();
-    stream::iter(answers).buffered(AT_ONCE).collect().await
+    stream::iter(answers).buffered(CONCURRENCY_MAX).collect().await
 }
 
 async fn run(
@@ -73,36 +73,36 @@ async fn run(
     deadline: Deadline,
     permit: Option<Arc<Permit>>,
 ) -> Answer {
-    let progress = Arc::new(Progress::default());
+    let progress = Arc::new(ProposalState::default());
     let (sender, answer) = oneshot::channel();
     let work = {
         let (writer, progress) = (writer.clone(), progress.clone());
         async move {
-            let result = attempts(&writer, &request, deadline, &progress).await;
-            // The caller may have left.
+            let result = run_with_retries(&writer, &request, deadline, &progress).await;
+            // The caller may have disconnected.
             drop(sender.send(result));
             drop(permit);
         }
     };
     // Boxed, because the runtime would otherwise move this large future more than once.
-    let work = Timeline::current().follow(Box::pin(work));
+    let work = Timeline::current().scope(Box::pin(work));
     writer.node.tasks.spawn(work.in_current_span());
     wait_for_answer(answer, &progress, deadline).await?
 }
 
-async fn attempts(
+async fn run_with_retries(
     writer: &Writer,
     request: &Request,
     deadline: Deadline,
-    progress: &Progress,
+    progress: &ProposalState,
 ) -> Result<Done, Failure> {
     // Whether a quorum has confirmed this leader since the call began. A leader that was deposed
     // without noticing may lack the record of this request, or later changes of its account.
     let mut confirmed = false;
     let mut attempt = 0;
-    while attempt < ATTEMPTS {
-        let latches = latch(writer, request, deadline).await?;
-        let term = leading(&writer.shard)?;
+    while attempt < EVALUATIONS_MAX {
+        let latches = take_latches(writer, request, deadline).await?;
+        let term = leader_term(&writer.shard)?;
         let Evaluated {
             rows,
             index,
@@ -122,7 +122,7 @@ async fn attempts(
                     reached!("write.twin-won");
                 }
                 let (outcome, answer) = no_plan.answer(&writer.shard, request)?;
-                count(outcome);
+                count_evaluation(outcome);
                 return answer.map(|done| Done { index, ..done });
             }
         };
@@ -139,14 +139,14 @@ async fn attempts(
         }
         match proposal_outcome(propose_latched(writer, mutation, term, latches).await)? {
             ProposalOutcome::Applied { index } => {
-                let answer = applied(plan, request, index);
-                count(outcome(&answer));
+                let answer = applied_answer(plan, request, index);
+                count_evaluation(outcome_label(&answer));
                 return answer;
             }
             ProposalOutcome::Conflict => {
                 reached!("write.evaluated-again");
-                count("guard_failed");
-                progress.undo();
+                count_evaluation("guard_failed");
+                progress.mark_waiting();
                 // The proposal was committed, so a quorum follows this leader.
                 confirmed = true;
             }
@@ -156,7 +156,7 @@ async fn attempts(
 }
 
 /// Takes the latches of all keys that the request is known to touch.
-async fn latch(writer: &Writer, request: &Request, deadline: Deadline) -> Result<LatchGuard, Failure> {
+async fn take_latches(writer: &Writer, request: &Request, deadline: Deadline) -> Result<LatchGuard, Failure> {
     stages::enter(Stage::Latch);
     let began = Instant::now();
     let realm = realms::by_number(&writer.shard, &writer.shard.group.view(), request.realm)?;
@@ -194,7 +194,7 @@ fn evaluate(shard: &Shard, request: &Request) -> Result<Evaluated, Failure> {
     let unreadable = |error| shard.stop_on_unreadable_row(&error);
     let (view, index) = shard.group.view_at().map_err(unreadable)?;
     let realm = realms::by_number(shard, &view, request.realm)?;
-    let (wall, doubt) = shard.doubt(state.stamp, shard.unconfirmed_ms(&*view)?);
+    let (wall, doubt) = shard.time_estimate(state.stamp, shard.unconfirmed_ms(&*view)?);
     let rows = RowView::new(view, realm)
         .for_a_plan(&state, doubt.unconfirmed_ms)
         .sharing(shard.realms.inhabited(request.realm));

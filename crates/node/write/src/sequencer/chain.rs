@@ -9,11 +9,11 @@ use holdfast_storage::proposed::Written;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::commit_delay::CommitDelay;
 use super::entry::Entry;
-use super::pace::Pace;
 
 /// Maximum number of entries in flight: while one is committed, the next is evaluated.
-const ENTRIES_IN_PROGRESS_MAX: usize = 2;
+const IN_FLIGHT_MAX: usize = 2;
 
 /// The entries in flight, each evaluated on top of the one before.
 #[derive(Default)]
@@ -28,8 +28,8 @@ pub(super) struct Chain {
     pub(super) outcomes: VecDeque<Arc<OnceLock<bool>>>,
     /// The number of client calls in each entry, and when it was proposed.
     proposals: VecDeque<(usize, Instant)>,
-    pace: Pace,
-    /// Notified after each outcome.
+    pace: CommitDelay,
+    /// Notified whenever the outcome of an entry becomes known.
     settled: Arc<Notify>,
 }
 
@@ -37,16 +37,16 @@ impl Chain {
     /// Whether this entry may be proposed now.
     pub(super) fn may_propose(&self, entry: &Entry<'_>) -> bool {
         match self.outcomes.len() {
-            0 => self.held_until(entry).is_none(),
-            length => length < ENTRIES_IN_PROGRESS_MAX && entry.is_worth_pipelining(),
+            0 => self.delayed_until(entry).is_none(),
+            length => length < IN_FLIGHT_MAX && entry.is_worth_pipelining(),
         }
     }
 
     /// Until when this entry is delayed to collect more requests, although no entry is in flight.
-    pub(super) fn held_until(&self, entry: &Entry<'_>) -> Option<Instant> {
+    pub(super) fn delayed_until(&self, entry: &Entry<'_>) -> Option<Instant> {
         // Bulk work sends its next step only after this one, so a delay would collect nothing.
         let may_wait = self.outcomes.is_empty() && !entry.is_full() && !entry.has_bulk_work();
-        self.pace.held_until(entry.evaluations()).filter(|_| may_wait)
+        self.pace.delayed_until(entry.evaluations()).filter(|_| may_wait)
     }
 
     /// Appends a proposed entry that holds the requests of `calls` client calls. The returned
@@ -88,7 +88,7 @@ impl Chain {
                 self.outcomes.pop_front();
                 self.written.pop_front();
                 if let Some((calls, proposed)) = self.proposals.pop_front() {
-                    self.pace.applied(calls, waiting, proposed.elapsed());
+                    self.pace.record_commit(calls, waiting, proposed.elapsed());
                 }
                 if self.outcomes.is_empty() {
                     // The next entry is evaluated on the applied state.

@@ -17,14 +17,14 @@ use holdfast_storage::schema::{access, keys, ledger};
 use holdfast_types::{AccessRules, Family, Rejection, Stamp};
 use holdfast_wire::status::Reason;
 
-use super::tally::Tally;
-use super::{Chain, Prepared};
-use crate::evaluator::{Change, Evaluator, IS_CHECKED, Verdict};
+use super::tally::OutcomeCounts;
+use super::{Chain, EvaluatedItem};
+use crate::evaluator::{EvaluationResult, Evaluator, IS_VERIFIED, PlannedWrite};
 use crate::jobs::{Answer, Job, RawMutation};
 use crate::queue::QueueItem;
 use crate::{Writer, evaluation, preparation, usage};
 
-/// An entry takes no more jobs once it has this many requests, or rows with this many bytes.
+/// An entry takes no more jobs once it has this many requests, or [`ENTRY_BYTES`] of rows.
 const ENTRY_REQUESTS: usize = 256;
 const ENTRY_BYTES: usize = 512 * 1024;
 /// Once an entry has rows with this many bytes, the remaining requests of its last job must be sent
@@ -52,8 +52,8 @@ pub(super) struct Entry<'c> {
     events: Vec<Bytes>,
     /// The individual mutations, if replicas are to verify them.
     evaluated: Vec<Evaluated>,
-    prepared: Vec<Prepared>,
-    tally: Tally,
+    prepared: Vec<EvaluatedItem>,
+    tally: OutcomeCounts,
     evaluations: usize,
     bytes: usize,
 }
@@ -69,18 +69,18 @@ struct Savepoint {
 
 /// An entry to propose.
 pub(super) struct FinishedEntry {
-    /// The only term in which it may be proposed.
+    /// The only term in which the entry may be proposed.
     pub(super) term: u64,
-    /// The digest of the state that it was evaluated on.
+    /// The digest of the state that the entry was evaluated on.
     pub(super) base: [u8; 16],
-    /// Whether its answers depend on a time that the log clock has not reached.
+    /// Whether the entry's answers depend on a time that the log clock has not reached.
     pub(super) has_moved_clock: bool,
     pub(super) command: Command,
-    /// The state once it is applied.
+    /// The state once the entry is applied.
     pub(super) tip: State,
     pub(super) written: Written,
-    pub(super) prepared: Vec<Prepared>,
-    pub(super) tally: Tally,
+    pub(super) prepared: Vec<EvaluatedItem>,
+    pub(super) tally: OutcomeCounts,
 }
 
 impl<'c> Entry<'c> {
@@ -105,7 +105,7 @@ impl<'c> Entry<'c> {
             events: Vec::new(),
             evaluated: Vec::new(),
             prepared: Vec::new(),
-            tally: Tally::default(),
+            tally: OutcomeCounts::default(),
             evaluations: 0,
             bytes: 0,
         })
@@ -127,32 +127,32 @@ impl<'c> Entry<'c> {
 
     /// Whether the entry has imports or internal writes.
     pub(super) fn has_bulk_work(&self) -> bool {
-        !self.prepared.iter().all(Prepared::is_call)
+        !self.prepared.iter().all(EvaluatedItem::is_interactive)
     }
 
-    pub(super) async fn take(&mut self, waiting: QueueItem) {
+    pub(super) async fn add_item(&mut self, waiting: QueueItem) {
         // The entry may have waited for the entries in flight since the clock was last read.
         self.on.read_clock();
         match waiting {
-            QueueItem::Job(job) => self.take_job(job).await,
+            QueueItem::Job(job) => self.add_job(job).await,
             QueueItem::RawMutation(rows) => {
-                self.take_rows(rows);
-                self.end_evaluation().await;
+                self.add_raw_mutation(rows);
+                self.count_and_yield().await;
             }
         }
     }
 
-    async fn take_job(&mut self, mut job: Box<Job>) {
+    async fn add_job(&mut self, mut job: Box<Job>) {
         // A caller that has given up was told that nothing happened, so its job is dropped.
         if !job.progress.propose() {
             return;
         }
         job.timeline.enter(Stage::Evaluate);
-        let mut undo = self.undo();
+        let mut undo = self.savepoint();
         let Some(answers) = self.add_requests(&mut job, &mut undo.rows).await else {
-            self.take_back(undo);
-            job.progress.undo();
-            return preparation::defer(self.writer, QueueItem::Job(job));
+            self.roll_back(undo);
+            job.progress.mark_waiting();
+            return preparation::defer_and_fetch(self.writer, QueueItem::Job(job));
         };
         // Each write advances the stamp.
         let changes = self.on.state.stamp != undo.stamp;
@@ -161,7 +161,7 @@ impl<'c> Entry<'c> {
         }
         // The job now waits for the entry to be proposed.
         job.timeline.enter(Stage::Latch);
-        self.prepared.push(Prepared::Job {
+        self.prepared.push(EvaluatedItem::Job {
             job,
             changes,
             answers,
@@ -169,7 +169,7 @@ impl<'c> Entry<'c> {
     }
 
     /// Counts an evaluation, and periodically yields to other tasks.
-    async fn end_evaluation(&mut self) {
+    async fn count_and_yield(&mut self) {
         self.evaluations += 1;
         if self.evaluations.is_multiple_of(EVALUATIONS_PER_YIELD) {
             tokio::task::yield_now().await;
@@ -189,12 +189,12 @@ impl<'c> Entry<'c> {
                 break;
             }
             let verdict = self.on.revalidate(request, reading).map(|()| reading.take());
-            self.end_evaluation().await;
+            self.count_and_yield().await;
             let Some(verdict) = verdict.transpose() else {
                 // Collects the missing rows of the other requests, so that one fetch gets them all.
                 for (request, reading) in requests {
                     drop(self.on.revalidate(request, reading));
-                    self.end_evaluation().await;
+                    self.count_and_yield().await;
                 }
                 return None;
             };
@@ -221,11 +221,11 @@ impl<'c> Entry<'c> {
     fn add_request(
         &mut self,
         request: &Request,
-        verdict: Verdict,
+        verdict: EvaluationResult,
         replaced: &mut Vec<Replaced>,
     ) -> Result<(&'static str, Answer), Failure> {
         let writer = self.writer;
-        let Change {
+        let PlannedWrite {
             mut mutation,
             rights,
             answer,
@@ -241,7 +241,7 @@ impl<'c> Entry<'c> {
         // A fenced cluster still runs cleanup and re-encryption. They have no request ID, and erase
         // no account.
         if request.request_id.is_some() || !erasures.is_empty() {
-            fence::refuse(self.successor.as_deref())?;
+            fence::refuse_if_fenced(self.successor.as_deref())?;
         }
         if let Some(rules) = &self.rules {
             evaluation::refuse_stopped(&rules.value, request)?;
@@ -252,11 +252,11 @@ impl<'c> Entry<'c> {
             let rejection = Rejection::RequestIdExpired { oldest: floor };
             return Ok((
                 "rejected",
-                Err(evaluation::rejected(&writer.shard, request, &rejection)),
+                Err(evaluation::rejection_error(&writer.shard, request, &rejection)),
             ));
         }
         evaluation::require_disk_space_for(&writer.node, request)?;
-        usage::count(
+        usage::charge_usage(
             &writer.shard,
             &*self.on.view,
             (request, &realm.value),
@@ -269,11 +269,11 @@ impl<'c> Entry<'c> {
             erasures.iter().map(|one| (Some(&realm.value), one)),
         );
         mutation.extend(entries.map_err(unreadable)?);
-        self.add(mutation, replaced).map_err(unreadable)?;
-        Ok((evaluation::outcome(&answer), answer))
+        self.add_write(mutation, replaced).map_err(unreadable)?;
+        Ok((evaluation::outcome_label(&answer), answer))
     }
 
-    fn undo(&self) -> Savepoint {
+    fn savepoint(&self) -> Savepoint {
         Savepoint {
             stamp: self.on.state.stamp,
             events: self.events.len(),
@@ -283,11 +283,11 @@ impl<'c> Entry<'c> {
         }
     }
 
-    fn take_back(&mut self, undo: Savepoint) {
+    fn roll_back(&mut self, undo: Savepoint) {
         if !undo.rows.is_empty() {
             reached!("sequencer.job-taken-back");
         }
-        self.on.view.take_back(undo.rows);
+        self.on.view.roll_back(undo.rows);
         self.on.state.stamp = undo.stamp;
         self.events.truncate(undo.events);
         self.evaluated.truncate(undo.evaluated);
@@ -295,7 +295,7 @@ impl<'c> Entry<'c> {
     }
 
     /// Adds the rows of a mutation if its guards hold on the proposed state.
-    fn take_rows(&mut self, mut rows: Box<RawMutation>) {
+    fn add_raw_mutation(&mut self, mut rows: Box<RawMutation>) {
         if rows.term != self.on.term {
             return rows.finish(Err(ProposeError::NotAppended { leader: None }));
         }
@@ -310,28 +310,28 @@ impl<'c> Entry<'c> {
         let reply = match checked {
             Err(error) => {
                 self.writer.shard.stop_on_unreadable_row(&error);
-                return rows.finish(Err(preparation::unreadable()));
+                return rows.finish(Err(preparation::unreadable_error()));
             }
-            Ok(None) => return preparation::defer(self.writer, QueueItem::RawMutation(rows)),
+            Ok(None) => return preparation::defer_and_fetch(self.writer, QueueItem::RawMutation(rows)),
             _ if mutation.request_birth.is_some_and(|birth| birth < floor) => Reply::RequestExpired { floor },
             Ok(Some(Some(guard))) => Reply::GuardFailed { guard },
             Ok(Some(None)) => {
-                if self.add(mutation.clone(), &mut Vec::new()).is_err() {
+                if self.add_write(mutation.clone(), &mut Vec::new()).is_err() {
                     return rows.finish(Err(ProposeError::NotAppended { leader: None }));
                 }
                 let stamp = self.on.state.stamp;
                 Reply::Applied { stamp }
             }
         };
-        self.prepared.push(Prepared::RawMutation { rows, reply });
+        self.prepared.push(EvaluatedItem::RawMutation { rows, reply });
     }
 
     /// Adds the rows of one change, with the next stamp. Fails if its secrets cannot be encrypted.
-    fn add(&mut self, mut mutation: Mutation, replaced: &mut Vec<Replaced>) -> Result<(), EngineError> {
+    fn add_write(&mut self, mut mutation: Mutation, replaced: &mut Vec<Replaced>) -> Result<(), EngineError> {
         keys::seal(&mut mutation.writes, self.key_id, &self.writer.shard.keys.ring)?;
         let stamp = self.on.state.stamp.next(self.on.wall);
         self.on.state.stamp = stamp;
-        if IS_CHECKED {
+        if IS_VERIFIED {
             self.evaluated.push(Evaluated {
                 stamp,
                 mutation: mutation.clone(),
@@ -350,13 +350,13 @@ impl<'c> Entry<'c> {
     }
 
     /// Abandons the entry, and returns its evaluated items.
-    pub(super) fn into_prepared(self) -> Vec<Prepared> {
+    pub(super) fn into_prepared(self) -> Vec<EvaluatedItem> {
         self.tally.count_as_failed();
         self.prepared
     }
 
     /// Finishes the entry, and encodes it as a command.
-    pub(super) fn close(self) -> FinishedEntry {
+    pub(super) fn finish(self) -> FinishedEntry {
         let written = self.on.view.take();
         let mut rows = BytesMut::with_capacity(self.bytes * 5 / 4);
         written.for_each(|family, key, value| add_row(&mut rows, family, key, value));

@@ -9,9 +9,9 @@ use holdfast_node_base::metric_definitions::EVALUATIONS_TOTAL;
 
 /// Number of requests, by the outcome of their evaluation.
 #[derive(Default)]
-pub(super) struct Tally(BTreeMap<&'static str, u64>);
+pub(super) struct OutcomeCounts(BTreeMap<&'static str, u64>);
 
-impl Tally {
+impl OutcomeCounts {
     pub(super) fn add(&mut self, outcome: &'static str) {
         *self.0.entry(outcome).or_default() += 1;
     }
@@ -38,7 +38,7 @@ mod tests {
     fn a_request_counts_as_applied_only_once() {
         let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
         let evaluated = || {
-            let mut tally = Tally::default();
+            let mut tally = OutcomeCounts::default();
             for outcome in ["applied", "refused", "applied"] {
                 tally.add(outcome);
             }

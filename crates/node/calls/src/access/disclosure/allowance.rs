@@ -12,21 +12,21 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// How long after a caller's first account its count resets.
-const DAY: Duration = Duration::from_secs(86_400);
+const PERIOD: Duration = Duration::from_secs(86_400);
 
 /// The accounts that each caller has seen, by the caller's name.
 #[derive(Debug, Default)]
 pub struct Allowances(Mutex<BTreeMap<String, SeenAccounts>>);
 
-/// Counts as one account until it is dropped.
-pub(crate) type Reserved = Arc<()>;
+/// A reservation for a write. It counts as one account until it is dropped.
+pub(crate) type Reservation = Arc<()>;
 
 #[derive(Debug)]
 struct SeenAccounts {
     until: Instant,
     accounts: BTreeSet<u64>,
     /// Each write in progress holds a clone, so the reference count is the number of reservations.
-    changing: Reserved,
+    changing: Reservation,
 }
 
 impl Allowances {
@@ -39,8 +39,8 @@ impl Allowances {
         limit: usize,
         now: Instant,
     ) -> Result<(), Duration> {
-        let mut new = hashes(accounts);
-        self.with(caller, now, |seen| {
+        let mut new = name_hashes(accounts);
+        self.with_caller(caller, now, |seen| {
             new.retain(|account| !seen.accounts.contains(account));
             if !new.is_empty() && seen.accounts.len() + new.len() > limit {
                 return Err(seen.until - now);
@@ -51,8 +51,8 @@ impl Allowances {
     }
 
     /// Reserves allowance for the account of one write. The error is as for [`Self::take`].
-    pub(super) fn reserve(&self, caller: &str, limit: usize, now: Instant) -> Result<Reserved, Duration> {
-        self.with(caller, now, |seen| {
+    pub(super) fn reserve(&self, caller: &str, limit: usize, now: Instant) -> Result<Reservation, Duration> {
+        self.with_caller(caller, now, |seen| {
             match seen.accounts.len() + Arc::strong_count(&seen.changing) <= limit {
                 true => Ok(seen.changing.clone()),
                 false => Err(seen.until - now),
@@ -62,21 +62,21 @@ impl Allowances {
 
     /// Counts these accounts, even beyond the limit.
     pub(super) fn add(&self, caller: &str, accounts: &[&str], now: Instant) {
-        self.with(caller, now, |seen| seen.accounts.extend(hashes(accounts)));
+        self.with_caller(caller, now, |seen| seen.accounts.extend(name_hashes(accounts)));
     }
 
-    fn with<T>(&self, caller: &str, now: Instant, change: impl FnOnce(&mut SeenAccounts) -> T) -> T {
+    fn with_caller<T>(&self, caller: &str, now: Instant, change: impl FnOnce(&mut SeenAccounts) -> T) -> T {
         let mut callers = self.0.lock();
         callers.retain(|_, seen| seen.until > now);
         change(callers.entry(caller.to_owned()).or_insert_with(|| SeenAccounts {
-            until: now + DAY,
+            until: now + PERIOD,
             accounts: BTreeSet::new(),
-            changing: Reserved::default(),
+            changing: Reservation::default(),
         }))
     }
 }
 
-fn hashes(accounts: &[&str]) -> BTreeSet<u64> {
+fn name_hashes(accounts: &[&str]) -> BTreeSet<u64> {
     let hash = |name: &&str| {
         let mut hasher = DefaultHasher::new();
         name.hash(&mut hasher);
@@ -94,8 +94,8 @@ mod tests {
         let (allowances, first) = (Allowances::default(), Instant::now());
         let take = |caller, accounts: &[&str], now| allowances.take(caller, accounts, 3, now);
         assert_eq!(take("crm", &["ann", "bob", "ann"], first), Ok(()));
-        let later = first + DAY / 4;
-        assert_eq!(take("crm", &["cleo", "dan"], later), Err(DAY / 4 * 3));
+        let later = first + PERIOD / 4;
+        assert_eq!(take("crm", &["cleo", "dan"], later), Err(PERIOD / 4 * 3));
         let last = allowances.reserve("crm", 3, later);
         assert!(last.is_ok(), "a refused page does not count");
         assert!(
@@ -107,6 +107,6 @@ mod tests {
         assert!(allowances.reserve("crm", 3, later).is_err() && take("crm", &["dan"], later).is_err());
         assert_eq!(take("crm", &["ann"], later), Ok(()));
         assert_eq!(take("desk", &["dan"], later), Ok(()));
-        assert_eq!(take("crm", &["dan", "eve", "fay"], first + DAY), Ok(()));
+        assert_eq!(take("crm", &["dan", "eve", "fay"], first + PERIOD), Ok(()));
     }
 }

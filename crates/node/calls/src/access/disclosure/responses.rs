@@ -1,6 +1,6 @@
 //! Extracts the disclosed accounts from each type of response.
 
-use holdfast_node_shard::holds::HoldRedactor;
+use holdfast_node_shard::legal_holds::HoldRedactor;
 use holdfast_wire::convert::items::{account_of, lists_all_accounts};
 use holdfast_wire::v1;
 use holdfast_wire::v1::search_accounts_request::Query;
@@ -46,7 +46,7 @@ macro_rules! discloses {
     };
 }
 
-fn names<'a>(accounts: impl IntoIterator<Item = &'a v1::Account>) -> Vec<&'a str> {
+fn account_names<'a>(accounts: impl IntoIterator<Item = &'a v1::Account>) -> Vec<&'a str> {
     accounts
         .into_iter()
         .map(|account| account.name.as_str())
@@ -54,13 +54,13 @@ fn names<'a>(accounts: impl IntoIterator<Item = &'a v1::Account>) -> Vec<&'a str
 }
 
 /// The accounts that own these items, without consecutive duplicates.
-fn owners(items: &[v1::Item]) -> Vec<&str> {
+fn item_owners(items: &[v1::Item]) -> Vec<&str> {
     let mut accounts: Vec<&str> = items.iter().map(|item| account_of(&item.name)).collect();
     accounts.dedup();
     accounts
 }
 
-/// The accounts of a transaction.
+/// The names of the accounts that a transaction addresses.
 fn accounts_of_transaction(request: &v1::TransactRequest) -> Vec<&str> {
     let names = request.parts.iter().map(|part| &part.name).chain([&request.name]);
     names
@@ -69,7 +69,7 @@ fn accounts_of_transaction(request: &v1::TransactRequest) -> Vec<&str> {
         .collect()
 }
 
-/// A search without a condition is a list.
+/// How a search selects its accounts. A search without a condition counts as a list.
 fn selection_of_search(search: &v1::SearchAccountsRequest) -> Selection {
     match &search.query {
         None => Selection::All,
@@ -79,37 +79,37 @@ fn selection_of_search(search: &v1::SearchAccountsRequest) -> Selection {
 }
 
 discloses! {
-    |_| Selection::All, |_, response| names(&response.accounts),
+    |_| Selection::All, |_, response| account_names(&response.accounts),
     |response, redactor| redactor.redact(&mut response.accounts);
     ListAccountsRequest,
 }
 
 discloses! {
-    selection_of_search, |_, response| names(&response.accounts),
+    selection_of_search, |_, response| account_names(&response.accounts),
     |response, redactor| redactor.redact(&mut response.accounts);
     SearchAccountsRequest,
 }
 
 discloses! {
-    |_| Selection::Batch, |_, response| names(&response.accounts),
+    |_| Selection::Batch, |_, response| account_names(&response.accounts),
     |response, redactor| redactor.redact(&mut response.accounts);
     BatchGetAccountsRequest,
 }
 
 discloses! {
-    |_| Selection::Batch, |_, response| names(response.results.iter().flat_map(|result| &result.account)),
+    |_| Selection::Batch, |_, response| account_names(response.results.iter().flat_map(|result| &result.account)),
     |response, redactor| redactor.redact(response.results.iter_mut().flat_map(|result| &mut result.account));
     BatchLookupAccountsRequest,
 }
 
 discloses! {
-    |_| Selection::Named, |_, response| names(response.results.iter().flat_map(|result| &result.account)),
+    |_| Selection::Named, |_, response| account_names(response.results.iter().flat_map(|result| &result.account)),
     |response, redactor| redactor.redact(response.results.iter_mut().flat_map(|result| &mut result.account));
     BatchChangeAccountsRequest,
 }
 
 discloses! {
-    |_| Selection::Named, |_, response| names(&response.account),
+    |_| Selection::Named, |_, response| account_names(&response.account),
     |response, redactor| redactor.redact(&mut response.account);
     CreateAccountRequest,
     GetAccountRequest,
@@ -157,12 +157,12 @@ discloses! {
 }
 
 discloses! {
-    |list| if lists_all_accounts(&list.parent) { Selection::All } else { Selection::Named }, |_, response| owners(&response.items);
+    |list| if lists_all_accounts(&list.parent) { Selection::All } else { Selection::Named }, |_, response| item_owners(&response.items);
     ListItemsRequest,
 }
 
 discloses! {
-    |_| Selection::Batch, |_, response| owners(&response.items);
+    |_| Selection::Batch, |_, response| item_owners(&response.items);
     BatchGetItemsRequest,
 }
 
@@ -172,13 +172,13 @@ discloses! {
 }
 
 discloses! {
-    |_| Selection::Named, |_, response| owners(response.item.as_slice());
+    |_| Selection::Named, |_, response| item_owners(response.item.as_slice());
     GetItemRequest,
     TakeItemRequest,
 }
 
 discloses! {
-    |_| Selection::Named, |_, response| owners(response.item.as_slice()),
+    |_| Selection::Named, |_, response| item_owners(response.item.as_slice()),
     |response, redactor| redactor.redact(&mut response.account);
     LookupItemRequest,
 }
@@ -191,7 +191,7 @@ discloses! {
 
 discloses! {
     |_| Selection::Named, |request, response| {
-        // The name of a transaction that has failed may be any text.
+        // A failed transaction is skipped, because its account name may be any text.
         let done = request.transactions.iter().zip(&response.results).filter(|(_, result)| result.error.is_none());
         done.flat_map(|(one, _)| accounts_of_transaction(one)).collect()
     },

@@ -27,10 +27,10 @@ use crate::rows::FreshRows;
 const CLEAR_INTERVAL: Duration = Duration::from_secs(60);
 /// How many entries are freed before yielding to other tasks.
 const FREED_PER_YIELD: usize = 128;
-/// Memory used by an entry besides the bytes of its key and its answer.
-const OVERHEAD_BYTES: usize = size_of::<Entry>() + 224;
+/// Memory used by a cache entry besides the bytes of its key and its response.
+const OVERHEAD_BYTES: usize = size_of::<CacheEntry>() + 224;
 /// Larger responses are not cached, because each would evict many others.
-const ANSWER_BYTES_MAX: usize = 4 << 10;
+const RESPONSE_BYTES_MAX: usize = 4 << 10;
 /// The number of the field `consistency_token` in [`LookupItemResponse`].
 const TOKEN_FIELD: u32 = 4;
 /// The number of the field `check_time`, and its largest encoded size.
@@ -38,15 +38,15 @@ const CHECK_TIME_FIELD: u32 = 7;
 const CHECK_TIME_BYTES_MAX: usize = 16;
 
 #[derive(PartialEq, Eq, Hash)]
-struct Key<P>(RealmNumber, P);
+struct CacheKey<P>(RealmNumber, P);
 
-impl Equivalent<Key<ItemPlace>> for Key<&ItemPlace> {
-    fn equivalent(&self, other: &Key<ItemPlace>) -> bool {
+impl Equivalent<CacheKey<ItemPlace>> for CacheKey<&ItemPlace> {
+    fn equivalent(&self, other: &CacheKey<ItemPlace>) -> bool {
         self.0 == other.0 && *self.1 == other.1
     }
 }
 
-struct Entry {
+struct CacheEntry {
     /// The encoded response, without the account, the consistency token and the check time.
     answer: Vec<u8>,
     /// Whether the item is a session.
@@ -60,25 +60,25 @@ struct Entry {
 }
 
 #[derive(Clone)]
-struct Weight;
+struct EntryWeigher;
 
-impl Weighter<Key<ItemPlace>, Arc<Entry>> for Weight {
-    fn weight(&self, _: &Key<ItemPlace>, entry: &Arc<Entry>) -> u64 {
+impl Weighter<CacheKey<ItemPlace>, Arc<CacheEntry>> for EntryWeigher {
+    fn weight(&self, _: &CacheKey<ItemPlace>, entry: &Arc<CacheEntry>) -> u64 {
         entry.bytes as u64
     }
 }
 
 /// The cache of responses to recent lookups.
-pub struct Lookups(Cache<Key<ItemPlace>, Arc<Entry>, Weight, RandomState>);
+pub struct LookupCache(Cache<CacheKey<ItemPlace>, Arc<CacheEntry>, EntryWeigher, RandomState>);
 
-impl Lookups {
-    /// A cache of about this size.
+impl LookupCache {
+    /// Creates a cache of about `bytes`.
     pub(crate) fn new(bytes: usize) -> Self {
         let (expected, hasher) = (bytes / (3 * OVERHEAD_BYTES), RandomState::default());
-        Lookups(Cache::with(
+        LookupCache(Cache::with(
             expected,
             bytes as u64,
-            Weight,
+            EntryWeigher,
             hasher,
             DefaultLifecycle::default(),
         ))
@@ -93,7 +93,7 @@ impl Lookups {
         clock: Millis,
         (token, check_time): (&Bytes, impl FnOnce() -> Timestamp),
     ) -> Option<(Bytes, Option<Millis>)> {
-        let entry = self.0.get(&Key(fresh.realm().number, place))?;
+        let entry = self.0.get(&CacheKey(fresh.realm().number, place))?;
         let is_valid = (fresh.view.is_unchanged(&entry.rows) || planted!("lookup-outlives-its-rows"))
             && (entry.realm == fresh.realm_stamp() || planted!("lookup-outlives-its-realm"))
             && entry.end.is_none_or(|end| clock < end)
@@ -123,11 +123,11 @@ impl Lookups {
         rows: Footprint,
     ) {
         let bytes = answer.encoded_len();
-        if bytes > ANSWER_BYTES_MAX {
+        if bytes > RESPONSE_BYTES_MAX {
             return;
         }
         let session = answer.item.as_ref().and_then(|item| item.session.as_ref());
-        let entry = Entry {
+        let entry = CacheEntry {
             answer: answer.encode_to_vec(),
             has_session: session.is_some(),
             lacks_id: session.is_some_and(|session| session.id.is_empty()),
@@ -137,12 +137,12 @@ impl Lookups {
             bytes: OVERHEAD_BYTES + place.collection.len() + place.key.len() + bytes,
         };
         self.0
-            .insert(Key(fresh.realm().number, place.clone()), Arc::new(entry));
+            .insert(CacheKey(fresh.realm().number, place.clone()), Arc::new(entry));
     }
 }
 
 /// Clears the cache periodically, as long as the node runs.
-pub async fn expire(shard: Arc<Shard>) {
+pub async fn clear_periodically(shard: Arc<Shard>) {
     loop {
         tokio::time::sleep(CLEAR_INTERVAL).await;
         // In chunks, because freeing a large cache at once would block all lookups.

@@ -17,31 +17,32 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Response};
 
-use super::holder::{CALL_BYTES, Charge, Content, Holder, Size};
-use super::{Backlog, Buffers, Protocol};
+use super::holder::{CALL_BYTES, Charge, HeldMemory, Holder, Size};
+use super::{Backlog, ConnectionBuffers, Protocol};
 use crate::connect_protocol;
 
 /// The size of an HTTP/2 frame.
 const PIECE_BYTES: usize = 16 << 10;
-/// HTTP's overhead per piece. A stream's state lives as long as its last piece.
-const BESIDE_PIECE_BYTES: usize = 1 << 10;
+/// HTTP's memory overhead per piece of a response. A stream's state lives as long as its last
+/// piece.
+const PIECE_OVERHEAD_BYTES: usize = 1 << 10;
 
-type Polled = Option<Result<Frame<Bytes>, Status>>;
+type PolledFrame = Option<Result<Frame<Bytes>, Status>>;
 
 /// Wraps a response so that its body is charged. Returns a refusal if its first message does not
 /// fit.
-pub(crate) fn counted(
+pub(crate) fn charge_response(
     response: Response<Body>,
-    buffers: &Arc<Buffers>,
+    buffers: &Arc<ConnectionBuffers>,
     protocol: Protocol,
 ) -> Response<Body> {
-    buffers.heads.taken();
+    buffers.heads.reset();
     if response.body().is_end_stream() {
         return response;
     }
     let (mut head, mut body) = response.into_parts();
     let backlog = head.extensions.remove::<Backlog>();
-    let mut leaving = LeavingBody {
+    let mut leaving = ResponseBody {
         has_backlog: backlog.is_some(),
         holder: backlog.map_or_else(|| Holder::new(buffers), |backlog| backlog.0),
         protocol,
@@ -54,19 +55,19 @@ pub(crate) fn counted(
     let first = body.frame().now_or_never();
     match (leaving.begin(body, first), protocol) {
         (true, _) => Response::from_parts(head, Body::new(leaving)),
-        (false, Protocol::Grpc) => no_room().into_http(),
-        (false, Protocol::Http) => connect_protocol::failed(&no_room()),
+        (false, Protocol::Grpc) => pool_full_status().into_http(),
+        (false, Protocol::Http) => connect_protocol::error_response(&pool_full_status()),
     }
 }
 
-fn no_room() -> Status {
-    let why = "this node has no memory left for answers that are not read yet; back off, repeat the call, and \
+fn pool_full_status() -> Status {
+    let why = "this node has no memory left for answers that are not read yet; back off, retry the call, and \
                read its answer without a pause";
     let problem = Problem::new(Reason::Overloaded, why);
     problem.outcome(OutcomeView::Unknown).to_status()
 }
 
-struct LeavingBody {
+struct ResponseBody {
     holder: Arc<Holder>,
     protocol: Protocol,
     /// Whether a [`Backlog`] has already charged the messages.
@@ -76,12 +77,12 @@ struct LeavingBody {
     /// The encoder keeps the buffer of the largest message.
     largest: usize,
     /// What the body returned before the headers were sent, unless that was a message.
-    early: Option<Polled>,
+    early: Option<PolledFrame>,
 }
 
-impl LeavingBody {
+impl ResponseBody {
     /// Takes over the body, and what it has returned so far. Returns whether that fits.
-    fn begin(&mut self, body: Body, first: Option<Polled>) -> bool {
+    fn begin(&mut self, body: Body, first: Option<PolledFrame>) -> bool {
         let holder = self.holder.clone();
         let mut content = holder.content.lock();
         let Some(content) = content.as_mut() else {
@@ -89,7 +90,7 @@ impl LeavingBody {
         };
         content.body = body;
         match first.map(message_of) {
-            Some(Ok(message)) => self.load(content, message),
+            Some(Ok(message)) => self.queue_message(content, message),
             other => {
                 self.early = other.and_then(Result::err);
                 true
@@ -98,7 +99,7 @@ impl LeavingBody {
     }
 
     /// Makes `message` the next to be sent. Returns whether it fits.
-    fn load(&mut self, content: &mut Content, message: Bytes) -> bool {
+    fn queue_message(&mut self, content: &mut HeldMemory, message: Bytes) -> bool {
         self.largest = self.largest.max(message.len());
         let bytes = CALL_BYTES + self.largest;
         let size = if self.has_backlog {
@@ -117,40 +118,40 @@ impl LeavingBody {
     }
 
     /// The next frame. `None`: the pool has no room for the response.
-    fn next(&mut self, content: &mut Content, context: &mut Context<'_>) -> Option<Poll<Polled>> {
+    fn next_frame(&mut self, content: &mut HeldMemory, cx: &mut Context<'_>) -> Option<Poll<PolledFrame>> {
         while content.rest.is_empty() {
             // The encoder can use its buffer again only if nothing refers to it.
             content.rest = Bytes::new();
             let polled = match self.early.take() {
                 Some(early) => Poll::Ready(early),
-                None => Pin::new(&mut content.body).poll_frame(context),
+                None => Pin::new(&mut content.body).poll_frame(cx),
             };
             let Poll::Ready(polled) = polled else {
                 // A stream that has nothing to send is not stalled by its caller, so it is not
                 // charged.
                 content.charge = None;
-                content.task = Some(context.waker().clone());
+                content.task = Some(cx.waker().clone());
                 return Some(Poll::Pending);
             };
             match message_of(polled) {
-                Ok(message) => self.load(content, message).then_some(())?,
+                Ok(message) => self.queue_message(content, message).then_some(())?,
                 Err(end) => return Some(Poll::Ready(end)),
             }
         }
         let length = content.rest.len().min(PIECE_BYTES);
-        let piece = Piece::new(&self.holder, &content.rest[..length]);
+        let piece = ResponsePiece::new(&self.holder, &content.rest[..length]);
         content.rest.advance(length);
         self.left = self.left.map(|left| left.saturating_sub(length as u64));
         Some(Poll::Ready(Some(Ok(Frame::data(Bytes::from_owner(piece))))))
     }
 
     /// The last frame of an evicted response.
-    fn failure(&self) -> Result<Frame<Bytes>, Status> {
+    fn eviction_frame(&self) -> Result<Frame<Bytes>, Status> {
         let mut trailers = HeaderMap::new();
         match self.protocol {
-            Protocol::Grpc => no_room().add_header(&mut trailers)?,
+            Protocol::Grpc => pool_full_status().add_header(&mut trailers)?,
             // The caller sees that the body is incomplete.
-            Protocol::Http => return Err(no_room()),
+            Protocol::Http => return Err(pool_full_status()),
         }
         Ok(Frame::trailers(trailers))
     }
@@ -158,29 +159,29 @@ impl LeavingBody {
 
 /// The data of a frame. Anything else that was polled is returned as the error.
 #[allow(clippy::result_large_err, reason = "it is no error, and is moved only once")]
-fn message_of(polled: Polled) -> Result<Bytes, Polled> {
+fn message_of(polled: PolledFrame) -> Result<Bytes, PolledFrame> {
     match polled {
         Some(Ok(frame)) => frame.into_data().map_err(|frame| Some(Ok(frame))),
         other => Err(other),
     }
 }
 
-impl http_body::Body for LeavingBody {
+impl http_body::Body for ResponseBody {
     type Data = Bytes;
     type Error = Status;
 
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Polled> {
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<PolledFrame> {
         if self.is_end_stream() {
             return Poll::Ready(None);
         }
         let holder = self.holder.clone();
         let mut content = holder.content.lock();
-        if let Some(polled) = content.as_mut().and_then(|content| self.next(content, context)) {
+        if let Some(polled) = content.as_mut().and_then(|held| self.next_frame(held, context)) {
             return polled;
         }
         *content = None;
         self.left = Some(0);
-        Poll::Ready(Some(self.failure()))
+        Poll::Ready(Some(self.eviction_frame()))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -192,39 +193,39 @@ impl http_body::Body for LeavingBody {
     }
 }
 
-impl Drop for LeavingBody {
+impl Drop for ResponseBody {
     fn drop(&mut self) {
         self.holder.end();
     }
 }
 
 /// A piece of a response that HTTP holds.
-struct Piece {
+struct ResponsePiece {
     data: Vec<u8>,
     charge: Charge,
 }
 
-impl Piece {
+impl ResponsePiece {
     fn new(holder: &Arc<Holder>, data: &[u8]) -> Self {
         let mut charge = Charge::new(holder);
-        charge.add(data.len() + BESIDE_PIECE_BYTES);
+        charge.add(data.len() + PIECE_OVERHEAD_BYTES);
         holder.begin_wait();
-        Piece {
+        ResponsePiece {
             data: data.to_vec(),
             charge,
         }
     }
 }
 
-impl AsRef<[u8]> for Piece {
+impl AsRef<[u8]> for ResponsePiece {
     fn as_ref(&self) -> &[u8] {
         &self.data
     }
 }
 
-impl Drop for Piece {
+impl Drop for ResponsePiece {
     fn drop(&mut self) {
         self.charge.holder.end_wait();
-        self.charge.holder.moved(self.data.len());
+        self.charge.holder.record_transfer(self.data.len());
     }
 }

@@ -22,18 +22,18 @@ use holdfast_wire::convert::{accounts, changes, time};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use holdfast_wire::v1;
 
-use super::opening::Subscription;
+use super::subscription::Subscription;
 use crate::Streams;
 use crate::outbox::Outbox;
 
 /// The most purges in one message.
-const PURGES_MAX: usize = 256;
+const MESSAGE_PURGES_MAX: usize = 256;
 /// The pause after a message without changes.
-const PAUSE: Duration = Duration::from_secs(1);
+const IDLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Sends the purges after this position. The stream then ends with an error, so that clients do not
 /// resume it.
-pub(super) async fn send(
+pub(super) async fn send_purges(
     streams: &Streams,
     subscription: &Subscription,
     mut position: StreamPosition,
@@ -57,7 +57,8 @@ pub(super) async fn send(
     let realm = Arc::new(realm);
     while !call.deadline.passed() {
         let (view, purged) = (shard.group.view(), realm.clone());
-        let read = move |position: &mut StreamPosition| next(&*view, &purged, &mut position.accounts);
+        let read =
+            move |position: &mut StreamPosition| next_accounts(&*view, &purged, &mut position.accounts);
         let (reached, found) = streams.node.budget.run(Priority::Low, position, read).await;
         position = reached;
         let found = found.map_err(|error| shard.stop_on_unreadable_row(&error))?;
@@ -71,7 +72,7 @@ pub(super) async fn send(
         };
         let purges = found
             .into_iter()
-            .map(|(id, former)| purge(&realm.id, id, former, subscription.include_accounts));
+            .map(|(id, former)| to_change(&realm.id, id, former, subscription.include_accounts));
         let message = v1::WatchAccountsResponse {
             changes: purges.collect(),
             cursor: cursor.encode(&subscription.filter),
@@ -82,13 +83,13 @@ pub(super) async fn send(
             from_leader: shard.leadership().is_me,
             cluster_id: shard.node.cluster_id().to_string(),
         };
-        reads::confirmed(shard, call.deadline).await?;
+        reads::wait_confirmed(shard, call.deadline).await?;
         outbox.send(message).await?;
         if is_idle {
-            tokio::time::sleep(PAUSE).await;
-            super::require_contact(shard)?;
-            if position.accounts.is_complete() && !is_awaited(shard, &realm, &subscription.consumer)? {
-                outbox.read().await?;
+            tokio::time::sleep(IDLE_PAUSE).await;
+            super::require_recent_quorum(shard)?;
+            if position.accounts.is_complete() && !awaits_ack(shard, &realm, &subscription.consumer)? {
+                outbox.wait_until_read().await?;
                 return Err(purged_error(
                     &realm,
                     "this stream has delivered the purges of all its accounts",
@@ -99,27 +100,27 @@ pub(super) async fn send(
     Err(Problem::deadline(OutcomeView::NotApplied).into())
 }
 
-/// Reads the next accounts, once the leader has listed all of them.
-fn next(
+/// Reads the next accounts of a purged realm, once the leader has listed all of them.
+fn next_accounts(
     view: &dyn View,
     realm: &PurgedRealm,
     delivered: &mut Delivered,
 ) -> Result<Vec<(AccountId, FormerAccount)>, EngineError> {
     let found = match delivered {
         Delivered::Through(last) if realm.is_complete(view)? => {
-            realm.accounts_after(view, last.as_ref(), PURGES_MAX)?
+            realm.accounts_after(view, last.as_ref(), MESSAGE_PURGES_MAX)?
         }
         _ => return Ok(Vec::new()),
     };
-    let last = found.get(PURGES_MAX - 1);
+    let last = found.get(MESSAGE_PURGES_MAX - 1);
     *delivered = last.map_or(Delivered::All, |(id, _)| Delivered::Through(Some(id.clone())));
     Ok(found)
 }
 
 /// Whether the realm's erasure receipt still needs this consumer's acknowledgement. The stream then
 /// stays open, because an error might stop the consumer before it acknowledges.
-fn is_awaited(shard: &Shard, realm: &PurgedRealm, name: &str) -> Result<bool, Failure> {
-    let all = shard.look(|view| consumer::all(view, realm.number))?;
+fn awaits_ack(shard: &Shard, realm: &PurgedRealm, name: &str) -> Result<bool, Failure> {
+    let all = shard.read_applied(|view| consumer::all(view, realm.number))?;
     Ok(all
         .iter()
         .any(|(id, one)| id == name && one.acknowledged_stamp < realm.stamp.0))
@@ -132,7 +133,7 @@ fn purged_error(realm: &PurgedRealm, result: &str) -> Failure {
         .into()
 }
 
-fn purge(realm: &RealmId, id: AccountId, former: FormerAccount, with_account: bool) -> v1::AccountChange {
+fn to_change(realm: &RealmId, id: AccountId, former: FormerAccount, with_account: bool) -> v1::AccountChange {
     let time = Millis(former.purge_time_ms);
     let tombstone = Account {
         deletion: Some(Deletion {

@@ -28,12 +28,12 @@ use tokio::time::Instant;
 
 use super::{joining, leadership, roster};
 
-/// How long a majority may take to confirm an answer. It includes an election.
+/// How long a member's read barrier may take to confirm its reply. It includes an election.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a member may take to answer.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+const CHECK_ID_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node waits for a majority before it exits, and leaves retries to its supervisor.
-const MAJORITY_WAIT: Duration = Duration::from_secs(10);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -67,7 +67,8 @@ pub async fn choose(config: &mut Config, engine: &dyn Engine, tls: Option<&Tls>)
     Ok(())
 }
 
-/// The ID that a node without data may use: its configured one, unless a member knows that as used.
+/// The ID that a node without data may use: its configured one, unless a member reports that it was
+/// used.
 async fn usable_id(
     config: &Config,
     directory: Option<Directory>,
@@ -75,9 +76,9 @@ async fn usable_id(
 ) -> Result<NodeId, StartError> {
     let (node, may_rebuild) = (config.node.id, config.automation.rebuild_empty);
     let peers = Peers::new(config.cluster_id(), node, tls.cloned(), 1 << 20);
-    let give_up = Instant::now() + MAJORITY_WAIT;
+    let give_up = Instant::now() + QUORUM_TIMEOUT;
     loop {
-        match ask_for_objection(config, &peers, directory).await {
+        match find_id_conflict(config, &peers, directory).await {
             None => return Ok(node),
             Some(CheckIdReply { running_at: peer, .. }) if !peer.is_empty() => {
                 return Err(StartError::IdInUse { node, peer });
@@ -95,13 +96,13 @@ async fn usable_id(
 
 /// Stops a node that started without an answer once it learns that its ID was used. The members may
 /// know it by a later ID, and would then never call it.
-pub async fn ask_until_added(shard: Arc<Shard>) {
+pub async fn recheck_id(shard: Arc<Shard>) {
     let Node {
         config, peers, fatal, ..
     } = &*shard.node;
     while !joining::has_data(&shard) {
-        tokio::time::sleep(ASK_TIMEOUT).await;
-        let objection = ask_for_objection(config, peers, Some(shard.group.directory())).await;
+        tokio::time::sleep(CHECK_ID_TIMEOUT).await;
+        let objection = find_id_conflict(config, peers, Some(shard.group.directory())).await;
         if objection.is_some_and(|answer| answer.confirmed) && !joining::has_data(&shard) {
             return fatal.report(StartError::IdUsed { node: config.node.id }.to_string());
         }
@@ -109,7 +110,7 @@ pub async fn ask_until_added(shard: Arc<Shard>) {
 }
 
 /// Asks the members that the configuration names. `None`: none of them objects to the node's ID.
-async fn ask_for_objection(
+async fn find_id_conflict(
     config: &Config,
     peers: &Peers,
     directory: Option<Directory>,
@@ -130,7 +131,7 @@ async fn ask_for_objection(
             directory: directory.map(Vec::from).unwrap_or_default().into(),
         };
         asked.push(async move {
-            let reply = tokio::time::timeout(ASK_TIMEOUT, client.check_id(request)).await;
+            let reply = tokio::time::timeout(CHECK_ID_TIMEOUT, client.check_id(request)).await;
             Some(reply.ok()?.ok()?.into_inner())
         });
     }
@@ -155,12 +156,13 @@ pub async fn check(shard: &Shard, node: NodeId, directory: &[u8]) -> CheckIdRepl
             .any(|member| former_ids(member.id).contains(id))
     };
     let is_used =
-        |id: &NodeId| roster::used(shard, *id) || is_passed(id) || (is_member(*id) && is_other(*id));
+        |id: &NodeId| roster::is_used(shard, *id) || is_passed(id) || (is_member(*id) && is_other(*id));
     let line = std::iter::successors(Some(node), |id| id.checked_add(REBUILD_STEP));
     let used: Vec<NodeId> = line.take_while(is_used).collect();
     let mut running_at = String::new();
     for member in status.members.iter().filter(|member| used.contains(&member.id)) {
-        let report = leadership::report(shard, &status, member.id, Instant::now() + ASK_TIMEOUT).await;
+        let report =
+            leadership::fetch_report(shard, &status, member.id, Instant::now() + CHECK_ID_TIMEOUT).await;
         if report.is_some() {
             running_at.clone_from(&member.addresses.peer);
         }

@@ -1,16 +1,15 @@
 //! Bootstraps the cluster, exactly once.
 //!
 //! An empty directory does not show whether a cluster is new or a disk is lost. So an initial
-//! member (a *founder*) bootstraps the cluster only if no other node (`founders`) and no backup
-//! location knows the cluster's ID. With `cluster.found = "on-command"`, it also waits for an
-//! operator.
+//! member bootstraps the cluster only if no other node (`initial_members`) and no backup location
+//! knows the cluster's ID. With `cluster.found = "on-command"`, it also waits for an operator.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_backup::Place;
-use holdfast_consensus::{Directory, GroupStatus, InitializeError, MemberRole, PeerAddresses};
+use holdfast_consensus::{Directory, GroupStatus, InitializeError, PeerAddresses};
 use holdfast_markers::{crash_point, planted};
 use holdfast_node_base::alarms::Condition;
 use holdfast_node_base::deadline::Deadline;
@@ -25,8 +24,9 @@ use holdfast_wire::v1;
 use tokio::time::Instant;
 
 use super::Members;
-use super::founders::{self, Obstacle};
-use super::joining::{has_data, joined};
+use super::initial_members::{self, InitError, require_empty_seeds, unfinished_bootstrap};
+use super::joining::{has_data, has_joined};
+use super::zones::voters;
 
 /// How long a node that has not joined waits before it asks again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -36,51 +36,52 @@ const BACKUP_LOCATION_RETRY: Duration = Duration::from_secs(5);
 const BACKUP_LOCATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a node waits for other nodes before it raises an alarm.
 const ALARM_DELAY: Duration = Duration::from_secs(10);
-/// The delay of that alarm on a node that is not an initial member. An operator may be about to add
+/// The delay of the alarm on a node that is not an initial member. An operator may be about to add
 /// it.
 const ALARM_DELAY_UNTIL_ADDED: Duration = Duration::from_secs(600);
-/// Running members call a node within this time after its start.
-const LISTEN_TIME: Duration = Duration::from_secs(5);
+/// How long a new node listens for calls from members. Running members call it within this time
+/// after its start.
+const MEMBER_CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What triggers the bootstrap.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Trigger {
+enum BootstrapTrigger {
     /// The node's configuration.
     Configured,
-    /// An operator's command. The backup location has `patience` to answer.
-    Commanded { excused: Excused, patience: Duration },
+    /// An operator's command. The backup location must answer within `timeout`.
+    Commanded { excused: Excused, timeout: Duration },
 }
 
 /// Refuses to start an initial member that can never join. Bootstraps the cluster if that needs no
 /// wait.
-pub async fn at_start(shard: &Shard) -> Result<(), StartError> {
+pub async fn try_at_start(shard: &Shard) -> Result<(), StartError> {
     let config = &shard.node.config;
-    if has_data(shard) || !config.is_founder() {
+    if has_data(shard) || !config.is_initial_member() {
         return Ok(());
     }
     if lacks_peers_to_rejoin(config) && config.cluster.found == Found::AtFirstStart {
         listen_for_members(shard).await?;
     }
-    // A backup location may take long to answer, so only `until_joined` asks it.
+    // A backup location may take long to answer, so only `wait_until_joined` asks it.
     let result = match config.ledger_place() {
-        Some(_) => founders::all_empty(shard).await.map(drop),
-        None => bootstrap(shard, Trigger::Configured).await,
+        Some(_) => initial_members::require_all_empty(shard).await.map(drop),
+        None => bootstrap(shard, BootstrapTrigger::Configured).await,
     };
     match result {
-        Err(Obstacle::Fatal(error)) => Err(error),
-        // `until_joined` will hit the same obstacle, and report it.
+        Err(InitError::Fatal(error)) => Err(error),
+        // `wait_until_joined` will hit the same error, and report it.
         _ => Ok(()),
     }
 }
 
 /// Whether the node should rejoin automatically after losing its disk, but knows no other node.
 fn lacks_peers_to_rejoin(config: &Config) -> bool {
-    config.automation.rebuild_empty && config.cluster.initial_members.len() == 1 && !config.joins_others()
+    config.automation.rebuild_empty && config.cluster.initial_members.len() == 1 && !config.has_other_seeds()
 }
 
 /// Gives the members of an existing cluster time to call a node that cannot ask them.
 async fn listen_for_members(shard: &Shard) -> Result<(), StartError> {
-    let has_failed = tokio::time::timeout(LISTEN_TIME, shard.node.fatal.wait())
+    let has_failed = tokio::time::timeout(MEMBER_CALL_TIMEOUT, shard.node.fatal.wait())
         .await
         .is_ok();
     match shard.group.called_by_member() {
@@ -98,7 +99,7 @@ async fn listen_for_members(shard: &Shard) -> Result<(), StartError> {
 /// Reports why an empty node that is not an initial member is waiting, unless a member answers at
 /// `cluster.join`. A new node looks like one that lost its volume, so it logs a warning long before
 /// it raises the alarm.
-async fn until_added(members: &Members) {
+async fn wait_until_added(members: &Members) {
     let (shard, began, mut has_warned) = (&members.shard, Instant::now(), false);
     let why = "no member has added it. If it has run before or was restored, check its volume and node.data_dir. If \
                it is new, add it with `holdfast cluster add-learner`, or check cluster.join";
@@ -107,62 +108,62 @@ async fn until_added(members: &Members) {
         if has_data(shard) {
             return;
         }
-        let is_alone = !matches!(founders::none_to_join(shard).await, Err(Obstacle::Exists(_)));
+        let is_alone = !matches!(require_empty_seeds(shard).await, Err(InitError::Exists(_)));
         if is_alone && !std::mem::replace(&mut has_warned, true) {
             tracing::warn!(why, "this node has no data and is waiting");
         }
         let is_late = is_alone && began.elapsed() >= ALARM_DELAY_UNTIL_ADDED;
-        *members.founding_obstacle.lock() = is_late.then(|| why.to_owned());
+        *members.bootstrap_error.lock() = is_late.then(|| why.to_owned());
     }
 }
 
 /// Runs until this node has joined. An initial member bootstraps the cluster once it may, and stops
 /// if it can never join.
-pub async fn until_joined(members: Arc<Members>) {
+pub async fn wait_until_joined(members: Arc<Members>) {
     let (shard, began) = (&members.shard, Instant::now());
-    if !shard.node.config.is_founder() {
-        return until_added(&members).await;
+    if !shard.node.config.is_initial_member() {
+        return wait_until_added(&members).await;
     }
-    while !joined(shard) {
+    while !has_joined(shard) {
         let result = match has_data(shard) {
-            false => bootstrap(shard, Trigger::Configured).await,
-            true => founders::may_still_join(shard).await,
+            false => bootstrap(shard, BootstrapTrigger::Configured).await,
+            true => initial_members::require_joinable(shard).await,
         };
         let pause = match result {
-            Err(Obstacle::KnownToBackupLocation(_) | Obstacle::BackupLocationUnreachable(_)) => {
+            Err(InitError::KnownToBackupLocation(_) | InitError::BackupLocationUnreachable(_)) => {
                 BACKUP_LOCATION_RETRY
             }
             _ => RETRY_PAUSE,
         };
         let why = match result {
-            Err(Obstacle::Fatal(error)) if !joined(shard) => {
+            Err(InitError::Fatal(error)) if !has_joined(shard) => {
                 return shard.node.fatal.report(error.to_string());
             }
-            Err(Obstacle::Exists(_) | Obstacle::Nodes(_)) if began.elapsed() < ALARM_DELAY => None,
+            Err(InitError::Exists(_) | InitError::Nodes(_)) if began.elapsed() < ALARM_DELAY => None,
             result => result.err().map(|obstacle| obstacle.to_string()),
         };
-        *members.founding_obstacle.lock() = why;
+        *members.bootstrap_error.lock() = why;
         tokio::time::sleep(pause).await;
     }
 }
 
 /// Executes InitCluster. Returns whether this call bootstrapped the cluster.
-pub async fn on_command(shard: &Shard, excused: Excused, deadline: Deadline) -> Result<bool, Failure> {
+pub async fn init_cluster(shard: &Shard, excused: Excused, deadline: Deadline) -> Result<bool, Failure> {
     if has_data(shard) {
         return Ok(false);
     }
-    let patience = deadline.left() / 2;
-    let result = match shard.node.config.is_founder() {
-        true => bootstrap(shard, Trigger::Commanded { excused, patience }).await,
-        false => match founders::none_to_join(shard).await {
-            exists @ Err(Obstacle::Exists(_)) => exists,
-            _ => Err(Obstacle::NoFounder),
+    let timeout = deadline.left() / 2;
+    let result = match shard.node.config.is_initial_member() {
+        true => bootstrap(shard, BootstrapTrigger::Commanded { excused, timeout }).await,
+        false => match require_empty_seeds(shard).await {
+            exists @ Err(InitError::Exists(_)) => exists,
+            _ => Err(InitError::NotInitialMember),
         },
     };
     match result {
         Ok(()) => Ok(true),
-        Err(Obstacle::Exists(_) | Obstacle::Fatal(StartError::IdUsed { .. })) => Ok(false),
-        Err(obstacle @ (Obstacle::Nodes(_) | Obstacle::BackupLocationUnreachable(_))) => {
+        Err(InitError::Exists(_) | InitError::Fatal(StartError::IdUsed { .. })) => Ok(false),
+        Err(obstacle @ (InitError::Nodes(_) | InitError::BackupLocationUnreachable(_))) => {
             Err(Failure::new(Reason::NodeNotServing, obstacle.to_string()))
         }
         Err(obstacle) => Err(Failure::new(Reason::FoundingRefused, obstacle.to_string())),
@@ -173,14 +174,14 @@ pub async fn on_command(shard: &Shard, excused: Excused, deadline: Deadline) -> 
 ///
 /// The initial members are asked twice, because one round of answers is not a consistent snapshot.
 /// A member that is still empty in the second round was empty throughout the first.
-async fn bootstrap(shard: &Shard, trigger: Trigger) -> Result<(), Obstacle> {
-    let first = founders::all_empty(shard).await?;
+async fn bootstrap(shard: &Shard, trigger: BootstrapTrigger) -> Result<(), InitError> {
+    let first = initial_members::require_all_empty(shard).await?;
     if !planted!("founds-again") {
         require_unknown_cluster(shard, trigger).await?;
     }
-    if founders::all_empty(shard).await? != first {
-        return Err(Obstacle::Nodes(
-            "a founder has just got another data directory".to_owned(),
+    if initial_members::require_all_empty(shard).await? != first {
+        return Err(InitError::Nodes(
+            "an initial member has just changed its data directory".to_owned(),
         ));
     }
     initialize(shard, &first).await
@@ -188,21 +189,21 @@ async fn bootstrap(shard: &Shard, trigger: Trigger) -> Result<(), Obstacle> {
 
 /// Checks that the bootstrap is allowed, and that no caller, seed address or backup location knows
 /// the cluster.
-async fn require_unknown_cluster(shard: &Shard, trigger: Trigger) -> Result<(), Obstacle> {
+async fn require_unknown_cluster(shard: &Shard, trigger: BootstrapTrigger) -> Result<(), InitError> {
     let config = &shard.node.config;
     if let Some(node) = shard.group.called_by_member() {
-        return Err(Obstacle::Exists(format!("node {node}")));
+        return Err(InitError::Exists(format!("node {node}")));
     }
-    if trigger == Trigger::Configured && config.cluster.found == Found::OnCommand {
-        return Err(Obstacle::NoCommand);
+    if trigger == BootstrapTrigger::Configured && config.cluster.found == Found::OnCommand {
+        return Err(InitError::NoCommand);
     }
-    let (excused, patience) = match trigger {
-        Trigger::Configured => (Excused::default(), BACKUP_LOCATION_TIMEOUT),
-        Trigger::Commanded { excused, patience } => (excused, patience),
+    let (excused, timeout) = match trigger {
+        BootstrapTrigger::Configured => (Excused::default(), BACKUP_LOCATION_TIMEOUT),
+        BootstrapTrigger::Commanded { excused, timeout } => (excused, timeout),
     };
-    match founders::none_to_join(shard).await {
-        Err(Obstacle::Nodes(_)) if excused.nodes => {
-            tracing::warn!("an operator creates the cluster although an address in cluster.join is silent");
+    match require_empty_seeds(shard).await {
+        Err(InitError::Nodes(_)) if excused.nodes => {
+            tracing::warn!("an operator creates the cluster although cluster.join does not answer");
         }
         result => result?,
     }
@@ -210,26 +211,26 @@ async fn require_unknown_cluster(shard: &Shard, trigger: Trigger) -> Result<(), 
         return Ok(());
     };
     let cluster_id = config.cluster_id().to_string();
-    let knows = async { Place::open(place)?.briefly().knows(&cluster_id).await };
-    let knows = match tokio::time::timeout(patience, Box::pin(knows)).await {
+    let knows = async { Place::open(place)?.fail_fast().knows(&cluster_id).await };
+    let knows = match tokio::time::timeout(timeout, Box::pin(knows)).await {
         Ok(knows) => knows.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("{place} has not answered within {patience:.0?}")),
+        Err(_) => Err(format!("{place} has not answered within {timeout:.0?}")),
     };
     match knows {
         Ok(false) => Ok(()),
-        Ok(true) => Err(Obstacle::KnownToBackupLocation(place.to_owned())),
+        Ok(true) => Err(InitError::KnownToBackupLocation(place.to_owned())),
         Err(error) if excused.place => {
-            tracing::warn!(%error, "an operator creates the cluster although the backup place cannot be asked");
+            tracing::warn!(%error, "an operator creates the cluster although the backup location is unreachable");
             Ok(())
         }
-        Err(error) => Err(Obstacle::BackupLocationUnreachable(error)),
+        Err(error) => Err(InitError::BackupLocationUnreachable(error)),
     }
 }
 
 /// Stores the first membership. All initial members store the same one, so none has to be first.
-async fn initialize(shard: &Shard, directories: &BTreeMap<NodeId, Directory>) -> Result<(), Obstacle> {
-    let founders = shard.node.config.cluster.initial_members.iter();
-    let members = founders.map(|member| {
+async fn initialize(shard: &Shard, directories: &BTreeMap<NodeId, Directory>) -> Result<(), InitError> {
+    let initial = shard.node.config.cluster.initial_members.iter();
+    let members = initial.map(|member| {
         let addresses = PeerAddresses {
             directory: directories.get(&member.id).copied(),
             ..member.addresses()
@@ -243,7 +244,7 @@ async fn initialize(shard: &Shard, directories: &BTreeMap<NodeId, Directory>) ->
             tracing::info!("this node has stored the first membership of a new cluster");
             Ok(())
         }
-        Err(InitializeError::AlreadyInitialized) => Err(founders::unfinished_bootstrap(&[shard.node.id()])),
+        Err(InitializeError::AlreadyInitialized) => Err(unfinished_bootstrap(&[shard.node.id()])),
         Err(InitializeError::Refused(why) | InitializeError::Stopped(why)) => {
             Err(StartError::Found(shard.node.fatal.reason().unwrap_or(why)).into())
         }
@@ -252,17 +253,13 @@ async fn initialize(shard: &Shard, directories: &BTreeMap<NodeId, Directory>) ->
 
 /// The alarms about a cluster that is not bootstrapped, was bootstrapped twice, or could be.
 pub fn conditions(members: &Members, status: &GroupStatus) -> impl Iterator<Item = Condition> {
-    let obstacle = members.founding_obstacle.lock().clone();
+    let obstacle = members.bootstrap_error.lock().clone();
     let waits = obstacle.filter(|_| !has_data(&members.shard));
     let two = members
         .shard
         .group
         .two_clusters()
-        .or_else(|| members.shard.founded_again());
-    let voters = status
-        .members
-        .iter()
-        .filter(|member| member.role == MemberRole::Voter);
+        .or_else(|| members.shard.later_bootstrap());
     let found = [
         (
             v1::AlarmKind::NotFounded,
@@ -271,7 +268,7 @@ pub fn conditions(members: &Members, status: &GroupStatus) -> impl Iterator<Item
         (v1::AlarmKind::TwoClusters, two.map(|two| two.to_string())),
         (
             v1::AlarmKind::MayFoundAgain,
-            empty_disk_risk(&members.node.config, voters.count()),
+            empty_disk_risk(&members.node.config, voters(status).count()),
         ),
     ];
     found.into_iter().filter_map(|(kind, what)| {
@@ -286,19 +283,19 @@ pub fn conditions(members: &Members, status: &GroupStatus) -> impl Iterator<Item
 /// What would go wrong with this configuration after the loss of the disk, given the number of
 /// voters.
 fn empty_disk_risk(config: &Config, voters: usize) -> Option<String> {
-    let founders = config.cluster.initial_members.len();
+    let initial = config.cluster.initial_members.len();
     // A backup directory may be unmounted together with the disk, and then looks new. A bucket
     // cannot.
     let has_bucket = config.ledger_place().is_some_and(Place::is_bucket);
-    let is_guarded = config.cluster.found == Found::OnCommand || has_bucket || config.joins_others();
+    let is_guarded = config.cluster.found == Found::OnCommand || has_bucket || config.has_other_seeds();
     if lacks_peers_to_rejoin(config) && voters > 1 {
         let what = "with an empty disk, this node would not find its cluster. Under [cluster], replace initial_members \
                     by `join` with the peer addresses of the other voters, and restart the node";
         return Some(what.to_owned());
     }
-    (!is_guarded && (1..=voters / 2).contains(&founders)).then(|| {
+    (!is_guarded && (1..=voters / 2).contains(&initial)).then(|| {
         format!(
-            "cluster.initial_members names only {founders} of {voters} voters. With empty disks, they would found a \
+            "cluster.initial_members names only {initial} of {voters} voters. With empty disks, they would create a \
              second cluster. Add `found = \"on-command\"` under [cluster], and restart the node"
         )
     })

@@ -1,4 +1,4 @@
-//! Promotes standby learners (*spares*) automatically, if the settings in `[automation]` allow it.
+//! Promotes standbys automatically, if the settings in `[automation]` allow it.
 //!
 //! - While there are fewer than `voters` voters, a learner that has caught up gets a vote.
 //! - A voter that has not responded for `replace_after_s` is replaced by a learner that has caught
@@ -16,7 +16,7 @@ use holdfast_consensus::{GroupStatus, MemberRole, MemberStatus};
 use holdfast_markers::reached;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
-use holdfast_node_calls::call::{Call, context_of_the_cluster};
+use holdfast_node_calls::call::{Call, internal_context};
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_config::AutomationSection;
 use holdfast_types::NodeId;
@@ -34,10 +34,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(30);
 /// The timeout of a membership change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How many log entries a standby may be behind.
-const BEHIND_MAX: u64 = 1_000;
-/// A standby must have responded within this time.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
+/// How many log entries a standby may lag and still be promoted.
+const LAG_ENTRIES_MAX: u64 = 1_000;
+/// A standby is promoted only if it has responded within this time.
+const CONTACT_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// A change of the voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +47,7 @@ enum MembershipStep {
 }
 
 /// Maintains the number of responsive voters while this node leads.
-pub async fn keep(calls: Arc<Calls>) {
+pub async fn maintain(calls: Arc<Calls>) {
     let automation = &calls.node.config.automation;
     if automation.voters == 0 && automation.replace_after_s == 0 {
         return;
@@ -69,9 +69,9 @@ pub async fn keep(calls: Arc<Calls>) {
         };
         leads_since = Some((term, since));
         let mut pause = CHECK_INTERVAL;
-        let step = next(&calls.shard.group.status(), automation, since.elapsed());
+        let step = next_step(&calls.shard.group.status(), automation, since.elapsed());
         if let Some(step) = step
-            && let Err(failure) = execute(&calls, step).await
+            && let Err(failure) = execute_step(&calls, step).await
         {
             tracing::warn!(?step, reason = ?failure.reason(), "the voters could not be changed automatically yet");
             pause = pause_after(failure.reason());
@@ -89,16 +89,16 @@ fn pause_after(reason: Reason) -> Duration {
 }
 
 /// Whether a learner has caught up and responds, so that it can get a vote.
-pub(crate) fn is_ready(status: &GroupStatus, member: &MemberStatus) -> bool {
+pub(crate) fn is_promotable(status: &GroupStatus, member: &MemberStatus) -> bool {
     member.role == MemberRole::Learner && !member.location.read_replica && has_caught_up(status, member)
 }
 
 /// Whether a member responds, and is close to the end of the log.
 pub(super) fn has_caught_up(status: &GroupStatus, member: &MemberStatus) -> bool {
-    let responds = |silence_ms| Duration::from_millis(silence_ms) <= SILENCE_MAX;
+    let responds = |silence_ms| Duration::from_millis(silence_ms) <= CONTACT_AGE_MAX;
     member.matched.is_some()
         && member.snapshot.is_none()
-        && status.lag_entries(member) <= BEHIND_MAX
+        && status.lag_entries(member) <= LAG_ENTRIES_MAX
         && member.last_heard_ms.is_some_and(responds)
 }
 
@@ -126,7 +126,7 @@ fn is_vote_due(status: &GroupStatus, voters_wanted: u64) -> bool {
 
 /// The best standby that is ready, to replace `old` or to be an additional voter.
 fn best_standby(status: &GroupStatus, old: Option<&MemberStatus>) -> Option<NodeId> {
-    let ready = status.members.iter().filter(|member| is_ready(status, member));
+    let ready = status.members.iter().filter(|one| is_promotable(status, one));
     let best = ready.min_by_key(|spare| {
         let is_beside = old.is_some_and(|old| old.location.shares_zone(&spare.location));
         let is_far = voters(status).all(|voter| voter.location.is_far_from(&spare.location));
@@ -136,17 +136,17 @@ fn best_standby(status: &GroupStatus, old: Option<&MemberStatus>) -> Option<Node
 }
 
 /// The next change, if any is due. `leading` is how long this node has led.
-fn next(status: &GroupStatus, automation: &AutomationSection, leading: Duration) -> Option<MembershipStep> {
+fn next_step(status: &GroupStatus, config: &AutomationSection, leading: Duration) -> Option<MembershipStep> {
     if status.membership_changing() || !status.membership_committed {
         return None;
     }
     let silence = |member: &MemberStatus| member.last_heard_ms.map_or(leading, Duration::from_millis);
-    let patience = Duration::from_secs(automation.replace_after_s);
+    let timeout = Duration::from_secs(config.replace_after_s);
     // A member that is installing a snapshot does not answer heartbeats.
     let is_dead = |voter: &&MemberStatus| {
-        voter.id != status.node_id && voter.snapshot.is_none() && silence(voter) >= patience
+        voter.id != status.node_id && voter.snapshot.is_none() && silence(voter) >= timeout
     };
-    if !patience.is_zero()
+    if !timeout.is_zero()
         && let Some(dead) = voters(status).find(is_dead)
     {
         return Some(MembershipStep::Replace {
@@ -154,15 +154,15 @@ fn next(status: &GroupStatus, automation: &AutomationSection, leading: Duration)
             new: best_standby(status, Some(dead))?,
         });
     }
-    let is_short = (voters(status).count() as u64) < automation.voters;
+    let is_short = (voters(status).count() as u64) < config.voters;
     best_standby(status, None)
         .filter(|_| is_short)
         .map(MembershipStep::Promote)
 }
 
 /// Executes a change as if an operator had requested it.
-async fn execute(calls: &Calls, step: MembershipStep) -> Result<(), Failure> {
-    let call = Call::of_the_cluster(CHANGE_TIMEOUT);
+async fn execute_step(calls: &Calls, step: MembershipStep) -> Result<(), Failure> {
+    let call = Call::internal(CHANGE_TIMEOUT);
     let status = calls.shard.group.status();
     match step {
         MembershipStep::Promote(node_id) => {
@@ -170,7 +170,7 @@ async fn execute(calls: &Calls, step: MembershipStep) -> Result<(), Failure> {
             let request = v1::PromoteMemberRequest {
                 node_id,
                 expected_membership_id: status.membership_id,
-                context: Some(context_of_the_cluster(why)),
+                context: Some(internal_context(why)),
                 ..v1::PromoteMemberRequest::default()
             };
             Box::pin(request.run(calls, &call, None)).await?;
@@ -200,7 +200,7 @@ pub(crate) async fn replace(
         new_node_id: new,
         addresses: member.map(|member| to_message(&member.addresses)),
         expected_membership_id: status.membership_id.clone(),
-        context: Some(context_of_the_cluster(why)),
+        context: Some(internal_context(why)),
         ..v1::ReplaceMemberRequest::default()
     };
     Box::pin(request.run(calls, call, None)).await.map(drop)
@@ -230,7 +230,7 @@ pub(crate) mod testing {
         member
     }
 
-    /// What node 1 knows as the leader.
+    /// The group's status on node 1, as the leader.
     pub(crate) fn status(members: Vec<MemberStatus>) -> GroupStatus {
         let end = Some(LogPosition {
             term: 2,
@@ -286,7 +286,7 @@ mod tests {
                 member(3, Voter, silence_s),
                 member(4, Learner, Some(0)),
             ];
-            next(&status(members), &settings(3, 600), leading)
+            next_step(&status(members), &settings(3, 600), leading)
         };
         let replaced = Some(MembershipStep::Replace { old: 3, new: 4 });
         assert_eq!(silent_for(Some(600), HOUR), replaced);
@@ -308,7 +308,7 @@ mod tests {
             in_zone(member(6, Learner, Some(0)), "c"),
         ];
         for new in [Some(6), Some(5), Some(4), None] {
-            let step = next(&status(members.clone()), &settings(3, 600), HOUR);
+            let step = next_step(&status(members.clone()), &settings(3, 600), HOUR);
             assert_eq!(step, new.map(|new| MembershipStep::Replace { old: 3, new }));
             members[new.unwrap_or(4) as usize - 1].location.read_replica = true;
         }
@@ -324,7 +324,7 @@ mod tests {
             member(4, Learner, Some(1)),
         ];
         let next = |voters, replace_after_s| {
-            next(&status(members.clone()), &settings(voters, replace_after_s), HOUR)
+            next_step(&status(members.clone()), &settings(voters, replace_after_s), HOUR)
         };
         assert_eq!(
             next(3, 0),
@@ -346,19 +346,19 @@ mod tests {
     fn nothing_happens_without_a_spare_or_during_a_change() {
         use MemberRole::{Learner, Voter};
         let voters = [1, 2, 3].map(|id| member(id, Voter, None));
-        assert_eq!(next(&status(voters.to_vec()), &settings(5, 600), HOUR), None);
+        assert_eq!(next_step(&status(voters.to_vec()), &settings(5, 600), HOUR), None);
 
         let mut behind = member(4, Learner, Some(0));
         behind.matched = Some(10);
         let mut members = voters.to_vec();
         members.push(behind);
-        assert_eq!(next(&status(members), &settings(5, 600), HOUR), None);
+        assert_eq!(next_step(&status(members), &settings(5, 600), HOUR), None);
 
         let mut members = voters.to_vec();
         members.push(member(4, Learner, Some(0)));
         let mut changing = status(members);
         changing.voter_sets.push(vec![1, 2, 3, 4]);
-        assert_eq!(next(&changing, &settings(5, 600), HOUR), None);
+        assert_eq!(next_step(&changing, &settings(5, 600), HOUR), None);
     }
 
     #[test]

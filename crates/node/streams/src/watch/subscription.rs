@@ -15,7 +15,7 @@ use holdfast_wire::convert::changes::{CURSOR_FIELD, Filter, Start, TOKEN_FIELD, 
 use holdfast_wire::status::{Problem, Reason};
 
 use super::feed::Feed;
-use crate::secrets::Secrets;
+use crate::secrets::SecretReader;
 
 /// What a stream sends first.
 pub(super) enum StreamStart {
@@ -80,7 +80,7 @@ impl Subscription {
             position: first_position(shard, fresh, &realm.value, watch.start)?,
             secrets: watch
                 .include_secrets
-                .then(|| Secrets::open(shard, &realm, &call.caller))
+                .then(|| SecretReader::open(shard, &realm, &call.caller))
                 .transpose()?,
             realm,
             caller: call.caller.clone(),
@@ -138,10 +138,10 @@ fn first_position(
         Start::Snapshot => with(next, Delivered::Through(None)),
         Start::Time(time) => {
             if time < log.complete_from().map_err(unreadable)? {
-                return Err(expired(shard, &log));
+                return Err(cursor_expired(shard, &log));
             }
             let first = shard
-                .look(holdfast_storage::schema::clock::corrections)?
+                .read_applied(holdfast_storage::schema::clock::corrections)?
                 .stamp_at(time);
             match log.first_at(first).map_err(unreadable)? {
                 Some(place) => StreamPosition {
@@ -162,7 +162,7 @@ fn first_position(
         Start::Cursor(cursor) => cursor.position,
     };
     if position.index < log.kept().start {
-        return Err(expired(shard, &log));
+        return Err(cursor_expired(shard, &log));
     }
     Ok(position)
 }
@@ -181,7 +181,7 @@ fn check_origin(field: &str, belongs: bool, reached: bool) -> Result<(), Rejecti
 }
 
 /// The failure of a stream whose next changes may have been deleted.
-pub(super) fn expired(shard: &Shard, log: &ChangeLog<'_>) -> Failure {
+pub(super) fn cursor_expired(shard: &Shard, log: &ChangeLog<'_>) -> Failure {
     let oldest = match log.complete_from() {
         Ok(oldest) => oldest,
         Err(error) => return shard.stop_on_unreadable_row(&error),

@@ -24,16 +24,16 @@ use holdfast_node_base::alarms::Condition;
 use holdfast_node_shard::Shard;
 use holdfast_types::NodeId;
 use holdfast_wire::{internal, v1};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::Members;
 
 /// What another member has reported about its replica.
-pub(crate) struct Replica {
+pub(crate) struct ReplicaReport {
     pub(crate) node: NodeId,
-    /// The last entry that it has applied.
+    /// The index of the last entry that the member has applied.
     pub(crate) applied: u64,
-    /// The digests that its state had after recent entries.
+    /// The digests that the member's state had after recent entries.
     pub(crate) digests: Vec<StateDigest>,
 }
 
@@ -52,16 +52,10 @@ struct KnownDivergences {
     too_far_behind: BTreeSet<NodeId>,
 }
 
-impl Divergences {
-    fn lock(&self) -> MutexGuard<'_, KnownDivergences> {
-        self.0.lock()
-    }
-}
-
 /// The voter sets. There are two during joint consensus.
-struct Voters(Vec<Vec<NodeId>>);
+struct VoterSets(Vec<Vec<NodeId>>);
 
-impl Voters {
+impl VoterSets {
     fn contains(&self, node: NodeId) -> bool {
         self.0.iter().any(|voters| voters.contains(&node))
     }
@@ -74,7 +68,7 @@ impl Voters {
 
 /// The result of comparing this node's state with the others.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Comparison {
+struct DigestComparison {
     /// The members whose state differs, with the first entry after which that is known.
     differing: Disputes,
     /// The members that had the same state, with the last entry after which that is known.
@@ -84,21 +78,21 @@ struct Comparison {
     outvoted_at: Option<u64>,
 }
 
-impl Comparison {
+impl DigestComparison {
     /// Whether a member had this node's state after all disputed entries. Agreement before them
     /// proves nothing, because the other side of the dispute agreed then, too.
     fn is_backed_by(&self, node: NodeId, disputes: &Disputes) -> bool {
         self.agreeing.get(&node) >= disputes.values().max()
     }
 
-    fn acquits(&self, me: NodeId, disputes: &Disputes, voters: &Voters) -> bool {
+    fn is_upheld(&self, me: NodeId, disputes: &Disputes, voters: &VoterSets) -> bool {
         voters.have_majority(|node| node == me || self.is_backed_by(node, disputes))
     }
 }
 
 /// Marks this node's state as confirmed if another member had the same digest. Readers wait for
 /// that, so it is done for each report, without waiting for slower members.
-pub(crate) fn confirm_by(shard: &Shard, other: &Replica) {
+pub(crate) fn confirm_if_equal(shard: &Shard, other: &ReplicaReport) {
     let is_same = |theirs: &&StateDigest| shard.group.digest_after(theirs.index) == Some(theirs.digest);
     if let Some(index) = other.digests.iter().filter(is_same).map(|same| same.index).max() {
         shard.group.confirm_state(index);
@@ -108,10 +102,10 @@ pub(crate) fn confirm_by(shard: &Shard, other: &Replica) {
     }
 }
 
-/// Compares this node's state with the others. Begins or ends its disputes, and stops the node if
-/// it is the damaged one. `voter_sets`: those of the membership.
-pub(crate) async fn compare(members: &Members, mut others: Vec<Replica>, voter_sets: Vec<Vec<NodeId>>) {
-    let voters = Voters(voter_sets);
+/// Compares this node's state with the other members'. Begins or ends its disputes, and stops the
+/// node if it is the damaged one. `voter_sets` are the voter sets of the current membership.
+pub(crate) async fn compare(members: &Members, mut others: Vec<ReplicaReport>, voter_sets: Vec<Vec<NodeId>>) {
+    let voters = VoterSets(voter_sets);
     if voters.have_majority(|node| node == members.node.id()) {
         // The only voter needs no one to confirm its state.
         members
@@ -119,20 +113,22 @@ pub(crate) async fn compare(members: &Members, mut others: Vec<Replica>, voter_s
             .group
             .confirm_state(members.shard.group.applied_index());
     }
-    let compared =
-        |others: &[Replica]| comparison(|index| members.shard.group.digest_after(index), others, &voters);
+    let compared = |others: &[ReplicaReport]| {
+        compare_digests(|index| members.shard.group.digest_after(index), others, &voters)
+    };
     let found = compared(&others);
-    if judge(members, &found, &voters).await {
+    if update_disputes(members, &found, &voters).await {
         return;
     }
     let reached = collect_evidence(members, &found, &mut others, &voters).await;
     let mut found = compared(&others);
     found.agreeing.extend(reached);
-    judge(members, &found, &voters).await;
+    update_disputes(members, &found, &voters).await;
 }
 
-/// Acts on a comparison. Returns `false` if this node needs more evidence.
-async fn judge(members: &Members, found: &Comparison, voters: &Voters) -> bool {
+/// Acts on a comparison of digests: stops the node, or updates its disputes. Returns `false` if
+/// this node needs more evidence.
+async fn update_disputes(members: &Members, found: &DigestComparison, voters: &VoterSets) -> bool {
     if let Some(index) = found.outvoted_at {
         reached!("replicas.outvoted");
         drop(members.shard.engine.condemn(format!(
@@ -143,14 +139,14 @@ async fn judge(members: &Members, found: &Comparison, voters: &Voters) -> bool {
     let mut disputes = members.shard.group.disputes();
     let was_suspect = !disputes.is_empty();
     {
-        let mut known = members.differing.lock();
+        let mut known = members.differing.0.lock();
         known.nodes = found.differing.keys().copied().collect();
         for (node, index) in &found.differing {
             if voters.contains(*node) && !known.overruled.contains(node) {
                 disputes.entry(*node).or_insert(*index);
             }
         }
-        if found.acquits(members.node.id(), &disputes, voters) {
+        if found.is_upheld(members.node.id(), &disputes, voters) {
             known.overruled.extend(std::mem::take(&mut disputes).into_keys());
         }
     }
@@ -159,7 +155,7 @@ async fn judge(members: &Members, found: &Comparison, voters: &Voters) -> bool {
         reached!("replicas.suspected");
         tracing::error!(
             ?disputes,
-            "the state of this node differs from that of another voter; it serves nothing until a majority has judged"
+            "the state of this node differs from that of another voter; it serves nothing until a majority has decided"
         );
     } else if was_suspect && !is_suspect {
         reached!("replicas.acquitted");
@@ -174,9 +170,9 @@ async fn judge(members: &Members, found: &Comparison, voters: &Voters) -> bool {
 /// are ahead with a state that this node's log leads to, and their log indexes.
 async fn collect_evidence(
     members: &Members,
-    found: &Comparison,
-    others: &mut [Replica],
-    voters: &Voters,
+    found: &DigestComparison,
+    others: &mut [ReplicaReport],
+    voters: &VoterSets,
 ) -> BTreeMap<NodeId, u64> {
     let disputes = members.shard.group.disputes();
     let is_witness =
@@ -199,23 +195,23 @@ async fn collect_evidence(
         }
     }
     members.shard.group.stand_despite_suspicion(needs_leader);
-    members.differing.lock().too_far_behind = too_far_behind;
+    members.differing.0.lock().too_far_behind = too_far_behind;
     reached
 }
 
 /// The alarms about members whose state differs from this node's.
 pub fn conditions(members: &Members) -> Vec<Condition> {
     let disputes = members.shard.group.disputes();
-    let known = members.differing.lock();
+    let known = members.differing.0.lock();
     let advice = match known.too_far_behind.first() {
         _ if disputes.is_empty() => {
             "the one that differs from a majority of the voters stops by itself".to_owned()
         }
         None => {
-            "this node serves nothing until a majority of the voters has judged. Start all voters".to_owned()
+            "this node serves nothing until a majority of the voters has decided. Start all voters".to_owned()
         }
         Some(behind) => format!(
-            "this node serves nothing until a majority of the voters has judged, and node {behind} is too far behind for \
+            "this node serves nothing until a majority of the voters has decided, and node {behind} is too far behind for \
              that. If there is no other voter, make a new cluster from the node with the right data: `holdfast recover`"
         ),
     };
@@ -234,7 +230,7 @@ pub fn conditions(members: &Members) -> Vec<Condition> {
 /// Whether another node's digest reveals a divergence that this node did not know about.
 pub fn is_new_divergence(members: &Members, node: NodeId, reported: StateDigest) -> bool {
     let own = members.shard.group.digest_after(reported.index);
-    own.is_some_and(|own| own != reported.digest) && !members.differing.lock().nodes.contains(&node)
+    own.is_some_and(|own| own != reported.digest) && !members.differing.0.lock().nodes.contains(&node)
 }
 
 /// Converts a digest to its message for other nodes.
@@ -253,8 +249,12 @@ pub fn from_message(message: &internal::StateDigest) -> Option<StateDigest> {
 }
 
 /// Compares the digests of other members with those that this node had after the same entries.
-fn comparison(own: impl Fn(u64) -> Option<[u8; 16]>, others: &[Replica], voters: &Voters) -> Comparison {
-    let mut found = Comparison::default();
+fn compare_digests(
+    own: impl Fn(u64) -> Option<[u8; 16]>,
+    others: &[ReplicaReport],
+    voters: &VoterSets,
+) -> DigestComparison {
+    let mut found = DigestComparison::default();
     let mut votes: BTreeMap<(u64, [u8; 16]), BTreeSet<NodeId>> = BTreeMap::new();
     for other in others {
         for &StateDigest { index, digest } in &other.digests {
@@ -298,8 +298,8 @@ mod tests {
         indexes.iter().map(|index| of(*index)).collect()
     }
 
-    /// What this node remembers.
-    fn own(indexes: &[u64], damaged: Option<u64>) -> impl Fn(u64) -> Option<[u8; 16]> {
+    /// Looks up this node's digest by log index.
+    fn own_digests(indexes: &[u64], damaged: Option<u64>) -> impl Fn(u64) -> Option<[u8; 16]> {
         let digests = digests(indexes, damaged);
         move |index| {
             let own = digests.iter().find(|own| own.index == index);
@@ -307,8 +307,8 @@ mod tests {
         }
     }
 
-    fn replica(node: NodeId, indexes: &[u64], damaged: Option<u64>) -> Replica {
-        Replica {
+    fn replica(node: NodeId, indexes: &[u64], damaged: Option<u64>) -> ReplicaReport {
+        ReplicaReport {
             node,
             applied: indexes.last().copied().unwrap_or_default(),
             digests: digests(indexes, damaged),
@@ -316,17 +316,17 @@ mod tests {
     }
 
     /// The voters 1 to `count`.
-    fn voters(count: u64) -> Voters {
-        Voters(vec![(1..=count).collect()])
+    fn voters(count: u64) -> VoterSets {
+        VoterSets(vec![(1..=count).collect()])
     }
 
     #[test]
     fn equal_replicas_may_be_at_different_entries() {
         let others = [replica(2, &[3, 4], None), replica(3, &[7, 8], None)];
-        let found = comparison(own(&[1, 2, 3], None), &others, &voters(3));
-        let expected = Comparison {
+        let found = compare_digests(own_digests(&[1, 2, 3], None), &others, &voters(3));
+        let expected = DigestComparison {
             agreeing: [(2, 3)].into(),
-            ..Comparison::default()
+            ..DigestComparison::default()
         };
         assert_eq!(found, expected);
     }
@@ -334,31 +334,31 @@ mod tests {
     #[test]
     fn the_replica_that_differs_from_a_majority_is_the_damaged_one() {
         let others = [replica(2, &[2, 3], None), replica(3, &[1, 2], None)];
-        let found = comparison(own(&[1, 2, 3], Some(2)), &others, &voters(3));
+        let found = compare_digests(own_digests(&[1, 2, 3], Some(2)), &others, &voters(3));
         assert_eq!(found.outvoted_at, Some(2));
-        assert!(!found.acquits(1, &found.differing, &voters(3)));
+        assert!(!found.is_upheld(1, &found.differing, &voters(3)));
 
         let others = [replica(2, &[2, 3], Some(2)), replica(3, &[1, 2], None)];
-        let found = comparison(own(&[1, 2, 3], None), &others, &voters(3));
+        let found = compare_digests(own_digests(&[1, 2, 3], None), &others, &voters(3));
         assert_eq!((&found.differing, found.outvoted_at), (&[(2, 2)].into(), None));
-        assert!(found.acquits(1, &found.differing, &voters(3)));
+        assert!(found.is_upheld(1, &found.differing, &voters(3)));
     }
 
     #[test]
     fn a_voter_that_has_not_reached_the_disputed_entry_acquits_no_one() {
         let others = [replica(2, &[2, 3], None), replica(3, &[1], None)];
-        let found = comparison(own(&[1, 2, 3], Some(2)), &others, &voters(3));
+        let found = compare_digests(own_digests(&[1, 2, 3], Some(2)), &others, &voters(3));
         assert_eq!(found.agreeing, [(3, 1)].into());
-        assert!(!found.acquits(1, &found.differing, &voters(3)));
+        assert!(!found.is_upheld(1, &found.differing, &voters(3)));
     }
 
     #[test]
     fn while_the_voters_change_both_sets_must_judge() {
         let others = [replica(2, &[3], None), replica(3, &[3], Some(1))];
-        let found = comparison(own(&[3], None), &others, &voters(3));
-        let both = |after: [NodeId; 3]| Voters(vec![[1, 2, 3].into(), after.into()]);
-        assert!(found.acquits(1, &found.differing, &both([1, 2, 4])));
-        assert!(!found.acquits(1, &found.differing, &both([1, 3, 4])));
+        let found = compare_digests(own_digests(&[3], None), &others, &voters(3));
+        let both = |after: [NodeId; 3]| VoterSets(vec![[1, 2, 3].into(), after.into()]);
+        assert!(found.is_upheld(1, &found.differing, &both([1, 2, 4])));
+        assert!(!found.is_upheld(1, &found.differing, &both([1, 3, 4])));
     }
 
     #[test]
@@ -377,9 +377,9 @@ mod tests {
                 true,
             ),
         ] {
-            let found = comparison(own(&[1, 2, 3], None), &others, &voters(count));
+            let found = compare_digests(own_digests(&[1, 2, 3], None), &others, &voters(count));
             assert_eq!((found.differing.len(), found.outvoted_at), (others.len(), None));
-            assert_eq!(found.acquits(1, &found.differing, &voters(count)), is_acquitted);
+            assert_eq!(found.is_upheld(1, &found.differing, &voters(count)), is_acquitted);
         }
     }
 }

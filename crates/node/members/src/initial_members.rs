@@ -1,8 +1,8 @@
-//! What a node that has not joined learns from the initial members (*founders*) and seed addresses
-//! in its configuration.
+//! What a node that has not joined learns from the initial members and seed addresses in its
+//! configuration.
 //!
 //! The answers also reveal nodes of other clusters. A node that has never joined stops if its
-//! founders belong to another cluster. A node that has joined refuses such foreign nodes and
+//! initial members belong to another cluster. A node that has joined refuses such foreign nodes and
 //! continues: otherwise a single wrong address could stop a healthy cluster.
 
 use std::collections::BTreeMap;
@@ -13,17 +13,17 @@ use holdfast_markers::reached;
 use holdfast_node_config::InitialMember;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::node::Node;
-use holdfast_node_transport::peers::{CLUSTER_ID, NODE_ID};
+use holdfast_node_transport::peers::{CLUSTER_ID_KEY, NODE_ID_KEY};
 use holdfast_node_transport::start_error::StartError;
 use holdfast_types::NodeId;
 use holdfast_wire::internal::{ReportReply, ReportRequest};
 use holdfast_wire::status::{ErrorView, Reason};
 
-use super::joining::{ASK_TIMEOUT, JOINED, directory_in, has_data};
+use super::joining::{JOINED_KEY, REPORT_TIMEOUT, directory_in, has_data};
 
 /// Why a node does not bootstrap the cluster.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Obstacle {
+pub(super) enum InitError {
     #[error(transparent)]
     Fatal(#[from] StartError),
     #[error("{0} belongs to a cluster with this id, so this node joins when the leader adds it")]
@@ -38,7 +38,7 @@ pub(super) enum Obstacle {
     #[error(
         "this node is not in cluster.initial_members, so it cannot create the cluster; ask a node that is"
     )]
-    NoFounder,
+    NotInitialMember,
     #[error(
         "{0} has backups or a ledger of a cluster with this id, so that cluster is not created again. Check the \
          volumes and node.data_dir, and start the other members. If all their data is lost, use `holdfast backup \
@@ -46,31 +46,31 @@ pub(super) enum Obstacle {
     )]
     KnownToBackupLocation(String),
     #[error(
-        "the backup place cannot be asked whether this cluster has existed before: {0}. If the cluster is new, \
+        "the backup location cannot be asked whether this cluster has existed before: {0}. If the cluster is new, \
          `holdfast cluster init --without-asking-backups` creates it nevertheless"
     )]
     BackupLocationUnreachable(String),
 }
 
-/// The answer from an address.
-enum Answer {
+/// What the node at a configured address replies to a request for its report.
+enum ProbeReply {
     /// The expected node of this cluster.
     Known(Box<ReportReply>),
     /// Another node of this cluster.
     OtherNode { id: String, joined: bool },
     /// A node of another cluster.
     OtherCluster { cluster: String, joined: bool },
-    /// No answer.
-    Silent,
+    /// No reply.
+    Unreachable,
 }
 
-impl Answer {
-    /// Whether the answer proves that this cluster already exists.
-    fn is_of_member(&self) -> bool {
+impl ProbeReply {
+    /// Whether the reply proves that this cluster already exists.
+    fn has_joined(&self) -> bool {
         match self {
-            Answer::Known(reply) => reply.joined,
-            Answer::OtherNode { joined, .. } => *joined,
-            Answer::OtherCluster { .. } | Answer::Silent => false,
+            ProbeReply::Known(reply) => reply.joined,
+            ProbeReply::OtherNode { joined, .. } => *joined,
+            ProbeReply::OtherCluster { .. } | ProbeReply::Unreachable => false,
         }
     }
 }
@@ -79,26 +79,26 @@ impl Answer {
 ///
 /// A majority is not enough: if two of three initial members lost their disks one after the other,
 /// they could bootstrap a second cluster beside the node that still has the data.
-pub(super) async fn all_empty(shard: &Shard) -> Result<BTreeMap<NodeId, Directory>, Obstacle> {
-    let (me, answers) = (shard.node.id(), ask_founders(&shard.node).await);
-    require_can_join(shard, &answers)?;
+pub(super) async fn require_all_empty(shard: &Shard) -> Result<BTreeMap<NodeId, Directory>, InitError> {
+    let (me, answers) = (shard.node.id(), probe_initial_members(&shard.node).await);
+    check_replies(shard, &answers)?;
     let mut directories = BTreeMap::from([(me, shard.group.directory())]);
     let mut voted = Vec::from_iter((shard.group.voted_term() > 0).then_some(me));
-    for (founder, answer) in &answers {
+    for (member, answer) in &answers {
         match answer {
             // A leader may have added this node while it asked.
-            Answer::Known(reply) if reply.sender_id_used && !has_data(shard) => {
+            ProbeReply::Known(reply) if reply.sender_id_used && !has_data(shard) => {
                 reached!("roster.wiped-node-refused");
                 return Err(StartError::IdUsed { node: me }.into());
             }
             // A leader may already be elected, although no log shows it yet.
-            Answer::Known(reply) if reply.term > 0 => voted.push(founder.id),
-            Answer::Known(reply) => directories.extend(directory_in(reply).map(|name| (founder.id, name))),
+            ProbeReply::Known(reply) if reply.term > 0 => voted.push(member.id),
+            ProbeReply::Known(reply) => directories.extend(directory_in(reply).map(|name| (member.id, name))),
             _ => {}
         }
     }
-    if let Some((founder, _)) = answers.iter().find(|(_, answer)| answer.is_of_member()) {
-        return Err(Obstacle::Exists(format!("the node at {}", founder.peer)));
+    if let Some((member, _)) = answers.iter().find(|(_, answer)| answer.has_joined()) {
+        return Err(InitError::Exists(format!("the node at {}", member.peer)));
     }
     if !voted.is_empty() {
         reached!("roster.waits-for-who-voted");
@@ -106,37 +106,37 @@ pub(super) async fn all_empty(shard: &Shard) -> Result<BTreeMap<NodeId, Director
     }
     if directories.len() <= answers.len() {
         reached!("start.waits-for-founders");
-        return Err(Obstacle::Nodes(describe_missing(&answers)));
+        return Err(InitError::Nodes(describe_missing(&answers)));
     }
     Ok(directories)
 }
 
-/// The obstacle while a bootstrap has begun but not finished.
-pub(super) fn unfinished_bootstrap(voted: &[NodeId]) -> Obstacle {
-    Obstacle::Nodes(format!(
-        "Nodes {voted:?} have voted to create the cluster, but creation has not finished. Start all founders. If the \
+/// The error while a bootstrap has begun but not finished.
+pub(super) fn unfinished_bootstrap(voted: &[NodeId]) -> InitError {
+    InitError::Nodes(format!(
+        "Nodes {voted:?} have voted to create the cluster, but creation has not finished. Start all initial members. If the \
          node they voted for has lost its data directory, it never will finish. In that case, begin again with a \
          new cluster.id and new data directories"
     ))
 }
 
 /// Checks that each address of `cluster.join` answers, and that no node there has joined.
-pub(super) async fn none_to_join(shard: &Shard) -> Result<(), Obstacle> {
+pub(super) async fn require_empty_seeds(shard: &Shard) -> Result<(), InitError> {
     let seeds = &shard.node.config.cluster.join;
     // No node has the ID 0, so every node refuses. In every release, the refusal says whether the
     // node has joined.
-    let answers = join_all(seeds.iter().map(|seed| ask(&shard.node, 0, seed))).await;
-    let first = |is: fn(&Answer) -> bool| answers.iter().position(is).map(|at| &seeds[at]);
-    if let Some(seed) = first(Answer::is_of_member) {
-        return Err(Obstacle::Exists(format!("the node at {seed}")));
+    let answers = join_all(seeds.iter().map(|seed| probe(&shard.node, 0, seed))).await;
+    let first = |is: fn(&ProbeReply) -> bool| answers.iter().position(is).map(|at| &seeds[at]);
+    if let Some(seed) = first(ProbeReply::has_joined) {
+        return Err(InitError::Exists(format!("the node at {seed}")));
     }
     // A load balancer's address may lead back to this node while all others are down.
     let me = shard.node.id().to_string();
-    let is_me = |answer: &Answer| matches!(answer, Answer::OtherNode { id, .. } if *id == me);
-    let is_alone = shard.node.config.joins_others() && answers.iter().all(is_me);
-    let silent = first(|answer| matches!(answer, Answer::Silent | Answer::OtherCluster { .. }));
+    let is_me = |answer: &ProbeReply| matches!(answer, ProbeReply::OtherNode { id, .. } if *id == me);
+    let is_alone = shard.node.config.has_other_seeds() && answers.iter().all(is_me);
+    let silent = first(|answer| matches!(answer, ProbeReply::Unreachable | ProbeReply::OtherCluster { .. }));
     match silent.or(seeds.first().filter(|_| is_alone)) {
-        Some(seed) => Err(Obstacle::Nodes(format!(
+        Some(seed) => Err(InitError::Nodes(format!(
             "No other node of this cluster answers at {seed} in cluster.join, and that node may have the data. Start \
              it. If the cluster is new, `holdfast cluster init --without-silent-nodes` creates it nevertheless"
         ))),
@@ -145,59 +145,59 @@ pub(super) async fn none_to_join(shard: &Shard) -> Result<(), Obstacle> {
 }
 
 /// Checks that an initial member that has stored the first membership can still join.
-pub(super) async fn may_still_join(shard: &Shard) -> Result<(), Obstacle> {
-    Ok(require_can_join(shard, &ask_founders(&shard.node).await)?)
+pub(super) async fn require_joinable(shard: &Shard) -> Result<(), InitError> {
+    Ok(check_replies(shard, &probe_initial_members(&shard.node).await)?)
 }
 
 /// Describes the initial members that do not answer at their addresses. Any one of them blocks the
 /// bootstrap.
-fn describe_missing(answers: &[(&InitialMember, Answer)]) -> String {
+fn describe_missing(answers: &[(&InitialMember, ProbeReply)]) -> String {
     let named = answers
         .iter()
         .filter_map(|(InitialMember { id, peer, .. }, answer)| match answer {
-            Answer::Known(_) => None,
-            Answer::OtherNode { id: found, .. } => {
+            ProbeReply::Known(_) => None,
+            ProbeReply::OtherNode { id: found, .. } => {
                 Some(format!("Node {found} answers at {peer}, not node {id}"))
             }
-            Answer::OtherCluster { cluster, .. } => Some(format!(
+            ProbeReply::OtherCluster { cluster, .. } => Some(format!(
                 "Node {id} at {peer} belongs to cluster {cluster}: correct its cluster.id, or its address in \
              cluster.initial_members"
             )),
-            Answer::Silent => Some(format!("Node {id} does not answer at {peer}")),
+            ProbeReply::Unreachable => Some(format!("Node {id} does not answer at {peer}")),
         });
     named.collect::<Vec<_>>().join(". ")
 }
 
 /// Asks the other initial members for their reports about this node.
-async fn ask_founders(node: &Node) -> Vec<(&InitialMember, Answer)> {
-    let founders = node.config.cluster.initial_members.iter();
-    let others = founders.filter(|founder| founder.id != node.id());
-    join_all(others.map(|founder| async move { (founder, ask(node, founder.id, &founder.peer).await) })).await
+async fn probe_initial_members(node: &Node) -> Vec<(&InitialMember, ProbeReply)> {
+    let members = node.config.cluster.initial_members.iter();
+    let others = members.filter(|member| member.id != node.id());
+    join_all(others.map(|member| async move { (member, probe(node, member.id, &member.peer).await) })).await
 }
 
-async fn ask(node: &Node, id: NodeId, address: &str) -> Answer {
+async fn probe(node: &Node, id: NodeId, address: &str) -> ProbeReply {
     let Ok(mut client) = node.peers.client(address) else {
-        return Answer::Silent;
+        return ProbeReply::Unreachable;
     };
     let request = ReportRequest {
         header: Some(node.peers.header(id)),
         ..ReportRequest::default()
     };
-    let refusal = match tokio::time::timeout(ASK_TIMEOUT, client.report(request)).await {
-        Ok(Ok(reply)) => return Answer::Known(Box::new(reply.into_inner())),
+    let refusal = match tokio::time::timeout(REPORT_TIMEOUT, client.report(request)).await {
+        Ok(Ok(reply)) => return ProbeReply::Known(Box::new(reply.into_inner())),
         Ok(Err(status)) => ErrorView::of(&status),
         Err(_) => None,
     };
     let Some(refusal) = refusal else {
-        return Answer::Silent;
+        return ProbeReply::Unreachable;
     };
     let fact = |key| refusal.metadata.get(key).cloned();
-    let joined = fact(JOINED).as_deref() == Some("true");
+    let joined = fact(JOINED_KEY).as_deref() == Some("true");
     if refusal.known_reason() == Reason::WrongCluster {
-        let cluster = fact(CLUSTER_ID).unwrap_or_else(|| "another cluster".to_owned());
-        return Answer::OtherCluster { cluster, joined };
+        let cluster = fact(CLUSTER_ID_KEY).unwrap_or_else(|| "another cluster".to_owned());
+        return ProbeReply::OtherCluster { cluster, joined };
     }
-    fact(NODE_ID).map_or(Answer::Silent, |id| Answer::OtherNode { id, joined })
+    fact(NODE_ID_KEY).map_or(ProbeReply::Unreachable, |id| ProbeReply::OtherNode { id, joined })
 }
 
 /// Fails if this node has not joined, and the answers show that it never can.
@@ -205,29 +205,29 @@ async fn ask(node: &Node, id: NodeId, address: &str) -> Answer {
 /// If a single initial member belongs to another cluster, it may just be misconfigured, and this
 /// node can wait until an operator corrects it. So such a member is fatal only if it has joined its
 /// own cluster, or if too few others are left for a quorum.
-fn require_can_join(shard: &Shard, answers: &[(&InitialMember, Answer)]) -> Result<(), StartError> {
-    let founders = shard.node.config.cluster.initial_members.len();
+fn check_replies(shard: &Shard, answers: &[(&InitialMember, ProbeReply)]) -> Result<(), StartError> {
+    let members = shard.node.config.cluster.initial_members.len();
     let mut foreign = Vec::new();
-    for (founder, answer) in answers {
+    for (member, answer) in answers {
         match answer {
-            Answer::Known(reply) if !reply.sender_removed_by.is_empty() => {
+            ProbeReply::Known(reply) if !reply.sender_removed_by.is_empty() => {
                 return Err(StartError::Removed {
                     node: shard.node.id(),
                     membership: reply.sender_removed_by.clone(),
                 });
             }
-            Answer::OtherCluster { cluster, joined } => foreign.push((founder, cluster, *joined)),
+            ProbeReply::OtherCluster { cluster, joined } => foreign.push((member, cluster, *joined)),
             _ => {}
         }
     }
     let settled = foreign.iter().find(|(.., joined)| *joined);
-    let no_quorum = founders - foreign.len() < founders / 2 + 1;
-    let Some((founder, cluster, _)) = settled.or(foreign.first().filter(|_| no_quorum)) else {
+    let no_quorum = members - foreign.len() < members / 2 + 1;
+    let Some((member, cluster, _)) = settled.or(foreign.first().filter(|_| no_quorum)) else {
         return Ok(());
     };
     Err(StartError::OtherCluster {
         configured: shard.node.config.cluster_id().to_string(),
-        peer: format!("node {} at {}", founder.id, founder.peer),
+        peer: format!("node {} at {}", member.id, member.peer),
         found: (*cluster).clone(),
         data_dir: shard.node.config.node.data_dir.display().to_string(),
     })
@@ -239,22 +239,26 @@ mod tests {
 
     #[test]
     fn founders_that_keep_the_others_waiting_are_named() {
-        let founder = |id: NodeId| InitialMember {
+        let member = |id: NodeId| InitialMember {
             id,
             peer: format!("hf{id}:7300"),
             client: String::new(),
             admin: String::new(),
         };
-        let founders: Vec<_> = (1..=4).map(founder).collect();
+        let founders: Vec<_> = (1..=4).map(member).collect();
         let known = ReportReply {
             node_id: 2,
             ..ReportReply::default()
         };
-        let stranger = Answer::OtherCluster {
+        let stranger = ProbeReply::OtherCluster {
             cluster: "b".into(),
             joined: false,
         };
-        let answers = [Answer::Known(Box::new(known)), stranger, Answer::Silent];
+        let answers = [
+            ProbeReply::Known(Box::new(known)),
+            stranger,
+            ProbeReply::Unreachable,
+        ];
         let named = describe_missing(&founders[1..].iter().zip(answers).collect::<Vec<_>>());
         assert!(
             named.contains("Node 3 at hf3:7300 belongs to cluster b:"),

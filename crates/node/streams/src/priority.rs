@@ -9,27 +9,27 @@ use holdfast_node_base::budget::Priority;
 
 /// How many changes a stream may fall behind for lack of CPU time. Under full load, a node applies
 /// them in a fraction of a second.
-const FALL_BEHIND_MAX: u64 = 1_000;
+const LAG_GROWTH_MAX: u64 = 1_000;
 
-/// The progress of a stream, in changes.
+/// Tracks the lag of a change stream, in changes, to choose its priority.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct LagTracker {
     /// The smallest lag that the stream has had.
     closest: u64,
 }
 
-impl Pace {
-    /// The pace of a stream that begins.
+impl LagTracker {
+    /// The tracker for a stream that has just begun.
     pub(crate) fn new() -> Self {
-        Pace { closest: u64::MAX }
+        LagTracker { closest: u64::MAX }
     }
 
     /// The priority of the next read, for a stream that is this many changes behind.
     pub(crate) fn priority(&mut self, behind: u64) -> Priority {
         self.closest = self.closest.min(behind);
-        if behind - self.closest > FALL_BEHIND_MAX {
+        if behind - self.closest > LAG_GROWTH_MAX {
             Priority::Normal
-        } else if self.closest > FALL_BEHIND_MAX {
+        } else if self.closest > LAG_GROWTH_MAX {
             Priority::Lowest
         } else {
             Priority::Low
@@ -49,23 +49,23 @@ mod tests {
 
     #[test]
     fn a_stream_does_not_fall_further_behind() {
-        let mut pace = Pace::new();
+        let mut pace = LagTracker::new();
         assert_eq!(pace.priority(50_000), Priority::Lowest);
-        assert_eq!(pace.priority(50_000 + FALL_BEHIND_MAX), Priority::Lowest);
-        assert_eq!(pace.priority(50_001 + FALL_BEHIND_MAX), Priority::Normal);
+        assert_eq!(pace.priority(50_000 + LAG_GROWTH_MAX), Priority::Lowest);
+        assert_eq!(pace.priority(50_001 + LAG_GROWTH_MAX), Priority::Normal);
         assert_eq!(pace.priority(50_000), Priority::Lowest);
         // Progress is kept: the smallest lag is the new reference.
         assert_eq!(pace.priority(0), Priority::Low);
-        assert_eq!(pace.priority(1 + FALL_BEHIND_MAX), Priority::Normal);
+        assert_eq!(pace.priority(1 + LAG_GROWTH_MAX), Priority::Normal);
     }
 
     #[test]
     fn a_slow_consumer_does_not_raise_the_priority() {
-        let mut pace = Pace::new();
+        let mut pace = LagTracker::new();
         pace.waited_for_consumer(5);
         assert_eq!(pace.priority(0), Priority::Low);
         pace.waited_for_consumer(100_000);
         assert_eq!(pace.priority(100_000), Priority::Lowest);
-        assert_eq!(pace.priority(100_001 + FALL_BEHIND_MAX), Priority::Normal);
+        assert_eq!(pace.priority(100_001 + LAG_GROWTH_MAX), Priority::Normal);
     }
 }

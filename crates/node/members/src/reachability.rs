@@ -21,7 +21,7 @@ use super::zones::voters;
 
 /// How many consecutive reports must say that a member cannot reach this node. One such report is
 /// normal at the end of an outage.
-const COMPLAINTS_MIN: u32 = 2;
+const UNREACHABLE_REPORTS_MIN: u32 = 2;
 /// The timeout of a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause after a transfer has failed, because each attempt may interrupt writes.
@@ -29,10 +29,10 @@ const FAILURE_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The last report of each other member. `None`: it did not answer.
 #[derive(Debug, Default)]
-pub struct Contacts(Mutex<BTreeMap<NodeId, Option<Contact>>>);
+pub struct Reachability(Mutex<BTreeMap<NodeId, Option<MemberReach>>>);
 
 #[derive(Debug)]
-struct Contact {
+struct MemberReach {
     /// The members that this member cannot reach.
     silent: Vec<NodeId>,
     /// The number of consecutive reports in which the member had no leader and could not reach this
@@ -43,14 +43,14 @@ struct Contact {
     voters_wanted: u64,
 }
 
-impl Contacts {
+impl Reachability {
     /// Records a member's report. `me` is this node's ID.
-    pub(super) fn heard(&self, me: NodeId, report: &ReportReply) {
+    pub(super) fn record_report(&self, me: NodeId, report: &ReportReply) {
         let mut contacts = self.0.lock();
         let known = contacts.entry(report.node_id).or_default();
         let before = known.as_ref().map_or(0, |contact| contact.complaints);
         let complains = report.lacks_leader && report.silent_members.contains(&me);
-        *known = Some(Contact {
+        *known = Some(MemberReach {
             silent: report.silent_members.clone(),
             complaints: if complains { before.saturating_add(1) } else { 0 },
             term: report.term,
@@ -69,7 +69,7 @@ impl Contacts {
     }
 
     /// The members that did not answer in the last round.
-    pub fn silent(&self) -> Vec<NodeId> {
+    pub fn unreachable(&self) -> Vec<NodeId> {
         let contacts = self.0.lock();
         contacts
             .iter()
@@ -80,7 +80,7 @@ impl Contacts {
 
     /// Whether a member reports a term after `term`. Raft may not tell a leader that no node can
     /// reach.
-    pub fn has_ended(&self, term: u64) -> bool {
+    pub fn has_later_term(&self, term: u64) -> bool {
         self.0
             .lock()
             .values()
@@ -102,7 +102,7 @@ impl Contacts {
             let mut sets = status.voter_sets.iter();
             sets.all(|set| 2 * set.iter().filter(|id| counts(id)).count() > set.len())
         };
-        let complains = |contact: &Contact| contact.complaints >= COMPLAINTS_MIN;
+        let complains = |contact: &MemberReach| contact.complaints >= UNREACHABLE_REPORTS_MIN;
         if is_majority(&|id| *id == status.node_id || contact(id).is_some_and(|one| !complains(one))) {
             return None;
         }
@@ -113,8 +113,8 @@ impl Contacts {
 
     /// The message of the alarm on a node that has no confirmed leader.
     pub fn why_no_leader(&self, status: &GroupStatus) -> String {
-        let mut silent = self.silent();
-        let cannot_call = |one: &Contact| one.silent.contains(&status.node_id);
+        let mut silent = self.unreachable();
+        let cannot_call = |one: &MemberReach| one.silent.contains(&status.node_id);
         if self.0.lock().values().flatten().any(cannot_call) {
             silent.push(status.node_id);
         }
@@ -155,7 +155,7 @@ pub async fn hand_over_if_unreachable(members: &Members) -> Result<(), Failure> 
     // The successor cannot reach this node either, so a successful transfer may look like a
     // timeout.
     if let Err(error) = handed
-        && !members.contacts.has_ended(status.term)
+        && !members.contacts.has_later_term(status.term)
     {
         tracing::warn!(to, %error, "leadership could not be handed over");
         tokio::time::sleep(FAILURE_BACKOFF).await;
@@ -172,13 +172,13 @@ mod tests {
     use holdfast_consensus::MemberRole;
 
     use super::*;
-    use crate::spares::testing::{member, status};
+    use crate::standbys::testing::{member, status};
 
     /// The successor of node 1, if nodes 2 and 3 cannot call these nodes.
     fn successor(rounds: u32, silent: [&[NodeId]; 2]) -> Option<NodeId> {
         let mut status = status((1..=3).map(|id| member(id, MemberRole::Voter, Some(0))).collect());
         status.voter_sets = vec![vec![1, 2, 3]];
-        let contacts = Contacts::default();
+        let contacts = Reachability::default();
         for (node_id, silent) in (2..).zip(silent) {
             let report = ReportReply {
                 node_id,
@@ -186,7 +186,7 @@ mod tests {
                 lacks_leader: silent.contains(&1),
                 ..ReportReply::default()
             };
-            (0..rounds).for_each(|_| contacts.heard(1, &report));
+            (0..rounds).for_each(|_| contacts.record_report(1, &report));
         }
         contacts.successor(&status)
     }

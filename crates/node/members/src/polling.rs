@@ -1,5 +1,5 @@
-//! Polls the other members for reports. It compares this node's clock and replica (`replicas`) with
-//! theirs, and counts the members whose disks are nearly full.
+//! Polls the other members for reports. It compares this node's clock and replica (`divergence`)
+//! with theirs, and counts the members whose disks are nearly full.
 //!
 //! The results are about a quorum, so only voters count. The other members are asked, too, because
 //! they may know that this node was removed.
@@ -14,24 +14,24 @@ use holdfast_types::Stamp;
 use holdfast_wire::internal::ReportRequest;
 use tokio::time::Instant;
 
-use crate::fitness::Handover;
-use crate::replicas::{self, Replica};
+use crate::divergence::{self, ReplicaReport};
+use crate::fitness::TransferBackoff;
 use crate::{Members, joining, messages, removal};
 
-/// Pause between two rounds.
-const PAUSE: Duration = Duration::from_secs(2);
-/// Pause between two rounds until a quorum has first agreed with this node's clock.
-const PAUSE_FIRST: Duration = Duration::from_millis(50);
-/// Pause between two rounds while this node waits for the others to confirm its state.
-const PAUSE_UNTRUSTED: Duration = Duration::from_millis(100);
+/// The pause between two rounds of polling the members.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The pause between two rounds until a quorum has first agreed with this node's clock.
+const STARTUP_INTERVAL: Duration = Duration::from_millis(50);
+/// The pause between two rounds while this node waits for the others to confirm its state.
+const UNCONFIRMED_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a member may take to report.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The report timeout for a member in another region, whose first report may need three round
 /// trips.
 const REPORT_TIMEOUT_FAR: Duration = Duration::from_millis(1_500);
 
-/// The result of asking each member once.
-struct Round {
+/// The result of polling each member once.
+struct PollRound {
     /// The number of voters. This node is included, even if it has no vote yet.
     voters: usize,
     /// How far the clock of each voter that answered is ahead of this node's clock, milliseconds.
@@ -41,14 +41,14 @@ struct Round {
 }
 
 /// The parts of a member's report that count towards a quorum.
-struct Answer {
+struct ClockAndDisk {
     ahead_ms: i64,
     disk_nearly_full: bool,
 }
 
-impl Round {
+impl PollRound {
     fn new() -> Self {
-        Round {
+        PollRound {
             voters: 1,
             ahead_ms: Vec::new(),
             disks_nearly_full: 0,
@@ -56,7 +56,7 @@ impl Round {
     }
 
     /// Counts another member, and its answer if there was one.
-    fn count(&mut self, role: MemberRole, answer: Option<Answer>) {
+    fn count(&mut self, role: MemberRole, answer: Option<ClockAndDisk>) {
         if role != MemberRole::Voter {
             return;
         }
@@ -69,25 +69,25 @@ impl Round {
 }
 
 /// Polls the members in a loop, and transfers leadership while this node is unfit to lead.
-pub async fn repeat(members: Arc<Members>) {
-    let mut handover = Handover::default();
+pub async fn run(members: Arc<Members>) {
+    let mut handover = TransferBackoff::default();
     loop {
         // The pauses are short until a quorum has agreed once, because a leader may have to wait
         // for that.
         let pause = if planted!("state-used-without-confirmation") && !members.shard.leadership().is_me {
-            PAUSE
+            POLL_INTERVAL
         } else if !members.node.clock_guard.confirmed() {
-            PAUSE_FIRST
+            STARTUP_INTERVAL
         } else if !members.shard.group.trusts_state() {
-            PAUSE_UNTRUSTED
+            UNCONFIRMED_INTERVAL
         } else {
-            PAUSE
+            POLL_INTERVAL
         };
         tokio::select! {
             biased;
             () = tokio::time::sleep(pause) => {}
             // After a short pause, so that all members can apply the same entries first.
-            () = members.shard.group.doubted(), if !planted!("state-used-without-confirmation") => tokio::time::sleep(PAUSE_FIRST).await,
+            () = members.shard.group.doubted(), if !planted!("state-used-without-confirmation") => tokio::time::sleep(STARTUP_INTERVAL).await,
         }
         let status = members.shard.group.status();
         let began = (members.node.clock.now(), Instant::now());
@@ -95,39 +95,39 @@ pub async fn repeat(members: Arc<Members>) {
             .members
             .iter()
             .filter(|member| member.id != members.node.id());
-        let asked = peers.map(|member| async { (member.role, ask(&members, member).await) });
-        let mut round = Round::new();
+        let asked = peers.map(|member| async { (member.role, poll_member(&members, member).await) });
+        let mut round = PollRound::new();
         let mut others = Vec::new();
         for (role, answered) in join_all(asked).await {
             let (answer, replica) = answered.unzip();
             round.count(role, answer);
             others.extend(replica);
         }
-        let answered = others.iter().map(|replica: &Replica| replica.node).collect();
+        let answered = others.iter().map(|one: &ReplicaReport| one.node).collect();
         members.contacts.end_round(&status, &answered);
         members
             .node
             .disk
-            .peers_nearly_full(round.disks_nearly_full, round.voters);
+            .record_full_peers(round.disks_nearly_full, round.voters);
         members
             .node
             .clock_guard
-            .measured(began, round.ahead_ms, round.voters);
+            .record_round(began, round.ahead_ms, round.voters);
         members.shard.advance_time();
-        replicas::compare(&members, others, status.voter_sets).await;
-        handover.if_unfit(&members.shard).await;
+        divergence::compare(&members, others, status.voter_sets).await;
+        handover.transfer_if_unfit(&members.shard).await;
     }
 }
 
 /// Asks a member for its clock, its disk and the digests of its state. `None`: it did not answer in
 /// time.
-async fn ask(members: &Members, member: &MemberStatus) -> Option<(Answer, Replica)> {
+async fn poll_member(members: &Members, member: &MemberStatus) -> Option<(ClockAndDisk, ReplicaReport)> {
     let mut client = members.node.peers.client(&member.addresses.peer).ok()?;
     let (index, state) = members.shard.group.applied();
     let digest = state.digest;
     let mut request = tonic::Request::new(ReportRequest {
         header: Some(members.shard.header(member.id)),
-        digest: Some(replicas::to_message(StateDigest { index, digest })),
+        digest: Some(divergence::to_message(StateDigest { index, digest })),
     });
     let is_far = member.location.is_far_from(&members.node.config.location());
     let limit = if is_far {
@@ -138,7 +138,7 @@ async fn ask(members: &Members, member: &MemberStatus) -> Option<(Answer, Replic
     request.set_timeout(limit);
     let asked = members.node.clock.now();
     let reply = tokio::time::timeout(limit, client.report(request)).await.ok()?;
-    members.rebuilding.note(member.id, reply.as_ref().err());
+    members.rebuilding.record_reply(member.id, reply.as_ref().err());
     let reply = reply.inspect_err(|refusal| members.shard.note_refusal(member.id, refusal));
     let reply = reply.inspect_err(|refusal| removal::stop_if_removed(&members.shard, refusal));
     let report = reply.ok()?.into_inner();
@@ -156,23 +156,23 @@ async fn ask(members: &Members, member: &MemberStatus) -> Option<(Answer, Replic
             members.shard.group.state().stamp,
         );
     }
-    members.contacts.heard(members.node.id(), &report);
-    members.writer.reported_levels.keep(member.id, &report);
+    members.contacts.record_report(members.node.id(), &report);
+    members.writer.reported_levels.record(member.id, &report);
     let location = messages::location_in(&report);
     members.reported_locations.lock().insert(member.id, location);
     // The member read its clock about halfway through the call.
     let middle = (asked.0 + members.node.clock.now().0) / 2;
-    let answer = Answer {
+    let answer = ClockAndDisk {
         ahead_ms: report.wall_ms as i64 - middle as i64,
         disk_nearly_full: report.disk_nearly_full,
     };
-    let digests = report.digests.iter().filter_map(replicas::from_message);
-    let replica = Replica {
+    let digests = report.digests.iter().filter_map(divergence::from_message);
+    let replica = ReplicaReport {
         node: member.id,
         applied: report.applied_index,
         digests: digests.collect(),
     };
-    replicas::confirm_by(&members.shard, &replica);
+    divergence::confirm_if_equal(&members.shard, &replica);
     Some((answer, replica))
 }
 
@@ -187,14 +187,14 @@ mod tests {
 
     #[test]
     fn a_quorum_consists_of_voters() {
-        let mut round = Round::new();
+        let mut round = PollRound::new();
         for (role, ahead_ms, disk_nearly_full) in [
             (MemberRole::Voter, 9_000, true),
             (MemberRole::Voter, -9_000, true),
             (MemberRole::Learner, 0, false),
             (MemberRole::Learner, 0, false),
         ] {
-            let answer = Answer {
+            let answer = ClockAndDisk {
                 ahead_ms,
                 disk_nearly_full,
             };
@@ -204,15 +204,15 @@ mod tests {
             reserve_mib: 100,
             ballast_mib: 0,
         });
-        disk.peers_nearly_full(round.disks_nearly_full, round.voters);
+        disk.record_full_peers(round.disks_nearly_full, round.voters);
         assert!(disk.quorum_nearly_full(), "only this node would be left");
         let clock = ClockGuard::new(500);
-        clock.measured((Millis(0), Instant::now()), round.ahead_ms, round.voters);
+        clock.record_round((Millis(0), Instant::now()), round.ahead_ms, round.voters);
         assert!(!clock.confirmed(), "no other voter agrees");
 
         // Unreachable learners do not keep a quorum from agreeing.
-        let mut round = Round::new();
-        let agrees = Answer {
+        let mut round = PollRound::new();
+        let agrees = ClockAndDisk {
             ahead_ms: 5,
             disk_nearly_full: false,
         };
@@ -220,7 +220,7 @@ mod tests {
         for role in [MemberRole::Voter, MemberRole::Learner, MemberRole::Learner] {
             round.count(role, None);
         }
-        clock.measured((Millis(0), Instant::now()), round.ahead_ms, round.voters);
+        clock.record_round((Millis(0), Instant::now()), round.ahead_ms, round.voters);
         assert!(clock.confirmed());
     }
 }

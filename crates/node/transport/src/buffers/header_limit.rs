@@ -8,9 +8,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 /// The first bytes of an HTTP/2 connection. HTTP/2 has its own limit for headers.
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// The limit. It allows for two chunks of the body, which HTTP reads before the call consumes them.
-const BYTES_MAX: usize = 48 << 10;
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// The size limit of the headers. It allows for two chunks of the body, which HTTP reads before the
+/// call consumes them.
+const HEADER_BYTES_MAX: usize = 48 << 10;
 
 /// Counts the bytes of one connection that no call has consumed.
 #[derive(Default)]
@@ -23,20 +24,21 @@ pub(crate) struct HeaderLimit {
 
 impl HeaderLimit {
     /// Counts bytes that HTTP has read. Fails if the headers are too large.
-    pub(crate) fn read(&self, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn count(&self, bytes: &[u8]) -> io::Result<()> {
         if !self.is_http1.load(Relaxed) {
             let at = self.preface.load(Relaxed);
             if bytes
                 .iter()
-                .zip(&PREFACE[at..])
+                .zip(&HTTP2_PREFACE[at..])
                 .all(|(read, expected)| read == expected)
             {
-                self.preface.store(PREFACE.len().min(at + bytes.len()), Relaxed);
+                self.preface
+                    .store(HTTP2_PREFACE.len().min(at + bytes.len()), Relaxed);
                 return Ok(());
             }
             self.is_http1.store(true, Relaxed);
         }
-        if self.untaken.fetch_add(bytes.len(), Relaxed) + bytes.len() > BYTES_MAX {
+        if self.untaken.fetch_add(bytes.len(), Relaxed) + bytes.len() > HEADER_BYTES_MAX {
             tracing::debug!("a connection was closed, because the head of its request is too large");
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
@@ -47,7 +49,7 @@ impl HeaderLimit {
     }
 
     /// Records that a call has consumed all bytes so far.
-    pub(crate) fn taken(&self) {
+    pub(crate) fn reset(&self) {
         self.untaken.store(0, Relaxed);
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::Budget;
 
-/// How often the width is adjusted.
+/// How often the width of the budget for bulk work is adjusted.
 pub const PERIOD: Duration = Duration::from_millis(200);
 /// After this many periods without a request, the node is idle.
 const IDLE_PERIODS: u32 = 5;
@@ -22,19 +22,19 @@ const IDLE_PERIODS: u32 = 5;
 const PROBE_PERIODS: u32 = 25;
 /// The initial width on a node that serves requests.
 const WIDTH_INITIAL: f64 = 0.5;
-/// The minimum width.
+/// The minimum width: bulk work always gets this fraction of the time.
 pub(super) const WIDTH_MIN: f64 = 0.05;
 /// The target ratio of request latency to its baseline.
 const SLOWDOWN_TARGET: f64 = 1.7;
 /// The largest factor by which the width changes in one period. It rises as fast as it falls, so
 /// that a flush or a slow sync does not throttle bulk work for seconds.
-const CHANGE_MAX: f64 = 1.6;
+const WIDTH_FACTOR_MAX: f64 = 1.6;
 /// The assumed network round trip, added to each latency. Without it, the controller would react to
 /// differences that no client notices.
 const ROUND_TRIP: Duration = Duration::from_micros(200);
 /// The fraction of its cores that a follower gives to bulk work while it applies writes. The
 /// leader's writes wait for the follower, which cannot see their latency.
-const FOLLOWER_SHARE: f64 = 0.25;
+const FOLLOWER_CORE_RATIO: f64 = 0.25;
 
 /// The latencies of the current period: one counter for all writes, then one per read method.
 ///
@@ -63,7 +63,7 @@ impl Latencies {
     }
 }
 
-/// The inputs besides request latency that limit the width.
+/// The inputs besides request latency that limit the width of bulk work.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Conditions {
     /// See [`Engine::backlog`](holdfast_storage::engine::Engine::backlog).
@@ -72,8 +72,8 @@ pub struct Conditions {
     pub follows_changes: bool,
 }
 
-/// The controller's state between two periods.
-pub struct Steering {
+/// The state of the controller that throttles bulk work, between two periods.
+pub struct Controller {
     /// The baseline latency for each counter in [`Latencies`].
     baseline: Vec<Option<f64>>,
     /// The width that request latency allows, before the other limits.
@@ -85,9 +85,9 @@ pub struct Steering {
     since: Instant,
 }
 
-impl Default for Steering {
+impl Default for Controller {
     fn default() -> Self {
-        Steering {
+        Controller {
             baseline: vec![None; methods::ALL.len() + 1],
             width: WIDTH_INITIAL,
             was_minimum: false,
@@ -98,19 +98,19 @@ impl Default for Steering {
     }
 }
 
-impl Steering {
+impl Controller {
     /// Ends a period, and sets the width for the next one.
-    pub fn steer(&mut self, budget: &Budget, conditions: Conditions) {
+    pub fn adjust_width(&mut self, budget: &Budget, conditions: Conditions) {
         let period = std::mem::replace(&mut self.since, Instant::now())
             .elapsed()
             .max(PERIOD);
         let used = budget.used.lock().take() / period.as_secs_f64();
-        let width = self.next(&budget.latencies, used, budget.cores as f64, conditions);
+        let width = self.next_width(&budget.latencies, used, budget.cores as f64, conditions);
         budget.width.store(width.to_bits(), Ordering::Relaxed);
     }
 
     /// Computes the next width. `used` is the average number of steps that were running.
-    fn next(&mut self, latencies: &Latencies, used: f64, cores: f64, conditions: Conditions) -> f64 {
+    fn next_width(&mut self, latencies: &Latencies, used: f64, cores: f64, conditions: Conditions) -> f64 {
         let is_unused = used < WIDTH_MIN && !self.was_minimum;
         // Lanes with a deadline use more than the minimum.
         let is_baseline_period = is_unused || (self.was_minimum && used < WIDTH_INITIAL);
@@ -127,9 +127,9 @@ impl Steering {
             _ if is_idle => WIDTH_INITIAL,
             _ if is_unused => (self.width * 1.25).min(WIDTH_INITIAL),
             Some(slowdown) if !was_probe => {
-                let change = (SLOWDOWN_TARGET / slowdown).clamp(CHANGE_MAX.recip(), CHANGE_MAX);
+                let change = (SLOWDOWN_TARGET / slowdown).clamp(WIDTH_FACTOR_MAX.recip(), WIDTH_FACTOR_MAX);
                 // Only a width that was actually used is known to be harmless.
-                self.width.min(used.max(WIDTH_MIN) * CHANGE_MAX) * change
+                self.width.min(used.max(WIDTH_MIN) * WIDTH_FACTOR_MAX) * change
             }
             _ => self.width,
         };
@@ -137,7 +137,7 @@ impl Steering {
         let limits = [
             (!is_idle).then_some(self.width),
             (!is_idle && self.busy_periods == PROBE_PERIODS).then_some(WIDTH_MIN),
-            conditions.follows_changes.then_some(cores * FOLLOWER_SHARE),
+            conditions.follows_changes.then_some(cores * FOLLOWER_CORE_RATIO),
             (conditions.backlog > 0.0).then(|| 2.0 * cores * (1.0 - conditions.backlog).max(0.0).powi(3)),
         ];
         let width = limits.into_iter().flatten().fold(f64::INFINITY, f64::min);
@@ -174,13 +174,13 @@ impl Steering {
 mod tests {
     use super::*;
 
-    /// The widths of 20 periods, after 600 others. Requests take `alone_ms`, and `harm` times that
-    /// longer for each step in progress.
-    fn widths(steering: &mut Steering, alone_ms: f64, harm: f64) -> Vec<f64> {
+    /// The widths of 20 periods, after 600 periods of warm-up. A request takes `alone_ms`, plus
+    /// `harm` times that for each step in progress.
+    fn steady_widths(steering: &mut Controller, alone_ms: f64, harm: f64) -> Vec<f64> {
         let (latencies, mut width) = (Latencies::new(), 2.0_f64);
         let period = |_| {
             latencies.add(0, Duration::from_secs_f64(alone_ms / 1e3 * (1.0 + harm * width)));
-            width = steering.next(&latencies, width, 2.0, Conditions::default());
+            width = steering.next_width(&latencies, width, 2.0, Conditions::default());
             width
         };
         (0..620).map(period).collect::<Vec<_>>().split_off(600)
@@ -188,23 +188,24 @@ mod tests {
 
     #[test]
     fn bulk_work_gets_what_requests_can_spare() {
-        let mut steering = Steering::default();
-        // Bulk work began first. The latency of requests then changes for unrelated reasons.
+        let mut steering = Controller::default();
+        // Bulk work starts before the requests. Their latency then changes for unrelated reasons.
         for alone_ms in [5.0, 50.0, 5.0] {
-            let widths = widths(&mut steering, alone_ms, 2.0);
+            let widths = steady_widths(&mut steering, alone_ms, 2.0);
             let most = widths.iter().copied().fold(0.0, f64::max);
             assert!((0.4..0.7).contains(&most), "{alone_ms}: {widths:?}");
         }
-        let harmless = widths(&mut steering, 5.0, 0.0);
+        let harmless = steady_widths(&mut steering, 5.0, 0.0);
         assert!(harmless.iter().sum::<f64>() >= 19.0 * 2.0, "{harmless:?}");
     }
 
-    /// The width after some periods in which requests take `ms`. Bulk work uses `share` of it.
-    fn after(steering: &mut Steering, periods: usize, ms: u64, share: f64) -> f64 {
+    /// The width after some periods in which requests take `ms`. Bulk work uses the fraction
+    /// `share` of the width.
+    fn width_after(steering: &mut Controller, periods: usize, ms: u64, share: f64) -> f64 {
         let latencies = Latencies::new();
         (0..periods).fold(steering.width, |width, _| {
             latencies.add(0, Duration::from_millis(ms));
-            steering.next(&latencies, width * share, 2.0, Conditions::default())
+            steering.next_width(&latencies, width * share, 2.0, Conditions::default())
         })
     }
 
@@ -212,27 +213,30 @@ mod tests {
     fn the_width_comes_back_soon_after_a_disturbance() {
         // An erasure compaction uses no width while it pauses after a long step.
         for (share, periods) in [(1.0, 6), (0.0, 12)] {
-            let mut steering = Steering::default();
-            after(&mut steering, 5, 5, 0.0);
-            assert_eq!(after(&mut steering, 5, 100, 1.0), WIDTH_MIN);
-            let width = after(&mut steering, periods, 5, share);
+            let mut steering = Controller::default();
+            width_after(&mut steering, 5, 5, 0.0);
+            assert_eq!(width_after(&mut steering, 5, 100, 1.0), WIDTH_MIN);
+            let width = width_after(&mut steering, periods, 5, share);
             assert!(width >= WIDTH_INITIAL, "{share}: {width}");
         }
     }
 
     #[test]
     fn one_slow_probe_does_not_make_slow_requests_usual() {
-        let mut steering = Steering::default();
-        after(&mut steering, 5, 5, 0.0);
-        assert_eq!(after(&mut steering, PROBE_PERIODS as usize, 5, 1.0), WIDTH_MIN);
-        let before = after(&mut steering, 1, 20, WIDTH_MIN / 2.0);
-        assert!(after(&mut steering, 3, 20, 1.0) < before / 2.0);
+        let mut steering = Controller::default();
+        width_after(&mut steering, 5, 5, 0.0);
+        assert_eq!(
+            width_after(&mut steering, PROBE_PERIODS as usize, 5, 1.0),
+            WIDTH_MIN
+        );
+        let before = width_after(&mut steering, 1, 20, WIDTH_MIN / 2.0);
+        assert!(width_after(&mut steering, 3, 20, 1.0) < before / 2.0);
     }
 
     #[test]
     fn without_requests_only_the_engine_and_the_leader_set_limits() {
         let width = |backlog, follows_changes| {
-            Steering::default().next(
+            Controller::default().next_width(
                 &Latencies::new(),
                 2.0,
                 2.0,
@@ -250,11 +254,11 @@ mod tests {
 
     #[test]
     fn an_unused_width_does_not_grow() {
-        let (mut steering, latencies) = (Steering::default(), Latencies::new());
+        let (mut steering, latencies) = (Controller::default(), Latencies::new());
         for _ in 0..100 {
             latencies.add(0, Duration::from_millis(1));
             assert_eq!(
-                steering.next(&latencies, 0.0, 8.0, Conditions::default()),
+                steering.next_width(&latencies, 0.0, 8.0, Conditions::default()),
                 WIDTH_INITIAL
             );
         }

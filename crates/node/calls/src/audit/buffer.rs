@@ -5,23 +5,23 @@ use std::collections::BTreeMap;
 use holdfast_types::{AuditEntry, AuditGroup, AuditKind, AuditedCall};
 
 /// Maximum number of records that are stored in one log entry.
-const PART_RECORDS_MAX: usize = 2_000;
+const BATCH_RECORDS_MAX: usize = 2_000;
 /// The approximate size limit for the records of one log entry, in bytes.
-const PART_BYTES_MAX: usize = 256 << 10;
-/// Maximum number of parts in memory.
-const PARTS_MAX: usize = 32;
+const BATCH_BYTES_MAX: usize = 256 << 10;
+/// Maximum number of batches in the buffer.
+const BATCHES_MAX: usize = 32;
 
 /// The records since the last flush.
 #[derive(Debug, Default)]
 pub(super) struct RecordBuffer {
-    parts: Vec<Part>,
+    parts: Vec<RecordBatch>,
     /// The number of records that were dropped because the buffer was full.
     lost: u64,
 }
 
 /// The records of one batch.
 #[derive(Debug, Default)]
-pub(super) struct Part {
+pub(super) struct RecordBatch {
     groups: BTreeMap<(AuditKind, AuditedCall), Vec<AuditEntry>>,
     /// The number of records.
     pub(super) records: usize,
@@ -29,9 +29,9 @@ pub(super) struct Part {
     bytes: usize,
 }
 
-impl Part {
+impl RecordBatch {
     fn is_full(&self) -> bool {
-        self.records >= PART_RECORDS_MAX || self.bytes >= PART_BYTES_MAX
+        self.records >= BATCH_RECORDS_MAX || self.bytes >= BATCH_BYTES_MAX
     }
 
     /// The records of each kind.
@@ -48,12 +48,12 @@ impl RecordBuffer {
     /// Adds a record. A duplicate of the previous record only increments its count, so a client
     /// that retries a refused call does not fill the log.
     pub(super) fn add(&mut self, kind: AuditKind, call: AuditedCall, entry: AuditEntry) {
-        if self.parts.last().is_none_or(Part::is_full) {
-            if self.parts.len() >= PARTS_MAX {
+        if self.parts.last().is_none_or(RecordBatch::is_full) {
+            if self.parts.len() >= BATCHES_MAX {
                 self.lost += 1;
                 return;
             }
-            self.parts.push(Part::default());
+            self.parts.push(RecordBatch::default());
         }
         let Some(part) = self.parts.last_mut() else {
             return;
@@ -76,13 +76,13 @@ impl RecordBuffer {
         }
     }
 
-    /// Whether so many records wait that they should be stored now.
+    /// Whether so many records are buffered that they should be flushed now.
     pub(super) fn is_filling_up(&self) -> bool {
-        self.parts.len() > PARTS_MAX / 4
+        self.parts.len() > BATCHES_MAX / 4
     }
 
     /// Takes all records, and the number of those that were lost.
-    pub(super) fn take(&mut self) -> (Vec<Part>, u64) {
+    pub(super) fn take(&mut self) -> (Vec<RecordBatch>, u64) {
         (std::mem::take(&mut self.parts), std::mem::take(&mut self.lost))
     }
 }
@@ -91,7 +91,7 @@ impl RecordBuffer {
 mod tests {
     use super::*;
 
-    fn read(collected: &mut RecordBuffer, caller: &str, account: &str) {
+    fn add_read(collected: &mut RecordBuffer, caller: &str, account: &str) {
         let call = AuditedCall {
             caller: caller.into(),
             ..AuditedCall::default()
@@ -114,7 +114,7 @@ mod tests {
             ("a", "bob"),
             ("a", "ann"),
         ] {
-            read(&mut collected, caller, account);
+            add_read(&mut collected, caller, account);
         }
         let (mut parts, lost) = collected.take();
         assert_eq!((parts.len(), parts[0].records, lost), (1, 4, 0));
@@ -131,15 +131,15 @@ mod tests {
     #[test]
     fn memory_is_limited_and_losses_are_counted() {
         let mut collected = RecordBuffer::default();
-        for number in 0..PART_RECORDS_MAX * PARTS_MAX + 5 {
-            read(&mut collected, "a", &number.to_string());
+        for number in 0..BATCH_RECORDS_MAX * BATCHES_MAX + 5 {
+            add_read(&mut collected, "a", &number.to_string());
         }
         let (parts, lost) = collected.take();
-        assert_eq!((parts.len(), lost), (PARTS_MAX, 5));
-        assert!(parts.iter().all(|part| part.records == PART_RECORDS_MAX));
+        assert_eq!((parts.len(), lost), (BATCHES_MAX, 5));
+        assert!(parts.iter().all(|part| part.records == BATCH_RECORDS_MAX));
         assert_eq!(collected.take().1, 0);
         for _ in 0..3 {
-            read(&mut collected, "a", &"long".repeat(PART_BYTES_MAX / 4));
+            add_read(&mut collected, "a", &"long".repeat(BATCH_BYTES_MAX / 4));
         }
         assert_eq!(collected.take().0.len(), 3);
     }

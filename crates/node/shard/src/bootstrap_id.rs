@@ -1,12 +1,12 @@
 //! Keeps apart two clusters that were bootstrapped with the same ID, in the backup location and in
 //! calls between nodes. Raft's own calls are checked in `holdfast-consensus`.
 //!
-//! Each bootstrap has a unique `Founding`. Neither cluster stops or changes its data, because only
-//! an operator knows which one is right. But the later cluster refuses clients: it is usually
+//! Each bootstrap has a unique `BootstrapId`. Neither cluster stops or changes its data, because
+//! only an operator knows which one is right. But the later cluster refuses clients: it is usually
 //! empty, and would let anyone register identifiers that are already taken.
 
 use holdfast_backup::{BackupError, Place};
-use holdfast_consensus::{Founding, TwoClusters};
+use holdfast_consensus::{BootstrapId, TwoClusters};
 use holdfast_node_base::failure::Failure;
 use holdfast_storage::schema::ledger;
 use holdfast_types::{Millis, NodeId};
@@ -17,13 +17,13 @@ use tonic::Status;
 use super::Shard;
 
 /// The error metadata that identifies the bootstrap of the refusing node.
-const FOUNDING_NAME_KEY: &str = "founding_name";
-const FOUNDING_TIME_KEY: &str = "founding_time_ms";
+const BOOTSTRAP_NAME_KEY: &str = "founding_name";
+const BOOTSTRAP_TIME_KEY: &str = "founding_time_ms";
 
 impl Shard {
     /// The header of a call from this node to node `to`.
     pub fn header(&self, to: NodeId) -> ForwardHeader {
-        let founding = self.group.founding().map(|own| internal::Founding {
+        let founding = self.group.bootstrap_id().map(|own| internal::Founding {
             name: own.name,
             time_ms: own.time.0,
         });
@@ -40,11 +40,14 @@ impl Shard {
         // Checked before the receiver's ID, which may differ between the two clusters.
         if let Some(told) = header.and_then(|header| header.founding) {
             let (time, name) = (Millis(told.time_ms), told.name);
-            if let Some(two) = self.group.meet(Some(sender), Founding { time, name }) {
+            if let Some(two) = self
+                .group
+                .note_other_cluster(Some(sender), BootstrapId { time, name })
+            {
                 let problem = Problem::new(Reason::WrongCluster, two.to_string());
                 return Err(problem
-                    .fact(FOUNDING_NAME_KEY, two.own.name)
-                    .fact(FOUNDING_TIME_KEY, two.own.time.0)
+                    .fact(BOOTSTRAP_NAME_KEY, two.own.name)
+                    .fact(BOOTSTRAP_TIME_KEY, two.own.time.0)
                     .into());
             }
         }
@@ -53,8 +56,8 @@ impl Shard {
 
     /// Records the other cluster if `node` refused a call because it is from another bootstrap.
     pub fn note_refusal(&self, node: NodeId, refusal: &Status) {
-        if let Some(other) = founding_in(refusal) {
-            self.group.meet(Some(node), other);
+        if let Some(other) = bootstrap_in(refusal) {
+            self.group.note_other_cluster(Some(node), other);
         }
     }
 
@@ -64,17 +67,22 @@ impl Shard {
     /// # Errors
     /// If the location cannot be read, is reserved for another bootstrap, or is used by a cluster
     /// of which this one is a copy. This node must then change nothing there.
-    pub async fn check_place(&self, place: &Place) -> Result<bool, BackupError> {
-        let found = place.foundings(&self.node.cluster_id().to_string()).await?;
-        match found.iter().find_map(|other| self.group.meet(None, *other)) {
+    pub async fn check_location(&self, place: &Place) -> Result<bool, BackupError> {
+        let found = place.bootstraps(&self.node.cluster_id().to_string()).await?;
+        match found
+            .iter()
+            .find_map(|other| self.group.note_other_cluster(None, *other))
+        {
             Some(TwoClusters { own, other, .. }) => {
                 let place = place.shown().to_owned();
-                Err(BackupError::OtherFounding { place, own, other })
+                Err(BackupError::OtherBootstrap { place, own, other })
             }
             None if !found.is_empty() => Ok(true),
             None => {
-                // A row that cannot be read has stopped the node.
-                let originals = self.look(ledger::stages).map(|stages| stages.value.copy_of);
+                // If the row cannot be read, the node is already stopping.
+                let originals = self
+                    .read_applied(ledger::stages)
+                    .map(|stages| stages.value.copy_of);
                 place.refuse_copy_of(&originals.unwrap_or_default()).await?;
                 Ok(false)
             }
@@ -82,33 +90,31 @@ impl Shard {
     }
 
     /// Reserves the backup location for this node's bootstrap, if the node has joined a cluster.
-    pub async fn reserve_place(&self, place: &Place) -> Result<(), BackupError> {
+    pub async fn reserve_location(&self, place: &Place) -> Result<(), BackupError> {
         // Checked again, because the caller has waited for the ledger since its own check.
-        if self.check_place(place).await? {
+        if self.check_location(place).await? {
             return Ok(());
         }
-        if let Some(own) = self.group.founding() {
-            place
-                .add_founding(&self.node.cluster_id().to_string(), own)
-                .await?;
+        if let Some(own) = self.group.bootstrap_id() {
+            place.reserve_id(&self.node.cluster_id().to_string(), own).await?;
         }
         // Another cluster may have reserved the location concurrently.
-        self.check_place(place).await.map(drop)
+        self.check_location(place).await.map(drop)
     }
 
     /// Both bootstraps, if this node belongs to the later one and no operator has chosen to keep
     /// it.
-    pub fn founded_again(&self) -> Option<TwoClusters> {
+    pub fn later_bootstrap(&self) -> Option<TwoClusters> {
         let two = self.group.earlier_cluster()?;
-        (self.node.config.kept_founding() != Some(two.own.name)).then_some(two)
+        (self.node.config.kept_bootstrap() != Some(two.own.name)).then_some(two)
     }
 }
 
 /// The bootstrap named in a refusal from a node of the other cluster.
-pub fn founding_in(refusal: &Status) -> Option<Founding> {
+pub fn bootstrap_in(refusal: &Status) -> Option<BootstrapId> {
     let facts = ErrorView::of(refusal)?.metadata;
-    Some(Founding {
-        time: Millis(facts.get(FOUNDING_TIME_KEY)?.parse().ok()?),
-        name: facts.get(FOUNDING_NAME_KEY)?.parse().ok()?,
+    Some(BootstrapId {
+        time: Millis(facts.get(BOOTSTRAP_TIME_KEY)?.parse().ok()?),
+        name: facts.get(BOOTSTRAP_NAME_KEY)?.parse().ok()?,
     })
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use holdfast_accounts::{Versioned, check_config};
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
+use holdfast_node_base::random::no_randomness;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::OnLeader;
@@ -31,9 +32,9 @@ use crate::leader_reads::Read;
 const REALMS_MAX: usize = 1_000;
 
 /// A realm after a change, and the mutation that stores it.
-type Changed = (Realm, holdfast_machine::Mutation);
+type RealmUpdate = (Realm, holdfast_machine::Mutation);
 
-fn all(shard: &Shard, view: &dyn View) -> Result<Vec<Realm>, Failure> {
+fn all_realms(shard: &Shard, view: &dyn View) -> Result<Vec<Realm>, Failure> {
     let all: Result<_, EngineError> = schema::realm::all(view).map(|realm| Ok(realm?.value)).collect();
     all.map_err(|error| shard.stop_on_unreadable_row(&error))
 }
@@ -42,7 +43,7 @@ impl Read for v1::ListRealmsRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
         let (list, shard) = (realm_life::list_realms(self)?, &calls.shard);
         let fresh = fresh_view(shard, &list.freshness, call.deadline).await?;
-        let mut rest = all(shard, &*fresh.view)?;
+        let mut rest = all_realms(shard, &*fresh.view)?;
         rest.retain(|realm| realm.id.as_str().as_bytes() > &list.after[..]);
         rest.sort_by(|one, other| one.id.cmp(&other.id));
         let mut answer = v1::ListRealmsResponse {
@@ -69,7 +70,7 @@ macro_rules! realm_mutations {
         $(
             impl OnLeader<Service> for v1::$request {
                 async fn run(self, calls: &Calls, call: &Call, _: Option<Arc<Permit>>) -> Result<Self::Response, Failure> {
-                    let (realm, index) = change(calls, call, realm_life::$convert(self)?, $decide, $verb).await?;
+                    let (realm, index) = change_realm(calls, call, realm_life::$convert(self)?, $decide, $verb).await?;
                     Ok(Self::Response {
                         consistency_token: calls.shard.token(realm.number, index),
                         realm: Some(messages::to_message(&realm)),
@@ -87,11 +88,11 @@ realm_mutations! {
 }
 
 /// Executes a change of a realm. Returns the realm after it, and the log index of that state.
-async fn change<T: Sync>(
+async fn change_realm<T: Sync>(
     calls: &Calls,
     call: &Call,
     request: RealmChange<T>,
-    decide: impl Fn(&Shard, &Arc<dyn View>, &RealmChange<T>) -> Result<Changed, Failure> + Sync,
+    decide: impl Fn(&Shard, &Arc<dyn View>, &RealmChange<T>) -> Result<RealmUpdate, Failure> + Sync,
     verb: &str,
 ) -> Result<(Realm, u64), Failure> {
     let changed = calls
@@ -117,10 +118,10 @@ fn create(
     shard: &Shard,
     view: &Arc<dyn View>,
     request: &RealmChange<(Option<RealmId>, NewRules)>,
-) -> Result<Changed, Failure> {
+) -> Result<RealmUpdate, Failure> {
     // Wait for the first leader to create the default realm, so that no other realm takes its name.
     realms::by_name(shard, view, &RealmId::default_realm())?;
-    let all = all(shard, &**view)?;
+    let all = all_realms(shard, &**view)?;
     if let Some(other) = all.iter().find(|other| other.id == request.realm) {
         let state = if other.deletion.is_some() {
             "is deleted, but keeps its name until it is purged"
@@ -142,13 +143,7 @@ fn create(
             .fact("actual", all.len() + 1)
             .into());
     }
-    let no_keys = |error| {
-        Failure::new(
-            Reason::Internal,
-            format!("the operating system provides no random numbers: {error}"),
-        )
-    };
-    let mut realm = schema::founding::fresh_realm(request.realm.clone()).map_err(no_keys)?;
+    let mut realm = schema::bootstrap::fresh_realm(request.realm.clone()).map_err(no_randomness)?;
     let (rules_of, rules) = &request.details;
     if let Some(model) = rules_of {
         realm.config = realms::by_name(shard, view, model)?.value.config.clone();
@@ -173,7 +168,7 @@ fn create(
     ))
 }
 
-fn delete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<u64>) -> Result<Changed, Failure> {
+fn delete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<u64>) -> Result<RealmUpdate, Failure> {
     let found = realms::by_name(shard, view, &request.realm)?;
     // A hold may still be placed before this takes effect, so the purge checks again.
     let usage = schema::usage::of_realm(&**view, found.value.number);
@@ -194,7 +189,7 @@ fn delete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<u64>) -> Re
     with_deletion(shard, &**view, &found, Some(deletion))
 }
 
-fn undelete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<()>) -> Result<Changed, Failure> {
+fn undelete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<()>) -> Result<RealmUpdate, Failure> {
     let found = realms::even_if_deleted(shard, view, &request.realm)?;
     if let Some(mut deletion) = found.value.deletion {
         // The leader may not have noticed yet that the grace period is over.
@@ -217,7 +212,7 @@ fn with_deletion(
     view: &dyn View,
     realm: &Versioned<Realm>,
     deletion: Option<Deletion>,
-) -> Result<Changed, Failure> {
+) -> Result<RealmUpdate, Failure> {
     let (after, mut mutation) = schema::realm::with_deletion(realm, deletion);
     if shard.state_in(view)?.has(Feature::RequestsInLedger) {
         let entry = schema::ledger::append(

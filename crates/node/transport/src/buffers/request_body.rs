@@ -14,17 +14,17 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::holder::{CALL_BYTES, Charge, Holder, Size};
-use super::{Buffers, Protocol};
-use crate::connect_protocol::PREFIX;
+use super::{ConnectionBuffers, Protocol};
+use crate::connect_protocol::PREFIX_BYTES;
 
 /// The HTTP/2 flow-control window of a client's connection.
 pub(crate) const WINDOW_BYTES: u32 = 1 << 20;
 
 /// A request body that fails with OVERLOADED if it is evicted.
-pub(super) struct ArrivingBody {
+pub(super) struct RequestBody {
     body: Body,
-    buffers: Arc<Buffers>,
-    messages: Messages,
+    buffers: Arc<ConnectionBuffers>,
+    messages: MessageFraming,
     holder: Option<Arc<Holder>>,
     /// Whether the holder was told that this body is waiting for the caller.
     is_waiting: bool,
@@ -32,15 +32,16 @@ pub(super) struct ArrivingBody {
     has_failed: bool,
 }
 
-impl ArrivingBody {
-    /// `bytes_max`: the largest message of a client. `None` for other nodes.
+impl RequestBody {
+    /// Wraps a request body. `bytes_max` is the size limit of a client's message, or `None` for
+    /// other nodes.
     pub(super) fn new(
         body: Body,
-        buffers: &Arc<Buffers>,
+        buffers: &Arc<ConnectionBuffers>,
         protocol: Protocol,
         bytes_max: Option<usize>,
     ) -> Self {
-        let messages = Messages {
+        let messages = MessageFraming {
             protocol,
             bytes_max,
             largest: usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX),
@@ -50,7 +51,7 @@ impl ArrivingBody {
             is_stream: false,
             has_ended_one: false,
         };
-        ArrivingBody {
+        RequestBody {
             body,
             buffers: buffers.clone(),
             messages,
@@ -61,7 +62,7 @@ impl ArrivingBody {
     }
 
     /// Charges `bytes` for this request. Returns whether it may continue.
-    fn hold(&mut self, bytes: usize, context: &Context<'_>) -> bool {
+    fn try_charge(&mut self, bytes: usize, context: &Context<'_>) -> bool {
         let holder = self.holder.get_or_insert_with(|| Holder::new(&self.buffers));
         let mut content = holder.content.lock();
         let Some(content) = content.as_mut() else {
@@ -76,10 +77,10 @@ impl ArrivingBody {
         fits
     }
 
-    fn wait(&mut self, context: &Context<'_>) -> bool {
+    fn on_pending(&mut self, context: &Context<'_>) -> bool {
         // A unary call keeps its decoded message while it waits for the end of the request.
         let bytes = self.messages.bytes() + self.messages.first.unwrap_or(0);
-        if !self.hold(bytes, context) {
+        if !self.try_charge(bytes, context) {
             return false;
         }
         if let Some(holder) = &self.holder {
@@ -93,14 +94,14 @@ impl ArrivingBody {
         true
     }
 
-    fn receive(&mut self, data: &[u8], context: &Context<'_>) -> bool {
-        self.buffers.heads.taken();
+    fn on_data(&mut self, data: &[u8], context: &Context<'_>) -> bool {
+        self.buffers.heads.reset();
         self.messages.read(data);
         if let Some(holder) = &self.holder {
-            holder.moved(data.len());
+            holder.record_transfer(data.len());
         }
         let bytes = self.messages.bytes();
-        Size::of(bytes) == Size::Small || self.hold(bytes, context)
+        Size::of(bytes) == Size::Small || self.try_charge(bytes, context)
     }
 
     fn fail(&mut self) -> Status {
@@ -114,7 +115,7 @@ impl ArrivingBody {
     }
 }
 
-impl http_body::Body for ArrivingBody {
+impl http_body::Body for RequestBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -126,7 +127,7 @@ impl http_body::Body for ArrivingBody {
         let polled = Pin::new(&mut this.body).poll_frame(context);
         if this.has_failed {
             // Otherwise the rest of the body would count as the next request's headers.
-            this.buffers.heads.taken();
+            this.buffers.heads.reset();
             return polled;
         }
         if polled.is_ready()
@@ -136,8 +137,8 @@ impl http_body::Body for ArrivingBody {
             holder.end_wait();
         }
         let may_go_on = match &polled {
-            Poll::Pending => this.wait(context),
-            Poll::Ready(Some(Ok(frame))) => frame.data_ref().is_none_or(|data| this.receive(data, context)),
+            Poll::Pending => this.on_pending(context),
+            Poll::Ready(Some(Ok(frame))) => frame.data_ref().is_none_or(|data| this.on_data(data, context)),
             Poll::Ready(_) => true,
         };
         if may_go_on {
@@ -156,7 +157,7 @@ impl http_body::Body for ArrivingBody {
     }
 }
 
-impl Drop for ArrivingBody {
+impl Drop for RequestBody {
     fn drop(&mut self) {
         if let Some(holder) = &self.holder {
             holder.end();
@@ -165,14 +166,14 @@ impl Drop for ArrivingBody {
 }
 
 /// Parses the message framing of a request, to estimate the memory that its reader holds.
-struct Messages {
+struct MessageFraming {
     protocol: Protocol,
     bytes_max: Option<usize>,
     /// The reader keeps the buffer of the largest message.
     largest: usize,
     /// The bytes of the current message that have arrived, with its prefix.
     arrived: usize,
-    /// The length in that prefix, as far as the prefix has arrived.
+    /// The length in the message's prefix, as far as the prefix has arrived.
     length: usize,
     /// The length of the first message, once it is complete.
     first: Option<usize>,
@@ -182,7 +183,7 @@ struct Messages {
     has_ended_one: bool,
 }
 
-impl Messages {
+impl MessageFraming {
     fn read(&mut self, mut data: &[u8]) {
         if self.protocol == Protocol::Http {
             self.arrived += data.len();
@@ -194,17 +195,17 @@ impl Messages {
             let taken = match self.arrived {
                 // The first byte is the compression flag.
                 0 => 1,
-                1..PREFIX => {
+                1..PREFIX_BYTES => {
                     self.length = (self.length << 8) | usize::from(*byte);
                     1
                 }
-                _ => data.len().min(self.length - (self.arrived - PREFIX)),
+                _ => data.len().min(self.length - (self.arrived - PREFIX_BYTES)),
             };
             self.arrived += taken;
             data = &data[taken..];
-            if self.arrived >= PREFIX {
+            if self.arrived >= PREFIX_BYTES {
                 self.largest = self.largest.max(self.length);
-                if self.arrived - PREFIX == self.length {
+                if self.arrived - PREFIX_BYTES == self.length {
                     self.first.get_or_insert(self.length);
                     (self.arrived, self.length, self.has_ended_one) = (0, 0, true);
                 }
@@ -218,7 +219,7 @@ impl Messages {
         };
         // While a handler does not read its stream, the client can fill the HTTP/2 window.
         let window = if self.is_stream { WINDOW_BYTES as usize } else { 0 };
-        // A larger message is not kept.
+        // A message above the size limit is not buffered.
         CALL_BYTES + self.largest.min(bytes_max) + window
     }
 }

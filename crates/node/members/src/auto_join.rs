@@ -9,7 +9,7 @@ use std::time::Duration;
 use holdfast_markers::reached;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
-use holdfast_node_calls::call::{Call, context_of_the_cluster};
+use holdfast_node_calls::call::{Call, internal_context};
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::node::Node;
@@ -22,22 +22,22 @@ use tonic::Status;
 
 use super::joining;
 
-/// How long the leader may take to add a node.
+/// How long the leader may take to add a node as a learner.
 const ADD_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause between two attempts.
+/// The pause between two join requests.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How often a node logs why it has not been added yet.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Asks the nodes of `cluster.join` in turn, until a leader has added this node.
-pub async fn apply(shard: Arc<Shard>) {
+pub async fn join_via_seeds(shard: Arc<Shard>) {
     let mut told_at = Instant::now();
     for seed in shard.node.config.cluster.join.iter().cycle() {
         if joining::has_data(&shard) {
             return;
         }
-        let answer = match ask(&shard.node, seed).await {
-            Ok(JoinReply { leader }) if !leader.is_empty() => ask(&shard.node, &leader).await,
+        let answer = match request_join(&shard.node, seed).await {
+            Ok(JoinReply { leader }) if !leader.is_empty() => request_join(&shard.node, &leader).await,
             answer => answer,
         };
         if let Err(status) = answer
@@ -54,7 +54,7 @@ pub async fn apply(shard: Arc<Shard>) {
     }
 }
 
-async fn ask(node: &Node, address: &str) -> Result<JoinReply, Status> {
+async fn request_join(node: &Node, address: &str) -> Result<JoinReply, Status> {
     let config = &node.config;
     let request = JoinRequest {
         header: Some(node.peers.header(0)),
@@ -71,7 +71,7 @@ async fn ask(node: &Node, address: &str) -> Result<JoinReply, Status> {
 }
 
 /// Adds the requesting node as a learner. A follower returns the leader's address instead.
-pub async fn admit(
+pub async fn handle_join(
     calls: &Calls,
     node_id: NodeId,
     addresses: Option<v1::MemberAddresses>,
@@ -105,12 +105,10 @@ pub async fn admit(
     let request = v1::AddLearnerRequest {
         node_id,
         addresses,
-        context: Some(context_of_the_cluster(
-            "it asked to join, because of its cluster.join",
-        )),
+        context: Some(internal_context("it asked to join, because of its cluster.join")),
         ..v1::AddLearnerRequest::default()
     };
-    Box::pin(request.run(calls, &Call::of_the_cluster(ADD_TIMEOUT), None)).await?;
+    Box::pin(request.run(calls, &Call::internal(ADD_TIMEOUT), None)).await?;
     reached!("membership.joined-by-itself");
     Ok(JoinReply::default())
 }

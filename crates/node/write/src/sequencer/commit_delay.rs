@@ -1,0 +1,94 @@
+//! Adaptive group commit.
+//!
+//! A log entry costs the members about as much as ten requests, whatever its size. A sequencer that
+//! proposes as early as possible therefore turns all spare CPU time into more entries. So it
+//! briefly delays the next entry while commits are slower than their recent minimum, which shows
+//! that the nodes are busy. A lone write never waits, and the delay ends as soon as all active
+//! writers have sent their next request.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The longest time that an entry is delayed.
+const DELAY_MAX: Duration = Duration::from_millis(5);
+/// The shortest delay of an entry. Timers cannot wait for a shorter time.
+const DELAY_MIN: Duration = Duration::from_millis(1);
+/// An entry with this many calls is never delayed.
+const DELAYED_CALLS_MAX: usize = 32;
+/// The window of the moving average of commit latency, in commits.
+const MEAN_WINDOW: u32 = 16;
+/// The minimum commit latency decays over a few times this many commits, because the network or the
+/// members may have changed.
+const MINIMUM_WINDOW: u32 = 512;
+
+/// The latency of recent commits, from which the delay of the next entry follows.
+#[derive(Debug, Default)]
+pub(super) struct CommitDelay {
+    shortest: Option<Duration>,
+    mean: Duration,
+    /// When the next entry may be proposed. `None`: at any time.
+    due: Option<Instant>,
+    /// How many callers were writing when the last entry was applied.
+    writers: usize,
+}
+
+impl CommitDelay {
+    /// Records that an entry with the requests of this many calls was applied just now, `took`
+    /// after its proposal, and that `waiting` other calls wait for the next entry.
+    pub(super) fn record_commit(&mut self, calls: usize, waiting: usize, took: Duration) {
+        self.writers = calls + waiting;
+        let shortest = self
+            .shortest
+            .map_or(took, |old| took.min(old + old / MINIMUM_WINDOW));
+        self.shortest = Some(shortest);
+        self.mean = self.mean - self.mean / MEAN_WINDOW + took / MEAN_WINDOW;
+        let hold = (2 * self.mean.saturating_sub(shortest)).min(DELAY_MAX);
+        // After a lone write, the next one is probably from the same caller, and no other follows.
+        self.due = (calls > 1 && hold >= DELAY_MIN).then(|| Instant::now() + hold);
+    }
+
+    /// Until when an entry with this many calls is delayed. `None`: it is proposed at once.
+    pub(super) fn delayed_until(&self, calls: usize) -> Option<Instant> {
+        let expects_more = calls < self.writers.min(DELAYED_CALLS_MAX);
+        self.due.filter(|due| expects_more && Instant::now() < *due)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    /// The delay after 100 commits with each of these latencies, and with this many calls.
+    fn delay_after(times: &[Duration], calls: usize) -> Duration {
+        let mut pace = CommitDelay::default();
+        for took in times {
+            (0..100).for_each(|_| pace.record_commit(calls, 0, *took));
+        }
+        pace.delayed_until(0)
+            .map_or(Duration::ZERO, |due| due - Instant::now())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_busy_cluster_with_many_writers_holds_entries() {
+        assert_eq!(delay_after(&[MS, 20 * MS], 8), DELAY_MAX);
+        assert!((MS..2 * MS).contains(&delay_after(&[MS, 2 * MS], 8)));
+        assert_eq!(delay_after(&[MS, 20 * MS], 1), Duration::ZERO);
+        assert_eq!(delay_after(&[MS, 20 * MS, MS], 8), Duration::ZERO);
+        // A commit latency that is high but constant does not mean that the members are busy.
+        assert_eq!(delay_after(&[80 * MS], 8), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_hold_ends_when_all_writers_are_back() {
+        let mut pace = CommitDelay::default();
+        pace.record_commit(3, 2, MS);
+        pace.record_commit(3, 2, 100 * MS);
+        assert!(pace.delayed_until(4).is_some());
+        assert_eq!(pace.delayed_until(5), None);
+        pace.record_commit(500, 0, 100 * MS);
+        assert_eq!(pace.delayed_until(DELAYED_CALLS_MAX), None);
+    }
+}
