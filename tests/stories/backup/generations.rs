@@ -459,7 +459,7 @@ async fn slips_are_refused_before_anything_is_written() {
         &third,
         "backup restore place --config new.toml --replace",
         4,
-        &["is generation 2", "--to-index"],
+        &["is generation 2", "give up all its writes", "--to-index"],
     )
     .await;
     start(&mut b).await;

@@ -122,6 +122,8 @@ struct ArchiveState {
     newest_since: Option<Instant>,
     /// Since when the archive has been late without a break.
     late_since: Option<Instant>,
+    /// Since when no full backup has led to the newest archived entries.
+    unrestorable_since: Option<Instant>,
     /// Why this node's last attempt to check or continue the archive failed.
     log_problem: Option<Problem>,
     /// Whether another node archives the log with another key.

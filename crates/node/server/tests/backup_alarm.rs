@@ -70,6 +70,29 @@ async fn an_archive_that_is_a_minute_late_raises_the_alarm_until_it_has_caught_u
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_archive_without_a_full_backup_raises_the_alarm_until_it_has_one() {
+    let folder = tempfile::tempdir().unwrap();
+    // The node waits for this incomplete backup, as it would for a slow one.
+    let place = holdfast_backup::Place::open(folder.path().to_str().unwrap()).unwrap();
+    place.reserve("scheduled-1").await.unwrap();
+    let cluster = archiving(1, folder.path()).await;
+    let alarm = async || cluster.alarm(1, AlarmKind::BackupFails).await;
+    wait_until("the alarm is raised", async || {
+        (alarm().await).is_some_and(|text| text.contains("cannot be restored"))
+    })
+    .await;
+    wait_until("the alarm ends", async || alarm().await.is_none()).await;
+    assert!(
+        place
+            .list()
+            .await
+            .unwrap()
+            .iter()
+            .any(|one| one.manifest.is_some())
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_with_nothing_to_archive_raises_no_alarm() {
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = start_archiving(2, folder.path()).await;

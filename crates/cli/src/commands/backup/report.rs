@@ -64,7 +64,7 @@ pub(super) fn ending(report: &Report, directory: &Path, now: Millis) -> (Value, 
         ),
         None => "use `holdfast recover` with one of them".to_owned(),
     };
-    let text = match is_complete {
+    let mut text = match is_complete {
         true => format!("the end is complete: cluster {cluster_id} has archived its last change, of {until}"),
         false => format!(
             "the end is not known to be complete: what cluster {cluster_id} acknowledged between {until} and {now} is \
@@ -73,6 +73,14 @@ pub(super) fn ending(report: &Report, directory: &Path, now: Millis) -> (Value, 
             directory.display()
         ),
     };
+    // A complete archive must not be mistaken for a complete restore.
+    if report.log_time < report.changes.known_until {
+        let restored = time_text(report.log_time);
+        text += &format!(
+            "\nthe restored state is older: it lacks the writes between {restored} and {until}, except those that \
+             are re-applied below"
+        );
+    }
     let document = json!({ "complete": is_complete, "cluster_id": cluster_id, "known_until": until });
     (document, text)
 }

@@ -71,7 +71,7 @@ impl Generations {
         let chosen = self.choose_in(home.as_ref().unwrap_or(place), &wanted).await;
         match (chosen, self.descent(&cluster_id).filter(|one| !one.is_copy)) {
             (Err(BackupError::Invalid(why)), Some(descent)) => {
-                Err(too_young(descent, gaps.first().unwrap_or(&why)))
+                Err(no_usable_backup(descent, gaps.first().unwrap_or(&why)))
             }
             (Err(BackupError::Invalid(why)), None) => {
                 Err(BackupError::Invalid(gaps.first().cloned().unwrap_or(why)))
@@ -213,8 +213,9 @@ impl Generations {
     }
 }
 
-/// The old cluster's newest state may have the very mistake that its replacement has left out.
-fn too_young(new: &Provenance, why: &str) -> BackupError {
+/// Refuses a restored cluster that has no backup for the wanted time. The newest state of its
+/// predecessor is no substitute: it lacks later writes, and may have the mistake that was undone.
+fn no_usable_backup(new: &Provenance, why: &str) -> BackupError {
     let (id, since) = (&new.cluster_id, time_text(new.time));
     let place = shell_quote(new.from_place.as_deref().unwrap_or("PLACE"));
     // Without these options, the restore would lift later bans and repeat the mistake.
@@ -231,10 +232,11 @@ fn too_young(new: &Provenance, why: &str) -> BackupError {
     RefusalKind::State.because(
         format!("cluster {id} is generation {} since {since}, but none of its backups can be used: {why}", new.generation),
         format!(
-            "if it still runs, wait for its first backup; if it is lost but one of its nodes is left, use \
-             `holdfast recover`; otherwise `holdfast backup restore {place} --config \
-             FILE --replace --fence {id} --cluster {} --to-index {}{spared}` gives the state that it began with, and \
-             its later erasures and bans; add any --spare of its own restore",
+            "its archived log can be restored only from its first full backup on; if it still runs, let that backup \
+             complete; if one of its nodes is left, `holdfast recover` keeps its writes; as a last resort, you can \
+             give up all its writes since {since}, except erasures and bans: `holdfast backup restore {place} \
+             --config FILE --replace --fence {id} --cluster {} --to-index {}{spared}`, with any --spare of its own \
+             restore",
             new.from, new.log_index
         ),
     )

@@ -1,7 +1,8 @@
 //! The alarm BACKUP_FAILS.
 //!
 //! Each node judges the log archive by the age of its newest entry, so the alarm does not depend on
-//! the cause, or on whose turn it is.
+//! the cause, or on whose turn it is. An archive also protects nothing until a full backup leads
+//! to it. Only the node that makes the full backups knows that.
 
 use std::time::Duration;
 
@@ -25,6 +26,12 @@ pub(super) fn track_lateness(backups: &Backups, interval: Duration) {
     state.late_since = is_late.then(|| state.late_since.unwrap_or_else(Instant::now));
 }
 
+/// Records whether the archived log waits for a full backup, without which it cannot be restored.
+pub(super) fn track_restorability(backups: &Backups, needs_backup: bool) {
+    let since = &mut backups.archive.lock().unrestorable_since;
+    *since = needs_backup.then(|| since.unwrap_or_else(Instant::now));
+}
+
 /// The alarm about backups.
 pub fn condition(backups: &Backups) -> Option<Condition> {
     let state = backups.archive.lock();
@@ -40,6 +47,16 @@ pub fn condition(backups: &Backups) -> Option<Condition> {
     } else if let Some(why) = state.log_problem.as_ref().filter(|why| why.needs_operator()) {
         // Other nodes may hide this until it is this node's turn.
         found.push(why.to_string());
+    }
+    if state
+        .unrestorable_since
+        .is_some_and(|since| since.elapsed() >= GRACE)
+    {
+        found.push(
+            "the archived log cannot be restored until the next full backup is complete; until then, new writes \
+             survive only on the nodes' disks"
+                .into(),
+        );
     }
     if state.has_other_key {
         found.push(

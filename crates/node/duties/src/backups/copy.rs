@@ -23,6 +23,7 @@ use holdfast_types::{Family, Millis};
 use tokio::time::Instant;
 
 use super::Problem;
+use super::alarm::track_restorability;
 use super::due::Schedule;
 use crate::backups::Backups;
 
@@ -84,7 +85,7 @@ impl<'c> Copier<'c> {
     /// continue, or a later one is complete.
     pub(super) async fn resume(
         &mut self,
-        schedule: &Schedule<'_>,
+        schedule: &mut Schedule<'_>,
         key: Option<&Key>,
     ) -> Result<Option<Manifest>, Problem> {
         // Each attempt opens the view, so the engine would keep it for as long as the backup
@@ -97,7 +98,10 @@ impl<'c> Copier<'c> {
         let view = self.backups.shard.engine.kept_views().open(VIEW_NAME).await;
         let found = view.ok().flatten().map(|view| self.export(view.into(), true));
         if let Some(Ok((export, source))) = found {
-            for name in schedule.newest(self.now()).await?.1 {
+            let (newest, unfinished) = schedule.newest(self.now()).await?;
+            let next = schedule.after(newest, key, [self.now(); 2]).await?;
+            track_restorability(self.backups, next.is_needed_by_archive());
+            for name in unfinished {
                 let progress = self.place.fail_fast().progress(&name, key).await?;
                 let Some(progress) = progress.filter(|progress| progress.is_of(&source)) else {
                     continue;

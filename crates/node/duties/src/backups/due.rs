@@ -28,7 +28,7 @@ pub(super) enum Next {
     /// It is due.
     Due(Why),
     /// It is being made, perhaps by another node.
-    InProgress,
+    InProgress(Why),
     /// It is not due yet, because this one is recent.
     After(Box<Manifest>),
 }
@@ -36,12 +36,21 @@ pub(super) enum Next {
 /// Why a full backup is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Why {
+    /// The cluster has none. The backups of the cluster that it was restored from do not count.
+    First,
     /// There is no recent one.
     Time,
     /// The archived log has a gap after the newest one.
     Gap,
     /// The present key alone does not restore the newest state.
     Key,
+}
+
+impl Next {
+    /// Whether the newest archived entries cannot be restored until that backup is complete.
+    pub(super) fn is_needed_by_archive(&self) -> bool {
+        matches!(self, Next::Due(why) | Next::InProgress(why) if matches!(why, Why::First | Why::Gap))
+    }
 }
 
 /// Examines the backups of a cluster.
@@ -118,15 +127,12 @@ impl<'p> Schedule<'p> {
         // If this look fails, the writer may not reach the place either. So the watch begins anew.
         let watched = self.watched.take();
         let (newest, unfinished) = self.newest(now).await?;
-        let next = match newest {
-            Some(newest) => self.after(newest, key, [now, sure]).await?,
-            None => Next::Due(Why::Time),
-        };
+        let next = self.after(newest, key, [now, sure]).await?;
         // Older ones were given up when the newest was begun.
-        if let (Next::Due(_), Some(name)) = (&next, unfinished.into_iter().next())
+        if let (Next::Due(why), Some(name)) = (&next, unfinished.into_iter().next())
             && self.may_be_alive(name, watched, key).await?
         {
-            return Ok(Next::InProgress);
+            return Ok(Next::InProgress(*why));
         }
         Ok(next)
     }
@@ -168,13 +174,16 @@ impl<'p> Schedule<'p> {
         Ok(is_alive)
     }
 
-    /// What follows the newest complete backup.
-    async fn after(
+    /// What follows the newest complete backup. Incomplete backups do not count.
+    pub(super) async fn after(
         &mut self,
-        newest: Manifest,
+        newest: Option<Manifest>,
         key: Option<&Key>,
         times: [Millis; 2],
     ) -> Result<Next, BackupError> {
+        let Some(newest) = newest else {
+            return Ok(Next::Due(Why::First));
+        };
         let shard = newest.shard()?;
         // A backup that only an unconfirmed leap made due would be named after the day before it.
         let is_recent = |time: Millis| {
@@ -283,7 +292,7 @@ mod tests {
         let mut schedule = Schedule::new(&place, "1", DAY_MS, silence);
         assert!(matches!(
             schedule.next(None, NOW, NOW).await,
-            Ok(Next::InProgress)
+            Ok(Next::InProgress(Why::First))
         ));
 
         schedule.watched.as_mut().unwrap().since -= silence;
@@ -295,14 +304,14 @@ mod tests {
         }
         assert!(matches!(
             schedule.next(None, NOW, NOW).await,
-            Ok(Next::InProgress)
+            Ok(Next::InProgress(Why::First))
         ));
 
         // A last write may still have been under way.
         for _ in 0..2 {
             schedule.watched.as_mut().unwrap().since -= silence;
             if let Next::Due(why) = schedule.next(None, NOW, NOW).await.unwrap() {
-                return assert_eq!(why, Why::Time);
+                return assert_eq!(why, Why::First);
             }
         }
         panic!("no backup is due");
@@ -366,7 +375,11 @@ mod tests {
         let [old, new] = ["1", "2"].map(|digit| Key::parse(&digit.repeat(64)).unwrap());
         let manifest = manifest(&new);
         let mut schedule = Schedule::new(&place, "1", DAY_MS, Duration::ZERO);
-        let mut why = async |key| match schedule.after(manifest.clone(), key, [NOW; 2]).await.unwrap() {
+        let mut why = async |key| match schedule
+            .after(Some(manifest.clone()), key, [NOW; 2])
+            .await
+            .unwrap()
+        {
             Next::Due(why) => Some(why),
             _ => None,
         };

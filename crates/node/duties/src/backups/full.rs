@@ -15,6 +15,7 @@ use holdfast_wire::internal::BackupStep;
 use holdfast_wire::v1;
 use tokio::time::Instant;
 
+use super::alarm::track_restorability;
 use super::copy::Copier;
 use super::due::{Next, Schedule, Why};
 use super::{Problem, current_key, full_interval, open_place};
@@ -69,6 +70,7 @@ pub async fn make_full_backups(backups: Arc<Backups>) {
         if !has_work || backups.shard.group.confirmed_leader().is_none() {
             let mut state = backups.archive.lock();
             (state.full_problem, state.deletion_problem) = (None, None);
+            state.unrestorable_since = None;
             (planned, maker.deleted) = (None, None);
             continue;
         }
@@ -111,7 +113,7 @@ impl Maker<'_> {
             return Ok(Duration::ZERO);
         }
         if self.copier.may_resume
-            && let Some(made) = self.copier.resume(&self.schedule, key).await?
+            && let Some(made) = self.copier.resume(&mut self.schedule, key).await?
         {
             self.note(&made, None);
             record(&self.backups.calls, &made).await;
@@ -120,8 +122,10 @@ impl Maker<'_> {
             return Ok(Duration::ZERO);
         }
         let (now, sure) = (self.backups.shard.steady_now(), self.copier.now());
-        let (newest, pause) = match self.schedule.next(key, now, sure).await? {
-            Next::InProgress => return Ok(Duration::ZERO),
+        let next = self.schedule.next(key, now, sure).await?;
+        track_restorability(self.backups, next.is_needed_by_archive());
+        let (newest, pause) = match next {
+            Next::InProgress(_) => return Ok(Duration::ZERO),
             // The node that made it may have failed before the cluster knew of it.
             Next::After(newest) => (*newest, LOOK),
             Next::Due(why) => {
@@ -150,6 +154,7 @@ impl Maker<'_> {
             "a scheduled backup is complete"
         );
         self.deleted = None;
+        track_restorability(self.backups, false);
     }
 
     /// Deletes what has expired. Returns why some of it is still there.

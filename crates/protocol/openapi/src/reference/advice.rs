@@ -101,7 +101,7 @@ pub(super) const ALARMS: &[(&str, &str)] = &[
     ("CERTIFICATE_EXPIRES", "[Renew the certificate](../operating.md#renew-certificates)."),
     ("CERTIFICATE_REFUSED", "Correct the files as the alarm says. The node's user must be able to read them, and the key must match the certificate."),
     ("REPLICA_DIFFERS", "Start all voters, so that [a majority can decide which replica has diverged](rare-failures.md#silent-corruption)."),
-    ("BACKUP_FAILS", "The alarm has the cause. Check the [backup location, its credentials and the key](../backups.md)."),
+    ("BACKUP_FAILS", "The alarm has the cause. Check the [backup location, its credentials and the key](../backups.md). If it waits for a full backup, keep all data directories until that is complete."),
     ("ROLES_NOT_ENFORCED", "Set [`tls.ca`](../deploying.md#certificates) on the node, and restart it."),
     ("NODE_REBUILT", "Check the machine's disk and memory. Then [delete the damaged data](../operating.md#let-a-damaged-node-rebuild-itself)."),
     ("CLIENT_CERTIFICATE_EXPIRES", "[Renew the certificate](../operating.md#renew-certificates) that the alarm names. The alarm covers the calls of the last day. Once the node has seen a newer certificate, the alarm clears a minute after the last call with the old one."),
