@@ -101,21 +101,16 @@ async fn django_switches_returns_and_finishes_under_wrong_passwords() {
 
     site.expect("switch", 0, "Holdfast takes the writes").await;
     until_locked_out(&site, &ATTACKED).await;
-    for ban in ["2 fraud", "3 fraud", "3 spam --for 30d", "4 banned", "4 spam"] {
+    for ban in [
+        "2 fraud",
+        "3 fraud",
+        "3 spam --for 30d",
+        "4 banned",
+        "4 spam",
+        "97 fraud",
+    ] {
         site.holdfast(&format!("account restrict {ban}"), 0, "").await;
     }
-    // The row's flag might mean something that the user can lift.
-    site.expect("verify", 7, "`accept = [\"restrictions.extra\"]`")
-        .await;
-    site.expect("back", 4, "open problems: 1, such as user \"4\"")
-        .await;
-    drop(run);
-    let settings = std::fs::read_to_string(site.cluster.path().join("move.toml")).unwrap();
-    site.write(
-        "move.toml",
-        &format!("accept = ['restrictions.extra']\n{settings}"),
-    );
-    let run = site.spawn("run");
     site.expect("verify", 0, "").await;
     site.expect(
         "back",
@@ -144,6 +139,32 @@ async fn django_switches_returns_and_finishes_under_wrong_passwords() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unconfirmed_address_does_not_stand_for_a_ban() {
+    let Some(site) = small_shop("an_unconfirmed_address_does_not_stand_for_a_ban").await else {
+        return;
+    };
+    let sql = include_str!("../../../examples/moving/move.sql").replace("CREATE ", "CREATE OR REPLACE ");
+    let sql = sql.replace("'banned' END", "'banned' WHEN id = 2 THEN 'unconfirmed' END");
+    site.sql(&sql.replace(
+        "SET banned = account->>'state' = 'SUSPENDED'",
+        "SET banned = banned",
+    ));
+    let _run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 0, "").await;
+    site.holdfast("account restrict 2 fraud", 0, "").await;
+    site.expect("verify", 7, "one side lacks a ban").await;
+    site.expect("back", 4, "such as user \"2\"").await;
+
+    // A function that would store the ban is not enough: the row must have it.
+    site.sql(&sql[sql.find("CREATE OR REPLACE FUNCTION").unwrap()..]);
+    site.expect("verify", 7, "one side lacks a ban").await;
+    site.expect("verify --repair", 0, "").await;
+    site.expect("back", 0, "the source takes the writes").await;
+    assert_eq!(site.sql("SELECT banned FROM users WHERE id = 2"), "t");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn traffic_neither_hides_a_problem_nor_undoes_its_acceptance() {
     let Some(site) = small_shop("traffic_neither_hides_a_problem_nor_undoes_its_acceptance").await else {
         return;
@@ -158,6 +179,10 @@ async fn traffic_neither_hides_a_problem_nor_undoes_its_acceptance() {
     site.expect("switch --accept 2,3", 0, "").await;
     let traffic = Traffic::start(&site, &["2", "3", "4"], "4");
     until_locked_out(&site, &["2", "3", "4"]).await;
+    // A ban reopens the problem of the unreadable row, but further lockouts do not.
+    site.holdfast("account restrict 3 fraud", 0, "").await;
+    site.expect("verify", 7, "unreadable").await;
+    site.sql("UPDATE holdfast_move.problems SET accepted = true WHERE user_id = '3'");
     site.holdfast("account update 4 --locale fr", 0, "").await;
     site.expect(
         "back",

@@ -26,6 +26,7 @@
 #![forbid(unsafe_code)]
 #![warn(clippy::print_stderr, clippy::print_stdout)]
 
+mod ban_flag;
 mod catalog;
 mod check;
 mod comparing;

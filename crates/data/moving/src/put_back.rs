@@ -1,7 +1,7 @@
 //! Calls `put_back`, the operator's SQL function that writes an account to the source's tables.
 
 use futures::{TryStreamExt, stream::FuturesOrdered};
-use holdfast_accounts::hash;
+use holdfast_accounts::{LOCKED_OUT, hash};
 use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
 use holdfast_formats::json::AccountJson;
@@ -67,7 +67,7 @@ impl PutBack {
     ) -> Attempt<Vec<Arguments>> {
         let ids = changes.iter().map(|change| session.user_of(change)).collect();
         let rows = session.view.users(session.db, &ids).await?;
-        let stores_lockouts = session.view.mapping.has_end_of(restrictions::LOCKOUT);
+        let stores_lockouts = session.view.mapping.has_end_of(LOCKED_OUT);
         let mut all = Vec::new();
         for mut change in changes {
             let id = session.user_of(&change);

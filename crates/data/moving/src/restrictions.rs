@@ -3,12 +3,12 @@
 //! A *lockout* is the restriction that Holdfast adds for a while after too many failed logins.
 //! Anyone can cause one, so it never counts as a difference, and must not set the source's flag.
 //! Every other restriction is a *ban*. For bans, what counts is how long the user cannot log in.
-//! A ban that both sides have proves nothing about the others. It may only mean "address not
-//! confirmed", which the user can lift.
+//! A ban that both sides have covers the others only if [`ban_flag`](crate::ban_flag) proves it.
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
 
+use holdfast_accounts::LOCKED_OUT;
 use holdfast_client::v1;
 use holdfast_formats::json::time_text;
 use prost_types::Timestamp;
@@ -20,18 +20,12 @@ use crate::queue;
 use crate::session::Session;
 use crate::view::{PAGE, User, Users};
 
-/// The code of a lockout.
-pub(crate) const LOCKOUT: &str = "login_failures";
-
 /// The field's name. As a differing path, it means that only the account or only the row has a ban.
 pub(crate) const FIELD: &str = "restrictions";
 /// The path for a row that bans its user for as long as the account does, but with other codes.
 pub(crate) const CODE: &str = "restrictions.code";
 /// The path for a row that bans its user for longer than the account does.
 pub(crate) const EXPIRE_TIME: &str = "restrictions.expire_time";
-/// The path for a row that lacks one ban of the account, but has a second that lasts as long. Only
-/// the operator knows whether the source uses that second ban as its flag for all bans.
-pub(crate) const EXTRA: &str = "restrictions.extra";
 
 /// Sources often store whole seconds.
 const END_PRECISION_MS: u64 = 1_000;
@@ -40,7 +34,7 @@ const FOREVER_MS: i64 = 36_500 * 86_400_000;
 
 /// Without an end, even this code is a ban.
 pub(crate) fn is_lockout(restriction: &v1::Restriction) -> bool {
-    restriction.code == LOCKOUT && restriction.expire_time.is_some()
+    restriction.code == LOCKED_OUT && restriction.expire_time.is_some()
 }
 
 /// Prepares an account for `put_back`, which usually bans the user if the state is `SUSPENDED`.
@@ -57,8 +51,26 @@ fn millis(time: Timestamp) -> i64 {
     time.seconds.saturating_mul(1_000) + i64::from(time.nanos / 1_000_000)
 }
 
-fn end_ms(restriction: &v1::Restriction) -> i64 {
+pub(crate) fn end_ms(restriction: &v1::Restriction) -> i64 {
     restriction.expire_time.map_or(i64::MAX, millis)
+}
+
+/// Whether a restriction is a ban that has not ended.
+fn is_active_ban(restriction: &v1::Restriction, now_ms: i64) -> bool {
+    !is_lockout(restriction) && end_ms(restriction) > now_ms
+}
+
+/// The bans in `all` that `others` does not have with the same code and end.
+pub(crate) fn unmatched_bans<'r>(
+    all: &'r [v1::Restriction],
+    others: &'r [v1::Restriction],
+    now_ms: i64,
+) -> impl Iterator<Item = &'r v1::Restriction> {
+    let is_same = |one: &v1::Restriction, other: &v1::Restriction| {
+        other.code == one.code && end_ms(other) == end_ms(one)
+    };
+    all.iter()
+        .filter(move |one| is_active_ban(one, now_ms) && !others.iter().any(|other| is_same(one, other)))
 }
 
 /// The differing paths if both sides have bans with different codes. `None` if the codes are the
@@ -68,38 +80,30 @@ fn differing_paths(
     row: &[v1::Restriction],
     now_ms: i64,
 ) -> Option<&'static [&'static str]> {
-    let is_ban = |one: &&v1::Restriction| !is_lockout(one) && end_ms(one) > now_ms;
     let codes = |all: &[v1::Restriction]| -> BTreeSet<String> {
-        all.iter().filter(is_ban).map(|one| one.code.clone()).collect()
+        let bans = all.iter().filter(|one| is_active_ban(one, now_ms));
+        bans.map(|one| one.code.clone()).collect()
     };
     if codes(account) == codes(row) {
         return None;
     }
-    let is_in = |all: &[v1::Restriction], one: &v1::Restriction| {
-        all.iter()
-            .any(|other| other.code == one.code && end_ms(other) == end_ms(one))
-    };
-    let last_end_only_in = |all: &[v1::Restriction], others: &[v1::Restriction]| {
-        all.iter()
-            .filter(is_ban)
-            .filter(|one| !is_in(others, one))
-            .map(end_ms)
-            .max()
-    };
-    let (account_end, row_end) = (last_end_only_in(account, row), last_end_only_in(row, account));
+    let account_end = unmatched_bans(account, row, now_ms).map(end_ms).max();
+    let row_end = unmatched_bans(row, account, now_ms).map(end_ms).max();
     let lockout_end = account.iter().find(|one| is_lockout(one)).map(end_ms);
-    Some(match account_end {
-        _ if row.iter().filter(is_ban).map(end_ms).max() < account_end => &[FIELD],
-        _ if row_end < account_end => &[EXTRA],
-        _ if row_end <= account_end.max(lockout_end) => &[CODE],
-        None => &[FIELD],
-        Some(_) => &[CODE, EXPIRE_TIME],
-    })
+    Some(
+        if (account_end..=account_end.max(lockout_end)).contains(&row_end) {
+            &[CODE]
+        } else if account_end.is_some() && row_end > account_end {
+            &[CODE, EXPIRE_TIME]
+        } else {
+            &[FIELD]
+        },
+    )
 }
 
 /// Gives each of a row's restrictions the end of one of the account's, if the two differ only in
 /// how the source stores them.
-fn align_ends(account: &[v1::Restriction], row: &mut [v1::Restriction], now_ms: i64) {
+pub(crate) fn align_ends(account: &[v1::Restriction], row: &mut [v1::Restriction], now_ms: i64) {
     let capped = |one: &v1::Restriction| end_ms(one).min(now_ms + FOREVER_MS);
     for one in row {
         let near = account
@@ -111,7 +115,7 @@ fn align_ends(account: &[v1::Restriction], row: &mut [v1::Restriction], now_ms: 
     }
 }
 
-fn of_row(user: &User) -> &[v1::Restriction] {
+pub(crate) fn restrictions_of_row(user: &User) -> &[v1::Restriction] {
     match user {
         User::Present(row) => (row.item.account.as_ref()).map_or(&[], |row| &row.restrictions),
         _ => &[],
@@ -125,10 +129,10 @@ fn align(account: &v1::Account, user: &mut User, now_ms: i64) {
     align_ends(&account.restrictions, row, now_ms);
     row.retain(|one| !is_lockout(one));
     if let Some(lockout) = account.restrictions.iter().find(|one| is_lockout(one))
-        && row.iter().all(|one| one.code != LOCKOUT)
+        && row.iter().all(|one| one.code != LOCKED_OUT)
     {
         row.push(v1::Restriction {
-            code: LOCKOUT.to_owned(),
+            code: LOCKED_OUT.to_owned(),
             expire_time: lockout.expire_time,
             ..v1::Restriction::default()
         });
@@ -159,6 +163,7 @@ impl Session<'_> {
         comparer: &mut Importer<'_>,
         users: &mut Users,
         results: &mut Results,
+        is_switched: bool,
     ) -> Attempt<()> {
         let differs = |result: &v1::ImportItemResult| {
             problems::kind_of(result) == DIFFERS && problems::fields(result).contains(&FIELD.to_owned())
@@ -180,8 +185,17 @@ impl Session<'_> {
         let again = users.iter().filter(|(id, _)| accounts.contains_key(*id));
         for (id, mut result) in comparer.send(again).await? {
             if differs(&result)
-                && let Some(own) = differing_paths(&accounts[&id].restrictions, of_row(&users[&id]), now_ms)
+                && let Some(mut own) = differing_paths(
+                    &accounts[&id].restrictions,
+                    restrictions_of_row(&users[&id]),
+                    now_ms,
+                )
             {
+                if let (&[FIELD], User::Present(row), true) = (own, &users[&id], is_switched)
+                    && Box::pin(self.has_flag_for_bans(&accounts[&id], row, now_ms)).await?
+                {
+                    own = &[CODE];
+                }
                 let mut paths = problems::paths(&result);
                 paths.retain(|path| problems::field_of(path) != FIELD);
                 paths.extend(own.iter().copied().map(str::to_owned));
@@ -209,14 +223,14 @@ impl Session<'_> {
 
     /// Reports each account whose bans a return replaces. Their terms are stored nowhere else.
     pub(crate) async fn warn_of_replaced_bans(&self) -> Attempt<()> {
-        let ids = self.differing_in(&[FIELD, CODE, EXPIRE_TIME, EXTRA]).await?;
+        let ids = self.differing_in(&[FIELD, CODE, EXPIRE_TIME]).await?;
         for page in ids.chunks(PAGE as usize) {
             let users = self.view.users(self.db, &page.iter().cloned().collect()).await?;
             for (id, account) in self.accounts(page).await? {
                 (self.migration.notify)(&format!(
                     "warning: the return replaces the restrictions of the user {id:?} ({}) with those of the row ({})",
                     describe_bans(&account.restrictions),
-                    describe_bans(users.get(&id).map_or(&[], of_row))
+                    describe_bans(users.get(&id).map_or(&[], restrictions_of_row))
                 ));
             }
         }
@@ -247,8 +261,8 @@ mod tests {
             ("fraud", "banned", Some(&[CODE][..])),
             ("fraud spam=50", "banned", Some(&[CODE])),
             ("inactive fraud", "inactive banned", Some(&[CODE])),
-            ("inactive fraud", "inactive", Some(&[EXTRA])),
-            ("inactive fraud", "inactive banned=50", Some(&[EXTRA])),
+            ("inactive fraud", "inactive", Some(&[FIELD])),
+            ("inactive fraud", "inactive banned=50", Some(&[FIELD])),
             ("inactive login_failures=20", "inactive banned", Some(&[FIELD])),
             ("inactive spam=50", "inactive banned", Some(&[CODE, EXPIRE_TIME])),
             ("fraud=50 login_failures=20", "banned=50", Some(&[CODE])),

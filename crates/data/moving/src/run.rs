@@ -348,7 +348,7 @@ impl Session<'_> {
         let is_switched = matches!(state.phase, Phase::Switched | Phase::Closing);
         let mut users = self.view.users(self.db, ids).await?;
         let mut results = comparer.send(&users).await?;
-        Box::pin(self.compare_restrictions(comparer, &mut users, &mut results)).await?;
+        Box::pin(self.compare_restrictions(comparer, &mut users, &mut results, is_switched)).await?;
         // During a return, no later comparison would follow, so every difference counts.
         let lagging = match (state.phase, &state.cursor, &state.complete_time) {
             (Phase::Switched, Some(_), Some(time)) => {

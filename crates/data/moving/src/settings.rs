@@ -15,8 +15,7 @@ const ACCEPTABLE: &str = "activity create_time display_name labels locale time_z
     consents.history consents.missing consents.origin consents.source consents.text_version consents.time \
     credentials.display_name credentials.passkey credentials.recovery_codes credentials.times credentials.totp \
     identifiers.create_time identifiers.login_enabled identifiers.secondary identifiers.spelling \
-    identifiers.verification restrictions.case_reference restrictions.code restrictions.expire_time \
-    restrictions.extra";
+    identifiers.verification restrictions.case_reference restrictions.code restrictions.expire_time";
 
 /// Whether the setting `accept` may name this path.
 pub(crate) fn is_acceptable(path: &str) -> bool {

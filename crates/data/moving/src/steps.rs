@@ -184,12 +184,8 @@ impl Move {
         let (worker, observer) = (self.session(db).await?, self.session(&other).await?);
         // The observer may finish before the worker has made this check itself.
         worker.require_no_rewind(state).await?;
-        // The rows are given up, so it does no harm if one has fewer or longer bans.
-        let accept = [
-            &self.settings.accept[..],
-            &[restrictions::EXPIRE_TIME, restrictions::EXTRA].map(str::to_owned),
-        ]
-        .concat();
+        // The rows are given up, so it does no harm if one has a longer ban.
+        let accept = [&self.settings.accept[..], &[restrictions::EXPIRE_TIME.to_owned()]].concat();
         let open = tokio::select! {
             biased;
             ended = Box::pin(worker.backward(state)) => {

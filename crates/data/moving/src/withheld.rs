@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_accounts::LOCKOUT_REASON;
 use holdfast_client::v1;
 use holdfast_client::v1::AccountState::{Active, Deleted, Suspended};
-use holdfast_client::v1::ChangeKind::{Created, MergeUndone, Snapshot, Undeleted};
+use holdfast_client::v1::ChangeKind::{Created, MergeUndone, Snapshot, Undeleted, Updated};
 use holdfast_sinks::Trouble;
 use tokio_postgres::Client;
 
@@ -45,14 +46,14 @@ pub(crate) fn has_restriction(account: &v1::Account, code: &str) -> bool {
     account.restrictions.iter().any(|one| one.code == code)
 }
 
-/// Whether a change can have done no more than add or end a lockout. A stranger's wrong passwords
-/// must not undo the acceptance of a problem.
-pub(crate) fn is_only_lockout(change: &v1::AccountChange) -> bool {
-    let is_no_ban = |one: &v1::Restriction| restrictions::is_lockout(one) || one.code == SOURCE_UNREADABLE;
-    let has_no_ban = |account: &v1::Account| {
-        has_restriction(account, SOURCE_UNREADABLE) && account.restrictions.iter().all(is_no_ban)
-    };
-    change.fields == [restrictions::FIELD] && change.account.as_ref().is_some_and(has_no_ban)
+/// Whether a change has only added a lockout, or let a restriction expire. A stranger's wrong
+/// passwords cause both, so they must not undo the acceptance of a problem.
+fn is_automatic(change: &v1::AccountChange) -> bool {
+    let mut restrictions = change.account.iter().flat_map(|account| &account.restrictions);
+    let is_lockout = (change.context.as_ref()).is_some_and(|context| context.reason == LOCKOUT_REASON)
+        && restrictions.any(restrictions::is_lockout);
+    let is_expiry = change.kind() == Updated && change.request_id.is_empty() && change.caller == "holdfast";
+    change.fields == [restrictions::FIELD] && (is_lockout || is_expiry)
 }
 
 /// Whether the row was settled at `revision`, and `settle` has lifted the restriction since.
@@ -62,6 +63,12 @@ fn is_settled(account: &v1::Account, revision: Option<u64>) -> bool {
 }
 
 impl Session<'_> {
+    /// The users for whom these changes can [`reopen`] a problem.
+    pub(crate) fn reopening_users(&self, changes: &[v1::AccountChange]) -> Vec<String> {
+        let deliberate = changes.iter().filter(|change| !is_automatic(change));
+        deliberate.map(|change| self.user_of(change)).collect()
+    }
+
     /// Corrects the kinds of the problems `found`. A comparison alone cannot tell a row that was
     /// never copied from one that has changed since.
     pub(crate) async fn reclassify(

@@ -93,6 +93,7 @@ pub use lookup::{
 };
 pub use merge::{Moved, Remains};
 pub use normalize::canonicalize;
+pub use operation::{LOCKED_OUT, LOCKOUT_REASON};
 pub use plan::{Context, EvaluateError, Evaluation, Plan, Right};
 pub use realm::{check_config, is_attribute_name, is_collection_name, renames_claims};
 pub use record::{Claim, ClaimState, DueAction, ImportAction, ItemsDone, Outcome, PartDone, RequestRecord};

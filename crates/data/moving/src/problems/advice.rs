@@ -3,7 +3,7 @@
 //! No advice names a way to accept a difference in how long a user is banned.
 
 use super::{COLLISION, DIFFERS, PURGED, STRAY, UNREADABLE, VANISHED};
-use crate::restrictions::{CODE, EXPIRE_TIME, EXTRA, FIELD};
+use crate::restrictions::{CODE, EXPIRE_TIME, FIELD};
 use crate::settings::is_acceptable;
 
 /// The path of a row that has no account.
@@ -46,11 +46,6 @@ fn after_switch(paths: &[String]) -> String {
             "the row would stay banned after the restriction ends; wait until then; or, if your service honours a \
              column for the end, let put_back write that instead of the flag, map it to restriction_ends.CODE with \
              the row's code, and run {REPAIR}"
-        )
-    } else if has(EXTRA) {
-        format!(
-            "the row has only one of the account's bans; fix put_back and run {REPAIR}; or, if that ban is the \
-             source's flag for all bans and only staff can lift it, set `accept = [{EXTRA:?}]` and restart `run`"
         )
     } else if !to_accept.is_empty() && to_accept.iter().all(|path| is_acceptable(path)) {
         format!(

@@ -173,10 +173,7 @@ impl Session<'_> {
         let ids: Vec<String> = (message.changes.iter().chain(&withheld))
             .map(|change| self.user_of(change))
             .collect();
-        let withheld = withheld
-            .iter()
-            .filter(|change| !withheld::is_only_lockout(change));
-        let withheld: Vec<String> = withheld.map(|change| self.user_of(change)).collect();
+        let [changed, withheld] = [&message.changes, &withheld].map(|changes| self.reopening_users(changes));
         let inactive_update = InactiveUpdate::of(self, &message.changes);
         let calls = Box::pin(put_back.arguments(self, message.changes)).await?;
         db.batch_execute(put_back::BEGIN).await?;
@@ -193,7 +190,7 @@ impl Session<'_> {
         }
         // The triggers have queued only the users whose rows were written.
         queue::add(db, &ids, true).await?;
-        withheld::reopen(db, &ids, &withheld).await?;
+        withheld::reopen(db, &changed, &withheld).await?;
         self.store_last_change(state, last).await?;
         db.batch_execute("COMMIT").await?;
         if time.is_some() {

@@ -16,7 +16,9 @@ use crate::limits::{CLOCK_SKEW_MS_MAX, LOGIN_RESOLUTION_MS, RESTRICTIONS_MAX};
 use crate::{ChangeKind, Context, Login, Row, RowKey, Use, View, kind};
 
 /// The code of the restriction that locks an account after too many failed logins.
-pub(crate) const LOCKED_OUT: &str = "login_failures";
+pub const LOCKED_OUT: &str = "login_failures";
+/// The reason of the change that adds or extends a lockout.
+pub const LOCKOUT_REASON: &str = "too many failed logins";
 /// The actor that is recorded with a lockout.
 const LOCKOUT_ACTOR: &str = "holdfast";
 
@@ -63,7 +65,7 @@ pub(crate) fn record_login<'a, V: View>(draft: &mut Draft<'a, V>, login: &'a Log
         let account = super::read_existing(draft)?;
         match with_lockout(draft.ctx, &account) {
             Some(restricted) => {
-                Effect::new(ChangeKind::Updated, Some(account), restricted).because("too many failed logins")
+                Effect::new(ChangeKind::Updated, Some(account), restricted).because(LOCKOUT_REASON)
             }
             None => Effect::none(account),
         }
