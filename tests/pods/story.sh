@@ -18,7 +18,8 @@ explain() {
     install_0_4_0 start_writing upgrade_the_release grow shrink repeat roll_back_a_bad_image use_the_identities_of_the_company read_back \
     install_anew replace_a_pod_that_cannot_rejoin restore_after_a_failed_archive refuse_a_rollback_to_the_restore \
     flux_retries_a_failed_installation flux_reverts_a_bad_image flux_cannot_roll_back_to_a_stop flux_enlarges_volumes flux_uninstalls \
-    argocd_upgrades_0_6_0 argocd_reverts_a_bad_image argocd_outlasts_a_failed_verification argocd_refuses_a_load argocd_enlarges_volumes argocd_keeps_the_claims
+    argocd_upgrades_0_6_0 argocd_reverts_a_bad_image argocd_outlasts_a_failed_verification argocd_refuses_a_load \
+    argocd_refuses_another_cluster argocd_enlarges_volumes argocd_keeps_the_claims
 trap explain EXIT
 for chapter; do
     echo "--> $chapter, after $SECONDS seconds"

@@ -23,6 +23,8 @@ spec:
     strategy: { name: RetryOnFailure, retryInterval: 5m }
   upgrade:
     strategy: { name: RetryOnFailure, retryInterval: 5m }
+    # A restore's job would fail its revision, and Helm never deletes the jobs of a failed revision.
+    disableWaitForJobs: true
   values:
     clusterId: 5f1f8f5e-8a8d-4f5b-9a57-1f2f4a6f7d11 # your own, from uuidgen
     image: { repository: registry.example/holdfast }

@@ -95,6 +95,13 @@ argocd_refuses_a_load() {
     operator account get argocd
 }
 
+argocd_refuses_another_cluster() {
+    argocd_commit '.clusterId = "0e7a1c52-3b9d-4c6e-8f10-2a4b6c8d0e1f" | .dataDirectory = "data-2"'
+    eventually argocd_reports '.syncResult.resources[] | select(.name == "holdfast-same-cluster") | .hookPhase == "Failed"'
+    kubectl get configmap holdfast-a --output jsonpath='{.data}' | grep --quiet 5f1f8f5e
+    operator account get argocd
+}
+
 argocd_enlarges_volumes() {
     local before
     before=$(pods .metadata.uid)

@@ -18,7 +18,11 @@ restore_has_ended() { [[ $(restore_jobs --output jsonpath='{..conditions[*].type
 restore_after_a_failed_archive() {
     upgrade --set backup.claim=backups,config.backup.log_interval_seconds=2
     eventually has_backup
+    # The nodes cannot withdraw the records of this clean shutdown, which call the archive complete.
+    upgrade_without_rollout --set backup.claim=backups,stopped=true
+    eventually prints '' tags
     chmod 0 backups
+    upgrade --set backup.claim=backups
     operator account create --id last
     upgrade_without_rollout --set backup.claim=backups,stopped=true
     eventually prints '' tags

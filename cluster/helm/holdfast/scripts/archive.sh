@@ -8,20 +8,28 @@ old_directories() {
     done
 }
 
+require_recent_image() {
+    case $("$0" --version) in
+    holdfast\ 0.[1-6].*)
+        printf '%s\n' "Nothing was restored, because images before 0.7.0 cannot check the log archive." \
+            "Use a later image, or set restore.acceptDataLoss to restore without the check." >&2
+        exit 4
+        ;;
+    esac
+}
+
 # Exit code 3 means that the cluster has never archived its log, so no archive can be completed.
 is_complete() {
-    case $("$0" --version) in
-    holdfast\ 0.[1-6].*) echo "warning: images before 0.7.0 cannot check the log archive" >&2 && return 0 ;;
-    esac
     status=0
-    verdict=$(check 2>&1) || status=$?
+    verdict=$(check "$@" 2>&1) || status=$?
     [ "$verdict" = "${last_verdict-}" ] || echo "$verdict" >&2
     last_verdict=$verdict
     case $status in
     0 | 3) return 0 ;;
     4) return 1 ;;
-    *) echo "The log archive cannot be checked. restore.acceptDataLoss skips the check." && exit "$status" ;;
     esac
+    echo "Nothing was restored. Fix the cause above, and change restore.wait to run all jobs again." >&2
+    exit "$status"
 }
 
 # A directory of an earlier cluster may fail, and must not keep the others from being archived.
@@ -33,16 +41,17 @@ archive_volume() {
 
 # Takes how many seconds the jobs on the other volumes get: 0 if there are no such volumes.
 require_complete_archive() {
-    if [ "$1" = 0 ] && [ -z "$(old_directories)" ]; then return; fi
+    require_recent_image
     deadline=$(($(date +%s) + $1))
-    is_complete && return
     archived=
     while :; do
         if [ -z "$archived" ] && archive_volume; then archived=yes; fi
-        is_complete && return
+        is_complete --confirmed && return
         [ "$(date +%s)" -lt "$deadline" ] || break
         sleep 5
     done
+    # The old cluster may have run elsewhere. Its clean shutdown counts if no volume contradicts it.
+    if [ -z "$(old_directories)" ] && is_complete; then return; fi
     printf '%s\n' "Nothing was restored, because the log archive may lack acknowledged writes." \
         "Read the logs of the archive jobs, fix the cause, and change restore.wait to run all jobs again." \
         "If the old volumes are lost, set restore.acceptDataLoss to restore without those writes." >&2

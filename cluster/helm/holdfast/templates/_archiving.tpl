@@ -13,7 +13,8 @@ log archive:
 {{- $isNeeded := and $restore (not $restore.acceptDataLoss) -}}
 {{- $keys := list -}}
 {{- with include "holdfast.backupKeyFile" $root }}{{ $keys = list "--key-file" . }}{{ end -}}
-{{- $selection := list "--new-cluster" $root.Values.clusterId -}}
+{{- $new := list "--new-cluster" $root.Values.clusterId -}}
+{{- $selection := $new -}}
 {{- with $restore.cluster }}{{ $selection = concat $selection (list "--cluster" .) }}{{ end -}}
 {{- $previous := "" -}}
 {{- /* The check must select the same backup as the restore. */ -}}
@@ -42,8 +43,8 @@ log archive:
   {{- end -}}
   {{- $location := list ($restore.place | default $layout.backupPlace) -}}
   {{- $script := list
-    (printf `check() { "$0" backup check %s; }` (include "holdfast.shellWords" (concat $location $keys $selection)))
-    (printf `archive() { "$0" backup archive %s "$1"; }` (include "holdfast.shellWords" (concat $location $keys)))
+    (printf `check() { "$0" backup check %s "$@"; }` (include "holdfast.shellWords" (concat $location $keys $selection)))
+    (printf `archive() { "$0" backup archive %s "$1"; }` (include "holdfast.shellWords" (concat $location $keys $new)))
     (printf "new_directory=%s" $layout.dataDir)
     ($root.Files.Get "scripts/archive.sh") -}}
   {{- $wait := include "holdfast.seconds" ($restore.wait | default "10m") | int -}}

@@ -230,13 +230,15 @@ template:
 
 {{/*
 The same for a script that needs no other object of the release, and so can run before they exist.
-It gets no volumes, variables or init containers.
+It gets no volumes or init containers, and only its own variables.
 */}}
 {{- define "holdfast.standaloneJob" -}}
 {{- $spec := include "holdfast.job" . | fromYaml -}}
 {{- $pod := omit $spec.template.spec "volumes" "initContainers" -}}
 {{- if not (last .).account }}{{ $pod = omit $pod "serviceAccountName" }}{{ end -}}
-{{- $_ := set $pod "containers" (list (omit (first $pod.containers) "volumeMounts" "envFrom" "env")) -}}
+{{- $container := omit (first $pod.containers) "volumeMounts" "envFrom" "env" -}}
+{{- with (last .).env }}{{ $_ := set $container "env" . }}{{ end -}}
+{{- $_ := set $pod "containers" (list $container) -}}
 {{- $_ := set $spec.template "spec" $pod -}}
 {{- /* Argo CD has no timeout for a pod that cannot start. */ -}}
 {{- toYaml (set $spec "activeDeadlineSeconds" 600) -}}

@@ -1,15 +1,15 @@
 {{- /*
 Before a restore, a job on each old volume archives the log entries that only this volume has. A pod
 cannot mount the volumes of several zones, so the restore job covers only its own. It waits until
-the backup location shows a complete archive. A complete archive is left as it is, so that the old
-cluster can still be started again.
+the backup location shows a complete archive, and half of the voters' volumes have confirmed that.
+A complete archive is left as it is, so that the old cluster can still be started again.
 */ -}}
 {{- $layout := include "holdfast.layout" . | fromJson }}
 {{- $archiving := include "holdfast.archiving" (list . $layout) | fromJson }}
 {{- range $node := $archiving.others }}
 {{- if eq $node.region $layout.region }}
 {{- $spec := include "holdfast.job" (list $ $layout (dict
-  "script" (printf "%s\nis_complete || archive_volume" $archiving.script)
+  "script" (printf "%s\nrequire_recent_image\nis_complete --confirmed || archive_volume" $archiving.script)
   "args" list
   "retries" 3
   "group" (dig $layout.region "groups" $node.group dict $.Values.regions)
