@@ -154,11 +154,7 @@ async fn certificates_are_checked_with_the_configuration() {
             &nameless_key,
             Some("lacks the DNS name node.holdfast.internal"),
         ),
-        (
-            &strange,
-            &strange_key,
-            Some("was not signed by a CA in tls.ca"),
-        ),
+        (&strange, &strange_key, Some("was not signed by a CA in tls.ca")),
     ];
     for (cert, key, wrong) in table {
         let (cert, key) = (file("node.pem", cert), file("node.key", key));

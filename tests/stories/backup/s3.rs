@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use holdfast_backup::{Clock, Keys, Manifest, RetryPolicy, Place, Reader, Source, Writer};
+use holdfast_backup::{Clock, Keys, Manifest, Place, Reader, RetryPolicy, Source, Writer};
 use holdfast_tests::cli::{self, CommandOutput};
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::servers::Server;

@@ -196,6 +196,60 @@ async fn what_a_stop_could_not_archive_is_read_from_directories() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directories_disprove_the_records_of_an_earlier_shutdown() {
+    let site = Site::new();
+    let mut old = three_nodes(&site).await;
+    site.archived(&old, "place").await;
+    stop(&mut old).await;
+    let mut new = site.lay_out("second");
+    let archive = |old: &Cluster, node: u64, new_id: &str| {
+        let directory = old.data_dir(node);
+        format!(
+            "backup archive place {} --new-cluster {new_id}",
+            directory.display()
+        )
+    };
+    let (given_up, new_id) = (api::request_id(), new.cluster_id.to_string());
+    // Confirming a clean shutdown archives nothing, so the cluster can run again.
+    let log = site.path().join(format!("place/log-{}", old.cluster_id));
+    let files = fs::read_dir(&log).unwrap().count();
+    for node in NODES {
+        site.ok(&new, &archive(&old, node, &given_up)).await;
+    }
+    site.ok(
+        &new,
+        &format!("backup check place --confirmed --new-cluster {given_up}"),
+    )
+    .await;
+    assert_eq!(fs::read_dir(&log).unwrap().count(), files);
+
+    let (place, away) = (site.path().join("place"), site.path().join("away"));
+    fs::rename(&place, &away).unwrap();
+    fs::write(&place, "").unwrap();
+    for node in NODES {
+        old.spawn(node);
+    }
+    let leader = old.leader().await;
+    let [first, second] = [leader, leader % 3 + 1].map(|node| archive(&old, node, &new_id));
+    site.ok(&old, "account create --id late").await;
+    old.kill_all();
+    fs::remove_file(&place).unwrap();
+    fs::rename(&away, &place).unwrap();
+
+    let check = format!("backup check place --confirmed --new-cluster {new_id}");
+    site.refuses(&new, &check, 4, &["too few data directories"]).await;
+    assert!(site.ok(&new, &first).await.contains("repeat this"));
+    site.refuses(&new, &check, 4, &["may lack its last writes"]).await;
+    site.ok(&new, &format!("{second}\n{check}")).await;
+    let said = site
+        .ok(&new, "backup restore place --config new.toml --replace")
+        .await;
+    assert!(!said.contains("the restored state is older"), "{said}");
+    start(&mut new).await;
+    assert_eq!(site.fates(&new, &["late"]).await, ["active -"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_newest_state_has_all_that_was_acknowledged_until_the_fence() {
     let site = Site::new();
     let old = site.production("place", &["ann"]).await;

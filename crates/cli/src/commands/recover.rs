@@ -261,6 +261,7 @@ mod tests {
             node_id: 2,
             last_log: LogPosition { term: 3, index: 40 },
             log_time: Millis(1_772_413_200_000),
+            applied_index: 40,
             others: vec![member(1, Some(38)), member(3, None)],
             voter_sets: vec![vec![1, 2, 3]],
         };

@@ -58,6 +58,8 @@ pub struct Survivor {
     pub last_log: LogPosition,
     /// When that entry or one shortly before it was proposed.
     pub log_time: Millis,
+    /// The last entry that it has applied. All entries up to there are committed.
+    pub applied_index: u64,
     /// The other members.
     pub others: Vec<FormerMember>,
     /// The voters. During a change of members, these are the old and the new ones.
@@ -99,6 +101,7 @@ impl Survivor {
             node_id: identity.node_id,
             last_log: LogPosition::of(&log.last),
             log_time: log.time,
+            applied_index: log.applied.index,
             others: others.collect(),
         })
     }

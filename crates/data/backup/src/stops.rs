@@ -2,16 +2,22 @@
 //! has every write that it acknowledged.
 //!
 //! ```text
-//! stops-CLUSTER/NODE   how far a stopped voter has archived; `null` once it has started again
+//! stops-CLUSTER/NODE       how far a stopped voter has archived; `null` once it has started again
+//! stops-CLUSTER/NODE-NEW   empty: its directory was archived for the restore to the cluster NEW
 //! ```
 //!
 //! A write is acknowledged by a node that has applied it, and after a majority has logged it. So
 //! the backup location has all writes once each voter has archived what it applied, in any order.
 //! The same holds once the whole logs of half of the voters are archived, because each majority has
 //! one of them.
+//!
+//! A node that starts while the location is unreachable cannot withdraw its record. Only its data
+//! directory then shows that the record is stale. So a restore can ask for *confirmations* from the
+//! directories of half of the voters.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use holdfast_types::{Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -61,6 +67,29 @@ impl StopRecords {
         }
     }
 
+    /// Withdraws all shutdown records that end before this committed entry.
+    pub async fn withdraw_before(&self, log_index: u64) -> Result<(), BackupError> {
+        for (node, stop) in self.all().await? {
+            if stop.log_index < log_index {
+                self.write(node, None).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that a node's directory has nothing more for the restore to the cluster `new_id`.
+    pub async fn confirm(&self, node: NodeId, new_id: &str) -> Result<(), BackupError> {
+        let (store, name) = (&self.place.store, format!("{node}-{new_id}"));
+        store.rewrite(&self.directory, &name, Bytes::new()).await
+    }
+
+    /// Whether half of the voters at this shutdown have called [`confirm`](Self::confirm).
+    pub async fn is_confirmed(&self, stop: &StopRecord, new_id: &str) -> Result<bool, BackupError> {
+        let names = self.place.files(&self.directory).await?;
+        let has_confirmed = |node: &NodeId| names.contains(&format!("{node}-{new_id}"));
+        Ok((stop.voter_sets.iter()).all(|voters| holds_for_half(voters, has_confirmed)))
+    }
+
     /// Lets the nodes overwrite a shutdown record that another user has written.
     pub async fn grant_access(&self) -> Result<(), BackupError> {
         self.place.store.grant_access(&self.directory).await
@@ -69,17 +98,21 @@ impl StopRecords {
     /// The shutdown record with the highest log index, if the cluster cannot have acknowledged a
     /// later entry.
     pub(crate) async fn last(&self) -> Result<Option<StopRecord>, BackupError> {
+        Ok(final_stop(&self.all().await?).cloned())
+    }
+
+    async fn all(&self) -> Result<BTreeMap<NodeId, StopRecord>, BackupError> {
         let mut all = BTreeMap::new();
         for name in self.place.files(&self.directory).await? {
             if let Ok(node) = name.parse() {
                 all.extend(self.read(node).await?.map(|stop| (node, stop)));
             }
         }
-        Ok(final_stop(&all).cloned())
+        Ok(all)
     }
 
     /// Reads a node's shutdown record. One that cannot be decoded counts as missing.
-    async fn read(&self, node: NodeId) -> Result<Option<StopRecord>, BackupError> {
+    pub async fn read(&self, node: NodeId) -> Result<Option<StopRecord>, BackupError> {
         let name = node.to_string();
         let found = self.place.store.read_newest(&self.directory, &name).await?;
         Ok(found.and_then(|(text, _)| serde_json::from_slice(&text).ok().flatten()))
@@ -92,13 +125,16 @@ impl StopRecords {
     }
 }
 
+/// Half of the voters are enough, because each majority includes one of them.
+fn holds_for_half(voters: &[NodeId], holds: impl Fn(&NodeId) -> bool) -> bool {
+    voters.iter().filter(|node| holds(node)).count() * 2 >= voters.len()
+}
+
 fn final_stop(all: &BTreeMap<NodeId, StopRecord>) -> Option<&StopRecord> {
     let last = all.values().max_by_key(|stop| stop.log_index)?;
-    let whole = all.iter().filter(|(_, stop)| stop.is_whole_log);
-    let whole: BTreeSet<NodeId> = whole.map(|(node, _)| *node).collect();
+    let has_whole_log = |node: &NodeId| all.get(node).is_some_and(|stop| stop.is_whole_log);
     let has_ended = |voters: &Vec<NodeId>| {
-        voters.iter().all(|node| all.contains_key(node))
-            || voters.iter().filter(|node| whole.contains(node)).count() * 2 >= voters.len()
+        voters.iter().all(|node| all.contains_key(node)) || holds_for_half(voters, has_whole_log)
     };
     last.voter_sets.iter().all(has_ended).then_some(last)
 }

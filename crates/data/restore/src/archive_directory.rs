@@ -19,7 +19,8 @@ const FILE_BYTES: usize = 32 << 20;
 /// Archives the rest of a stopped node's ledger and log, and records its stop. `copy` is a copy of
 /// its directory. Returns whether the backup location now has every acknowledged write.
 ///
-/// The last entries of the log may not be committed. So the cluster must not run again.
+/// The last entries of the log may not be committed. So the cluster must not run again, unless it
+/// had shut down cleanly, in which case nothing is archived.
 ///
 /// # Errors
 /// If the location fails, has nothing of this cluster, or has another history.
@@ -30,8 +31,15 @@ pub async fn archive_rest(
     keys: &Keys,
 ) -> Result<bool, BackupError> {
     let (id, places) = (survivor.cluster_id.to_string(), std::slice::from_ref(place));
-    let archive = LogArchive::new(place, &id);
-    let (Some(life), Some(end)) = (Liveness::find(places, &id).await?, archive.newest(None, 0).await?) else {
+    let (archive, stops) = (LogArchive::new(place, &id), StopRecords::new(place, &id));
+    let life = Liveness::find(places, &id).await?;
+    match stops.read(survivor.node_id).await? {
+        // The other voters may have failed to withdraw their records, too.
+        Some(own) if has_run_since(survivor, &own) => stops.withdraw_before(survivor.applied_index).await?,
+        Some(_) if life.as_ref().is_some_and(|life| life.stop().is_some()) => return Ok(true),
+        _ => {}
+    }
+    let (Some(life), Some(end)) = (life, archive.newest(None, 0).await?) else {
         return Err(RefusalKind::Input.because(
             format!("{} has no archived log of cluster {id}", place.shown()),
             "name the location in that node's [backup]; without one, use `holdfast recover`",
@@ -62,12 +70,16 @@ pub async fn archive_rest(
         is_whole_log: true,
         voter_sets: survivor.voter_sets.clone(),
     };
-    let stops = StopRecords::new(place, &id);
     stops.record(survivor.node_id, &stop).await?;
     stops.grant_access().await?;
     Ok(Liveness::find(places, &id)
         .await?
         .is_some_and(|life| life.stop().is_some()))
+}
+
+/// Whether a node's directory has an entry that it lacked at this shutdown.
+fn has_run_since(survivor: &Survivor, stop: &StopRecord) -> bool {
+    survivor.applied_index > stop.log_index || stop.is_whole_log && survivor.last_log.index > stop.log_index
 }
 
 /// Archives the entries of a survivor's log that follow the archive, if there is one.

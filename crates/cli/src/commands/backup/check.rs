@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use holdfast_backup::{BackupError, BackupQuery, Generations, Liveness, Place, time_text};
+use holdfast_backup::{BackupError, BackupQuery, Generations, Liveness, Place, StopRecords, time_text};
 use serde_json::json;
 use uuid::Uuid;
 
@@ -24,16 +24,28 @@ pub(crate) struct Check {
     /// ID of the cluster that is being restored. Its own restore, if that has begun, is ignored.
     #[arg(long, value_name = "ID")]
     new_cluster: Option<Uuid>,
+    /// Also require that `backup archive --new-cluster` has run on the directories of half of the
+    /// voters. This detects a cluster that has run again without reaching its backup location.
+    #[arg(long, requires = "new_cluster")]
+    confirmed: bool,
 }
 
 /// Runs the command.
 pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
     let (place, keys) = (open_place(&check.selected.place)?, check.selected.keys()?);
     let new_id = check.new_cluster.map(|id| id.to_string());
-    let generations = Generations::read(vec![place.clone()], keys, new_id).await;
+    let generations = Generations::read(vec![place.clone()], keys, new_id.clone()).await;
     let (generations, wanted) = (generations.map_err(failed)?, check.selected.wanted());
     let newest = Box::pin(newest_cluster(generations, &place, &wanted)).await;
-    let (Some((cluster_id, life)), gaps) = newest.map_err(failed)? else {
+    // Code 4 is reserved for missing writes, because scripts wait for the archive after it.
+    let newest = newest.map_err(|error| {
+        let mut failure = failed(error);
+        if failure.exit == Exit::Conflict {
+            failure.exit = Exit::Usage;
+        }
+        failure
+    });
+    let (Some((cluster_id, life)), gaps) = newest? else {
         let why = format!("{} has no log archive for that backup", place.shown());
         return Err(Failure::new(Exit::NotFound, why));
     };
@@ -46,6 +58,14 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
         return Err(Failure::new(Exit::Conflict, why)
             .hint("stop all its nodes, and run `holdfast backup archive` on their data directories"));
     };
+    if let Some(new_id) = new_id.filter(|_| check.confirmed) {
+        let stops = StopRecords::new(life.place(), &cluster_id);
+        if !stops.is_confirmed(stop, &new_id).await.map_err(failed)? {
+            let why = format!("too few data directories have confirmed the end of cluster {cluster_id}");
+            let hint = format!("run `holdfast backup archive --new-cluster {new_id}` on them");
+            return Err(Failure::new(Exit::Conflict, why).hint(hint));
+        }
+    }
     let log_time = time_text(stop.log_time);
     let document = json!({ "cluster_id": cluster_id, "log_index": stop.log_index, "log_time": log_time });
     output::result(global.output, &document, || {

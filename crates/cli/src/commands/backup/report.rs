@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::TerminalHost;
 use crate::commands::reach::{STAMP_NOTE, SessionOwner};
 
-const ACCESS: &str = "certificates that were revoked after the restored moment work again; revoke them anew, and \
+const ACCESS: &str = "certificates that were revoked after the restored time work again; revoke them anew, and \
                       redo later changes of roles and stops of callers";
 
 /// A report as fields of a JSON document, and as lines.
@@ -49,7 +49,7 @@ impl Told {
     }
 }
 
-/// Whether the place had all that the old cluster has acknowledged, and what to do if not.
+/// Whether the backup location had all writes that the old cluster has acknowledged, and what to do if not.
 pub(super) fn ending(report: &Report, directory: &Path, now: Millis) -> (Value, String) {
     let ArchiveEnd {
         cluster_id,
@@ -88,7 +88,7 @@ pub(super) fn ending(report: &Report, directory: &Path, now: Millis) -> (Value, 
 /// The collections of each realm, and what has become of sessions and one-time codes.
 fn sessions(ended: Option<&EndedSessions>) -> (Value, String) {
     let Some(EndedSessions { realms, is_upgraded }) = ended else {
-        let text = "sessions go on, also those that were logged out or ended after the restored moment; one-time \
+        let text = "sessions go on, also those that were logged out or ended after the restored time; one-time \
                     codes that were used since work again";
         return (Value::Null, text.to_owned());
     };
@@ -184,7 +184,7 @@ fn changes(changes: &Changes, file: &str) -> (Value, String) {
         .any(|change| !matches!(change, Change::Added | Change::Lifted))
     {
         note!(
-            "warning: the new cluster lacks {}; repeat what {file} names before clients connect",
+            "warning: the new cluster lacks {}; apply what {file} names before clients connect",
             named(count)
         );
     }
@@ -230,7 +230,7 @@ fn erasures(erased: &ErasureReport) -> (Value, String) {
         );
     } else if !erased.has_requests {
         note!(
-            "warning: the ledger has requests for deletion, their undoing and legal holds only since the upgrade to 0.4.0 was final; earlier ones after the restored moment may be lost"
+            "warning: the ledger has requests for deletion, their undoing and legal holds only since the upgrade to 0.4.0 was final; earlier ones after the restored time may be lost"
         );
     }
     let document = json!({

@@ -1,5 +1,5 @@
 //! Chooses the backup to begin with. Unless the operator names a cluster, that is the one which was
-//! the newest generation at the wanted moment.
+//! the newest generation at the wanted point in time.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::{BackupError, LogArchive, Manifest, Place, RefusalKind, shell_quote, 
 /// What the operator has said about the state.
 #[derive(Debug, Clone, Default)]
 pub struct BackupQuery {
-    /// The backup. Without a moment, it is restored as it is.
+    /// The backup. Without a point in time, it is restored as it is.
     pub name: Option<String>,
     /// The cluster whose backups count.
     pub cluster_id: Option<String>,
@@ -19,10 +19,10 @@ pub struct BackupQuery {
     pub moment: Option<PointInTime>,
 }
 
-/// A backup, and the moment up to which the archived log continues it.
+/// A backup, and the point in time up to which the archived log continues it.
 #[derive(Debug, Clone)]
 pub struct ChosenBackup {
-    /// Where it is. That may be another place than the one that was named.
+    /// The location of the backup. It may differ from the one that the operator has named.
     pub place: Place,
     /// The backup.
     pub manifest: Manifest,
@@ -30,7 +30,7 @@ pub struct ChosenBackup {
     pub until: Option<PointInTime>,
 }
 
-/// The clusters that have a complete backup in a place.
+/// The clusters that have a complete backup in a backup location.
 pub(super) async fn backed_up(place: &Place) -> Result<BTreeSet<String>, BackupError> {
     let backups = place.list().await?.into_iter();
     Ok(backups
@@ -39,7 +39,7 @@ pub(super) async fn backed_up(place: &Place) -> Result<BTreeSet<String>, BackupE
 }
 
 impl Generations {
-    /// Finds the backup, beginning in this place.
+    /// Finds the backup, beginning in this backup location.
     ///
     /// # Errors
     /// Also if there is none, or it is not clear which cluster is meant.
@@ -80,8 +80,8 @@ impl Generations {
         }
     }
 
-    /// The newest generation at a moment, and what could not be read on the way there. `None`: the
-    /// clusters of the place are not one line.
+    /// The newest generation at a point in time, and the files that could not be read. `None`: the
+    /// clusters in the backup location do not form one chain of generations.
     async fn newest_at(
         &mut self,
         place: &Place,
@@ -111,7 +111,7 @@ impl Generations {
             if let (None, Some(location)) = (self.fence_location(&old).await?, location) {
                 let why = self.add_location(&location).await;
                 gaps.extend(why.map(|why| {
-                    format!("that moment is one of cluster {old}, whose place cannot be read: {why}")
+                    format!("that time belongs to cluster {old}, whose backup location cannot be read: {why}")
                 }));
             }
             newest = old;
@@ -122,12 +122,12 @@ impl Generations {
                 .doubt()
                 .filter(|_| origin.value().is_some_and(|one| time < one.time))
         {
-            gaps.insert(0, format!("that moment is before cluster {newest}, but {why}"));
+            gaps.insert(0, format!("that time is before cluster {newest}, but {why}"));
         }
         Ok(Some((newest, gaps)))
     }
 
-    /// The clusters of a place from which a line may lead to the newest generation.
+    /// The clusters in a backup location from which restores may lead to the newest generation.
     async fn roots(&self, place: &Place) -> Result<BTreeSet<String>, BackupError> {
         let mut roots = backed_up(place).await?;
         for (id, member) in &self.members {
@@ -140,7 +140,7 @@ impl Generations {
             }
         }
         if roots.is_empty() {
-            // A place whose backups were deleted still leads on.
+            // A location whose backups were deleted still names the next generation.
             let own = self
                 .members
                 .iter()
@@ -199,7 +199,7 @@ impl Generations {
         if until.is_some_and(|until| !manifest.is_until(until)) {
             return Err(RefusalKind::Input.because(
                 format!(
-                    "the backup {} is of a later moment, so it cannot be the beginning",
+                    "the backup {} is newer than that point in time, so the restore cannot begin with it",
                     manifest.name
                 ),
                 "leave out the name, and a suitable backup is chosen",
@@ -218,7 +218,7 @@ impl Generations {
 fn no_usable_backup(new: &Provenance, why: &str) -> BackupError {
     let (id, since) = (&new.cluster_id, time_text(new.time));
     let place = shell_quote(new.from_place.as_deref().unwrap_or("PLACE"));
-    // Without these options, the restore would lift later bans and repeat the mistake.
+    // Without these options, the restore would lift later bans and re-apply the mistake.
     let actors = new.spared_actors.iter();
     let mut spared: String = actors
         .map(|actor| format!(" --spare-by-actor={}", shell_quote(actor)))

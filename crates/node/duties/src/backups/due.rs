@@ -1,7 +1,7 @@
 //! Whether a full backup is due.
 //!
 //! That depends on the archived log after the newest backup, which may have millions of files. So a
-//! look examines only the files that are new. All names are listed once a day, to find lost files.
+//! check examines only the files that are new. All names are listed once a day, to find lost files.
 
 use std::time::Duration;
 
@@ -78,7 +78,7 @@ struct LogAfter {
 struct Watched {
     name: String,
     heartbeat: Option<Bytes>,
-    /// Since when the sign is the same. The clocks of the writer and of the place do not matter.
+    /// Since when the heartbeat has not changed, by this node's own clock.
     since: Instant,
     /// How much longer the writer is waited for, because it can continue after a restart.
     grace: Duration,
@@ -117,14 +117,14 @@ impl<'p> Schedule<'p> {
         Ok((None, unfinished))
     }
 
-    /// Looks at the place. `key` is the present one. `sure` is `now` without unconfirmed leaps.
+    /// Checks the backup location. `key` is the current key. `sure` is `now` without unconfirmed leaps.
     pub(super) async fn next(
         &mut self,
         key: Option<&Key>,
         now: Millis,
         sure: Millis,
     ) -> Result<Next, BackupError> {
-        // If this look fails, the writer may not reach the place either. So the watch begins anew.
+        // If this check fails, the writer may not reach the location either. So the wait restarts.
         let watched = self.watched.take();
         let (newest, unfinished) = self.newest(now).await?;
         let next = self.after(newest, key, [now, sure]).await?;

@@ -26,8 +26,8 @@ use crate::backups::Backups;
 const TICK_MAX: Duration = Duration::from_secs(10);
 /// An incomplete backup counts as interrupted after this many ticks without a sign of life.
 const SILENT_TICKS: u32 = 4;
-/// Pause between two looks for whether a backup is due.
-const LOOK: Duration = Duration::from_secs(600);
+/// Pause between two checks for whether a backup is due.
+const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// Pause between two deletions of what has expired, unless there is a new backup. If full backups
 /// are rare, the one before the last expires long before the next is made.
 const DELETE: Duration = Duration::from_secs(86_400);
@@ -43,11 +43,11 @@ pub async fn make_full_backups(backups: Arc<Backups>) {
     };
     let tick = TICK_MAX.min(Duration::from_secs(section.log_interval_seconds));
     let retries = RetryPolicy::default()
-        .reporting(|error| tracing::warn!(%error, "a request for a backup failed, and is repeated"));
+        .reporting(|error| tracing::warn!(%error, "a request for a backup failed, and is retried"));
     let place = open_place(&backups, section, Priority::Scheduled)
         .await
         .with_retries(retries);
-    // A look is repeated anyway, and its failure raises the alarm.
+    // A check is retried anyway, and its failure raises the alarm.
     let brief = place.fail_fast();
     let cluster = backups.node.cluster_id().to_string();
     let interval_ms = full_interval(section).as_secs() * 1_000;
@@ -59,7 +59,7 @@ pub async fn make_full_backups(backups: Arc<Backups>) {
         copier: Copier::new(&backups, section, &place, tick),
         deleted: None,
     };
-    // When to look next, unless the key no longer has this fingerprint.
+    // When to check next, unless the key no longer has this fingerprint.
     let mut planned: Option<(Instant, Option<String>)> = None;
     tokio::time::sleep(TICK_MAX - tick).await;
     loop {
@@ -82,15 +82,15 @@ pub async fn make_full_backups(backups: Arc<Backups>) {
         {
             continue;
         }
-        let looked = match key {
-            Ok(key) => maker.look(key.as_ref(), is_archiver).await,
+        let checked = match key {
+            Ok(key) => maker.back_up_if_due(key.as_ref(), is_archiver).await,
             Err(error) => Err(error.into()),
         };
-        if matches!(looked, Err(Problem::Interrupted)) {
+        if matches!(checked, Err(Problem::Interrupted)) {
             continue;
         }
-        planned = Some((Instant::now() + *looked.as_ref().unwrap_or(&RETRY), fingerprint));
-        backups.archive.lock().full_problem = looked.err().map(|problem| problem.to_string());
+        planned = Some((Instant::now() + *checked.as_ref().unwrap_or(&RETRY), fingerprint));
+        backups.archive.lock().full_problem = checked.err().map(|problem| problem.to_string());
     }
 }
 
@@ -106,9 +106,9 @@ struct Maker<'c> {
 
 impl Maker<'_> {
     /// Continues this node's backup, or makes one if it is due. Returns the pause until the next
-    /// look.
-    async fn look(&mut self, key: Option<&Key>, is_archiver: bool) -> Result<Duration, Problem> {
-        // The archiver reserves the place once it has found this cluster's history there.
+    /// check.
+    async fn back_up_if_due(&mut self, key: Option<&Key>, is_archiver: bool) -> Result<Duration, Problem> {
+        // The archiver reserves the backup location once it has found this cluster's history there.
         if !self.backups.shard.check_location(&self.place.fail_fast()).await? {
             return Ok(Duration::ZERO);
         }
@@ -127,12 +127,19 @@ impl Maker<'_> {
         let (newest, pause) = match next {
             Next::InProgress(_) => return Ok(Duration::ZERO),
             // The node that made it may have failed before the cluster knew of it.
-            Next::After(newest) => (*newest, LOOK),
+            Next::After(newest) => (*newest, CHECK_INTERVAL),
             Next::Due(why) => {
                 let made = self.copier.make(key).await?;
                 self.note(&made, Some(why));
                 // The last log file with the old key may end after this backup's state.
-                (made, if why == Why::Key { Duration::ZERO } else { LOOK })
+                (
+                    made,
+                    if why == Why::Key {
+                        Duration::ZERO
+                    } else {
+                        CHECK_INTERVAL
+                    },
+                )
             }
         };
         record(&self.backups.calls, &newest).await;
@@ -189,7 +196,7 @@ impl Maker<'_> {
 }
 
 /// Tells the cluster about a backup, so that its age can be watched. A failure does not make the
-/// backup useless, and the next look repeats this.
+/// backup useless, and the next check retries this.
 async fn record(calls: &Calls, manifest: &Manifest) {
     let state_time = manifest.shard().ok().and_then(ShardCopy::time);
     let step = BackupStep {
