@@ -75,7 +75,7 @@ async fn an_archive_without_a_full_backup_raises_the_alarm_until_it_has_one() {
     // The node waits for this incomplete backup, as it would for a slow one.
     let place = holdfast_backup::Place::open(folder.path().to_str().unwrap()).unwrap();
     place.reserve("scheduled-1").await.unwrap();
-    let cluster = archiving(1, folder.path()).await;
+    let cluster = start_archiving(1, folder.path()).await;
     let alarm = async || cluster.alarm(1, AlarmKind::BackupFails).await;
     wait_until("the alarm is raised", async || {
         (alarm().await).is_some_and(|text| text.contains("cannot be restored"))

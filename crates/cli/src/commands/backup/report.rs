@@ -49,7 +49,7 @@ impl Told {
     }
 }
 
-/// Whether the backup location had all writes that the old cluster has acknowledged, and what to do if not.
+/// Whether all acknowledged writes of the old cluster were archived, and what to do if not.
 pub(super) fn ending(report: &Report, directory: &Path, now: Millis) -> (Value, String) {
     let ArchiveEnd {
         cluster_id,

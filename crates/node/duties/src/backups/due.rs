@@ -117,7 +117,7 @@ impl<'p> Schedule<'p> {
         Ok((None, unfinished))
     }
 
-    /// Checks the backup location. `key` is the current key. `sure` is `now` without unconfirmed leaps.
+    /// Checks the backup location. `sure` is `now` without unconfirmed clock leaps.
     pub(super) async fn next(
         &mut self,
         key: Option<&Key>,
