@@ -85,13 +85,14 @@ impl<R> BatchableCall<'_, R> {
         deadline: Instant,
         trace: Trace<'_>,
     ) -> Option<Result<R, FailedAttempt>> {
-        // The wait in the lane must leave the node time to answer.
+        // Do not batch a call with a short timeout, because its wait in the queue must leave the
+        // node time to answer.
         if limit < 2 * SLOT_HOLD_MAX {
             return None;
         }
         let call = v1::BatchedCall {
-            traceparent: trace.parent(),
-            tracestate: trace.state().to_owned(),
+            traceparent: trace.traceparent(),
+            tracestate: trace.tracestate().to_owned(),
             ..self.call
         };
         let (reply, replied) = oneshot::channel();
@@ -104,7 +105,7 @@ impl<R> BatchableCall<'_, R> {
         let address = node.get().map_or(UNSENT_NODE_NAME, String::as_str);
         let answer = match replied {
             Ok(Ok(reply)) => reply?,
-            // Without details, the outcome counts as unknown.
+            // This status has no error details, so the call's outcome counts as unknown.
             Ok(Err(_)) => Err(Status::unavailable(
                 "the batch ended without an answer to this call",
             )),
@@ -132,8 +133,8 @@ impl Batcher {
         self.reads = Lane::new(BatchRouter::new(endpoints.clone(), Some(nearby)));
     }
 
-    /// Registers a call. `None` if it cannot be batched. The inner `None` means that it is sent
-    /// unbatched anyway.
+    /// Counts a call as in progress in its lane. `None` if the call cannot be batched. The inner
+    /// `None` means that it is sent unbatched anyway.
     pub(crate) fn register_call<M: Rpc, R: Message + Default>(
         &self,
         request: &M,

@@ -47,7 +47,7 @@ pub(crate) enum Effect {
 pub(crate) struct Call<'a> {
     pub(crate) config: &'a ClientConfig,
     pub(crate) endpoints: &'a Endpoints,
-    /// The nodes that are tried before `endpoints`.
+    /// The nearby nodes, which are tried before `endpoints`.
     pub(crate) nearby: Option<&'a NearbyNodes>,
     pub(crate) options: &'a CallOptions,
     pub(crate) effect: Effect,
@@ -77,11 +77,11 @@ impl Call<'_> {
         S: Fn(Channel, Request<M>) -> F,
         F: Future<Output = Result<Response<R>, Status>>,
     {
-        self.run_with(None, message, send)
+        self.run_batchable(None, message, send)
     }
 
     /// Like [`run`](Self::run). The first attempt may be a part of a batch.
-    pub(crate) async fn run_with<M, R, F, S>(
+    pub(crate) async fn run_batchable<M, R, F, S>(
         &self,
         mut batched: Option<BatchableCall<'_, R>>,
         message: M,

@@ -119,7 +119,7 @@ impl Watch {
             }
             let message = match self.first.take() {
                 Some(first) => Ok(Some(first)),
-                None => self.read().await,
+                None => self.read_message().await,
             };
             match message {
                 Ok(Some(message)) => {
@@ -153,7 +153,7 @@ impl Watch {
     }
 
     /// The next message of the current stream. `None`: the stream has ended.
-    async fn read(&mut self) -> Result<Option<v1::WatchAccountsResponse>, Status> {
+    async fn read_message(&mut self) -> Result<Option<v1::WatchAccountsResponse>, Status> {
         let Some(stream) = &mut self.stream else {
             return Ok(None);
         };

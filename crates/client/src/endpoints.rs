@@ -70,7 +70,8 @@ pub(crate) struct Target {
 }
 
 impl Endpoints {
-    /// `start` selects the first seed, so that not all clients begin with the same node.
+    /// Creates the endpoints. `start` selects the first seed address, so that not all clients begin
+    /// with the same node.
     pub(crate) fn new(seeds: &[String], connector: Connector, start: usize) -> Result<Self, InvalidEndpoint> {
         let mut channels = BTreeMap::new();
         let mut canonical = Vec::new();

@@ -24,7 +24,7 @@ pub(crate) struct CallIdentity {
 }
 
 impl CallIdentity {
-    /// An empty caller name is not sent.
+    /// Creates the identity of a caller. An empty caller name is not sent.
     pub(crate) fn new(caller: &str) -> Result<Self, InvalidEndpoint> {
         let value = (!caller.is_empty()).then(|| caller.parse()).transpose();
         Ok(CallIdentity {

@@ -107,8 +107,8 @@ pub struct Import {
     passed_over: Option<u64>,
     /// Index up to which the service has completed all items, according to the latest header.
     settled_through: u64,
-    /// Since when the oldest item, or the first connection attempt, has been waiting. `None` if
-    /// nothing is waiting.
+    /// When the oldest item, or the first connection attempt, began to wait. `None` if nothing is
+    /// waiting.
     waiting_since: Option<Instant>,
     failures: u32,
     /// Number of nodes that refused since the last result because their disk is nearly full.
@@ -232,11 +232,11 @@ impl Import {
                 self.close().await;
                 break;
             }
-            match self.advance().await {
+            match self.advance_import().await {
                 Ok(None) => {}
                 Ok(Some(event)) => return Some(Ok(event)),
                 Err(error) => {
-                    if let Err(error) = self.recover(error).await {
+                    if let Err(error) = self.back_off_or_fail(error).await {
                         self.over = true;
                         return Some(Err(error));
                     }
@@ -247,7 +247,7 @@ impl Import {
     }
 
     /// Does one unit of work: returns a result, connects, or transfers a batch of items or results.
-    async fn advance(&mut self) -> Result<Option<ImportEvent>, ClientError> {
+    async fn advance_import(&mut self) -> Result<Option<ImportEvent>, ClientError> {
         if let Some(result) = self.window.take_local_result() {
             self.record_progress();
             return Ok(Some(ImportEvent::Result(result)));
@@ -266,7 +266,7 @@ impl Import {
             answer = connection.results.message() => {
                 let answer = answer.map_err(|status| ClientError::from_status(&status))?;
                 let Some(answer) = answer else {
-                    return Err(unavailable("the service ended the import before the last result"));
+                    return Err(unavailable_error("the service ended the import before the last result"));
                 };
                 // Ignore a second header, and kinds of messages from later releases.
                 if let Some(Output::Batch(batch)) = answer.payload {
@@ -298,7 +298,7 @@ impl Import {
                 Ok(None)
             }
             () = tokio::time::sleep(self.options.stall_timeout), if !self.window.is_empty() => {
-                Err(unavailable("the service stopped responding during an import"))
+                Err(unavailable_error("the service stopped responding during an import"))
             }
         }
     }
@@ -378,7 +378,7 @@ impl Import {
         }
         let header = header.map_err(&failed)?;
         let Some(Output::Header(header)) = header.and_then(|message| message.payload) else {
-            return Err(unavailable(
+            return Err(unavailable_error(
                 "the service did not send the header of the import first",
             ));
         };
@@ -460,7 +460,7 @@ impl Import {
 
     /// Waits after a failure, so that the next step opens another stream. Returns the error if that
     /// cannot help.
-    async fn recover(&mut self, mut error: ClientError) -> Result<(), ClientError> {
+    async fn back_off_or_fail(&mut self, mut error: ClientError) -> Result<(), ClientError> {
         if let Some(Connection { address, .. }) = self.connection.take() {
             let accounts = &self.client.shared.accounts;
             if accounts.identity().renews_token_after(&error) {
@@ -553,6 +553,6 @@ pub(crate) fn release_too_old(address: &str, what: &str) -> ClientError {
     ClientError::local(Code::Unimplemented, message, Outcome::NotApplied)
 }
 
-fn unavailable(message: &str) -> ClientError {
+fn unavailable_error(message: &str) -> ClientError {
     ClientError::local(Code::Unavailable, message, Outcome::Unknown)
 }

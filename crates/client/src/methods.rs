@@ -40,7 +40,7 @@ macro_rules! function {
                 let (_running, batched) = batcher
                     .and_then(|batcher| batcher.register_call(&request))
                     .unzip();
-                call.run_with(batched.flatten(), request, |channel, request| async move {
+                call.run_batchable(batched.flatten(), request, |channel, request| async move {
                     let stub = v1::$module::$stub::new(channel);
                     stub.max_decoding_message_size(RESPONSE_BYTES_MAX)
                         .$name(request)

@@ -82,7 +82,7 @@ struct Node {
 struct Load {
     /// How much more work this node has been given than the least busy one, in reads.
     lead: usize,
-    /// How often in a row another node was chosen.
+    /// How many times in a row this node was skipped in favor of another.
     passes: usize,
 }
 
@@ -129,7 +129,8 @@ pub(crate) struct Attempt<'a> {
 }
 
 impl NearbyNodes {
-    /// `turn` selects the first node, so that not all clients begin with the same.
+    /// Starts with an empty node list. `turn` selects the first node, so that not all clients begin
+    /// with the same node.
     pub(crate) fn new(caller: Near, spreads: bool, connector: Connector, turn: usize) -> Self {
         let state = BalancerState {
             nodes: Vec::new(),
@@ -356,8 +357,8 @@ mod tests {
     use super::*;
     use crate::config::ClientConfig;
 
-    /// A caller in zone `a`, which has two nodes. Its region has a third.
-    fn nearby() -> NearbyNodes {
+    /// The nodes near a caller in zone `a`: two in that zone, and a third in the same region.
+    fn sample_nearby_nodes() -> NearbyNodes {
         nearby_in("a", false)
     }
 
@@ -407,7 +408,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn reads_leave_the_zone_only_while_its_nodes_fail() {
-        let nearby = nearby();
+        let nearby = sample_nearby_nodes();
         assert_eq!(nodes_used(&nearby, |_| Some(1)).await, "a:1 a:2");
         assert_eq!(
             nodes_used(&nearby, |node| (node == "b:1").then_some(1)).await,
@@ -468,7 +469,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_slow_batch_does_not_make_a_node_slow() {
-        let nearby = nearby();
+        let nearby = sample_nearby_nodes();
         nodes_used(&nearby, |_| Some(1)).await;
         let batch = Vec::from_iter((0..10).filter_map(|_| nearby.pick(Some("a:2"), true, 1)));
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -480,7 +481,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_or_silent_node_is_avoided() {
-        let nearby = nearby();
+        let nearby = sample_nearby_nodes();
         let one_is_slow = |node: &str| Some(if node == "a:1" { 50 } else { 1 });
         nodes_used(&nearby, one_is_slow).await;
         assert_eq!(nodes_used(&nearby, one_is_slow).await, "a:2");

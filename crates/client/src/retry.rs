@@ -45,7 +45,7 @@ pub enum Step {
 pub struct Progress {
     /// Number of attempts, including the failed one.
     pub attempts: u32,
-    /// Number of further attempts without a wait, because they go to nodes that have not been tried
+    /// How many further attempts need no backoff, because they go to nodes that have not been tried
     /// yet.
     pub free_moves: u32,
     /// Time until the deadline.
@@ -77,7 +77,7 @@ impl RetryPolicy {
 /// Whether retrying the same call can succeed.
 pub fn can_help(error: &ClientError) -> bool {
     if error.reason == "REQUEST_ID_EXPIRED" {
-        // The id will still be expired.
+        // A retry cannot help, because the request ID will still be expired.
         return false;
     }
     if error.reason.is_empty() {

@@ -21,7 +21,7 @@ impl Trace<'_> {
     }
 
     /// The value of `traceparent`.
-    pub(crate) fn parent(self) -> String {
+    pub(crate) fn traceparent(self) -> String {
         let id = match self {
             Trace::Given(parent) => return parent.to_owned(),
             Trace::Fresh(id) => id.to_be_bytes(),
@@ -42,7 +42,7 @@ impl Trace<'_> {
     }
 
     /// The value of `tracestate`, or an empty text.
-    pub(crate) fn state(self) -> &'static str {
+    pub(crate) fn tracestate(self) -> &'static str {
         match self {
             Trace::Given(_) => "",
             Trace::Fresh(_) => TRACESTATE_UNDECIDED,
@@ -50,14 +50,14 @@ impl Trace<'_> {
     }
 
     pub(crate) fn add_to(self, metadata: &mut MetadataMap) {
-        if let Ok(mut value) = self.parent().parse::<MetadataValue<Ascii>>() {
+        if let Ok(mut value) = self.traceparent().parse::<MetadataValue<Ascii>>() {
             // Every trace id is different. Marking it as sensitive keeps it out of HTTP/2's header
             // tables, where it would displace headers that repeat.
             value.set_sensitive(true);
             metadata.insert("traceparent", value);
         }
-        if !self.state().is_empty() {
-            metadata.insert("tracestate", MetadataValue::from_static(self.state()));
+        if !self.tracestate().is_empty() {
+            metadata.insert("tracestate", MetadataValue::from_static(self.tracestate()));
         }
     }
 }
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn a_traceparent_has_the_standard_form() {
-        let value = Trace::fresh().parent();
+        let value = Trace::fresh().traceparent();
         let parts: Vec<&str> = value.split('-').collect();
         assert_eq!(
             parts.iter().map(|part| part.len()).collect::<Vec<_>>(),
@@ -79,6 +79,6 @@ mod tests {
                 .bytes()
                 .all(|b| b == b'-' || b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
         );
-        assert_ne!(value, Trace::fresh().parent());
+        assert_ne!(value, Trace::fresh().traceparent());
     }
 }

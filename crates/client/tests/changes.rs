@@ -21,7 +21,7 @@ struct Script {
     end: Option<Status>,
 }
 
-/// A server that serves one script after the other.
+/// A server that answers each new stream with its next script.
 #[derive(Clone, Default)]
 struct ScriptedServer {
     scripts: Arc<Mutex<VecDeque<Script>>>,
@@ -49,7 +49,7 @@ impl ScriptedServer {
         scripted
     }
 
-    fn starts(&self) -> Vec<Option<Start>> {
+    fn start_positions(&self) -> Vec<Option<Start>> {
         self.starts.lock().unwrap().clone()
     }
 }
@@ -138,7 +138,7 @@ async fn a_broken_stream_continues_after_its_last_message() {
         (error.code, error.reason.as_str()),
         (Code::OutOfRange, "CURSOR_EXPIRED")
     );
-    assert_eq!(server.starts(), [None, start_after("b")]);
+    assert_eq!(server.start_positions(), [None, start_after("b")]);
 }
 
 #[tokio::test]
@@ -164,9 +164,9 @@ async fn a_stream_leaves_the_leader_and_nodes_without_the_service() {
     if first.from_leader {
         assert_eq!(first.cursor, "a");
         assert_eq!(watch.next().await.unwrap().cursor, "b");
-        assert_eq!(follower.starts(), [start_after("a")]);
+        assert_eq!(follower.start_positions(), [start_after("a")]);
     } else {
         assert_eq!(first.cursor, "b");
-        assert!(leader.starts().is_empty());
+        assert!(leader.start_positions().is_empty());
     }
 }

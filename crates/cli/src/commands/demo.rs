@@ -83,7 +83,7 @@ fn run_until_signal(
         ready => ready.map_err(to_failure)?,
     }
     introduction::print(cluster, program, demo.data_dir.is_some(), format)?;
-    supervisor.watch()
+    supervisor.supervise_nodes()
 }
 
 /// Writes the nodes' configurations, unless the directory has those of an earlier demo.

@@ -135,7 +135,7 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
         export.state.clone()
     };
     let path = export.file.as_ref().or(export.out.as_ref());
-    export.warn_of_extension(path);
+    export.warn_if_wrong_extension(path);
     // Check the target before anything is written.
     let target = path.map_or(Ok(Target::Stdout), |path| Target::resolve(path))?;
     let to_stdout = target == Target::Stdout;
@@ -242,7 +242,7 @@ impl Export {
     }
 
     /// Warns if JSON is written to a file whose name ends in `.csv` or `.parquet`.
-    fn warn_of_extension(&self, path: Option<&PathBuf>) {
+    fn warn_if_wrong_extension(&self, path: Option<&PathBuf>) {
         let ending = path.and_then(|path| path.extension()?.to_str());
         let ending = ending.unwrap_or_default().to_ascii_lowercase();
         if self.format == FileFormat::Json && ["csv", "parquet"].contains(&ending.as_str()) {
@@ -335,7 +335,7 @@ impl ExportJob<'_> {
         Ok(exported)
     }
 
-    /// Copies one export into `writer`.
+    /// Writes the accounts of one export stream to `writer`.
     async fn write_accounts(
         &self,
         mut export: holdfast_client::Export,

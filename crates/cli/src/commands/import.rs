@@ -147,8 +147,8 @@ impl Import {
 
     /// The final result of a completed import. Fails if lines were rejected.
     fn check_outcome(&self, rejected: u64, origin: &Origin) -> Result<(), Failure> {
-        // For a stream, a field that no record has can be detected only at its end. With a mapping
-        // file, that is only a warning, because the stream may hold just a few changes.
+        // If the input is a stream, a field that no record has is noticed only at the end. With a
+        // mapping file, that is only a warning, because the stream may hold just a few changes.
         if let Some(mapping) = origin.mapping().filter(|_| is_special(&self.file))
             && let Err(mut failure) = survey::check_met(mapping).map_err(Failure::from)
         {
@@ -256,7 +256,7 @@ pub(crate) async fn run(import: &Import, global: &Global) -> Result<(), Failure>
     if is_file {
         rules::reconcile_rules(&client, global, &import.file, import.restore).await?;
     } else if import.restore && matches!(input.origin, Origin::Holdfast) {
-        rules::warn_of_stream(global);
+        rules::warn_rules_not_restored(global);
     }
     let rejected = send_accounts(import, global, &client, import_id, generation, input).await?;
     if let Some(id_file) = &id_file {

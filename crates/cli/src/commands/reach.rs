@@ -47,7 +47,7 @@ impl SessionOwner<'_> {
     }
 
     /// A line for each plain collection, in which sessions cannot be ended automatically.
-    pub(crate) fn unreached(self, reach: &SessionReach) -> Vec<String> {
+    pub(crate) fn unended_session_lines(self, reach: &SessionReach) -> Vec<String> {
         let line = |name: &String| {
             format!(
                 "not reached: the plain collection {name}; only if it holds sessions or login tokens, \
@@ -59,7 +59,7 @@ impl SessionOwner<'_> {
     }
 
     /// A line for the collections in which sessions have ended, then the lines of
-    /// [`Self::unreached`].
+    /// [`Self::unended_session_lines`].
     pub(crate) fn lines(self, reach: &SessionReach) -> Vec<String> {
         let (SessionOwner::Account(name) | SessionOwner::Realm(name)) = self;
         let first = match reach.reached.join(", ").as_str() {
@@ -68,7 +68,7 @@ impl SessionOwner<'_> {
             ),
             names => format!("the sessions of {name} have ended in: {names}"),
         };
-        [vec![first], self.unreached(reach)].concat()
+        [vec![first], self.unended_session_lines(reach)].concat()
     }
 
     /// The output of `end-sessions`, as JSON and as text. Nodes before release 0.7.0 send no

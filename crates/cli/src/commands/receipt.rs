@@ -112,7 +112,7 @@ async fn print_verifier_keys(all: bool, global: &Global) -> Result<(), Failure> 
 }
 
 /// Verifies a receipt with any of these keys, one per line, and returns its text.
-fn verify_with_any(receipt: &[u8], keys: &str) -> Result<String, NoteError> {
+fn verify_with_any_key(receipt: &[u8], keys: &str) -> Result<String, NoteError> {
     let mut refusal = NoteError::BadKey("it must have the form NAME+ID+KEY");
     for key in keys.lines().map(str::trim).filter(|key| !key.is_empty()).rev() {
         match note::verify(receipt, key) {
@@ -123,7 +123,8 @@ fn verify_with_any(receipt: &[u8], keys: &str) -> Result<String, NoteError> {
     Err(refusal)
 }
 
-/// With release 0.3.0, a restored cluster signed with the key of the original.
+/// Warns if the receipt is from another cluster than its key. In release 0.3.0, a restored cluster
+/// signed receipts with the original cluster's key.
 fn warn_of_inherited_key(text: &str, key: &str) {
     let issuer = text.lines().find_map(|line| line.strip_prefix("cluster: "));
     if let Some((issuer, maker)) = issuer.zip(ReceiptKey::cluster_of(key))
@@ -144,7 +145,7 @@ impl Verify {
             path => String::from_utf8_lossy(&read_bounded(path)?).replace('\u{feff}', ""),
         };
         let receipt = read_bounded(&self.file)?;
-        let text = verify_with_any(&receipt, &key).map_err(|error| {
+        let text = verify_with_any_key(&receipt, &key).map_err(|error| {
             let (subject, hint) = match error {
                 NoteError::BadKey(_) => {
                     return Failure::usage(format!("--key: {error}"))

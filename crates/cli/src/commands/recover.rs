@@ -16,7 +16,7 @@ use holdfast_wire::convert::time::timestamp;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
-use super::backup::{RestoreArgs, TerminalHost, Told, failed, open_engine, read_keys, with_advice};
+use super::backup::{RenderedReport, RestoreArgs, TerminalHost, failed, open_engine, read_keys, with_advice};
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
@@ -63,12 +63,12 @@ pub(crate) async fn run(recover: &Recover, global: &Global) -> Result<(), Failur
     let config = settings::configuration(&recover.config)?;
     require_data_dir(&recover.from)?;
     let ended = Box::pin(create_cluster(recover, &config, global)).await;
-    // Reading the old directory creates files there, too.
+    // Fix the file owner in the old data directory too, because opening it creates files there.
     ended.and(data_dir::give_to_owner(&recover.from))
 }
 
-/// Fails unless this is a node's data directory. The files of any other directory must not get
-/// another owner.
+/// Fails unless this is a node's data directory, because the command later changes the owner of the
+/// files in it.
 pub(super) fn require_data_dir(directory: &Path) -> Result<(), Failure> {
     let why = || format!("{} is not the data directory of a node", directory.display());
     let is_one = directory.join("FORMAT").exists();
@@ -86,7 +86,8 @@ pub(super) async fn open_survivor(directory: &Path) -> Result<(Arc<dyn Engine>, 
     Ok((engine, survivor))
 }
 
-/// Creates the new cluster, or says what it would have.
+/// Creates the new cluster from the surviving node's data. If the loss of the other members is not
+/// confirmed, only prints a report.
 async fn create_cluster(recover: &Recover, config: &Config, global: &Global) -> Result<(), Failure> {
     let (engine, survivor) = open_survivor(&recover.from).await?;
     let (restoring, directory) = (&recover.restoring, &config.node.data_dir);
@@ -101,7 +102,7 @@ async fn create_cluster(recover: &Recover, config: &Config, global: &Global) -> 
         });
     }
     let keys = read_keys(&recover.key_file, recover.allow_unencrypted)?;
-    let generations = restoring.generations(None, keys, config).await?;
+    let generations = restoring.read_generations(None, keys, config).await?;
     let (origin, mut desk) = (
         Origin::of_survivor(survivor, &*engine),
         TerminalHost::new(directory, 0, false),
@@ -131,7 +132,7 @@ async fn create_cluster(recover: &Recover, config: &Config, global: &Global) -> 
     })?;
     data_dir::give_to_owner(directory)?;
 
-    let told = Told::of(&made, &desk);
+    let told = RenderedReport::of(&made, &desk);
     document["created"] = json!(true);
     document["data_dir"] = json!(directory);
     document["cluster_id"] = json!(order.new.cluster_id.to_string());
@@ -161,8 +162,8 @@ fn report_json(survivor: &Survivor) -> Value {
     })
 }
 
-/// Whether all other members were named as lost. Without `--lost`, only the report is wanted.
-/// Refuses if another member may still run, or if the wrong ones were named.
+/// Whether `--lost` names all other members. Without `--lost`, the user wants only the report.
+/// Fails if another member may still run, or if `--lost` names the wrong members.
 async fn is_confirmed(recover: &Recover, survivor: &Survivor, report: &str) -> Result<bool, Failure> {
     require_stopped(survivor).await?;
     let others: BTreeSet<u64> = survivor.others.iter().map(|member| member.id).collect();
@@ -215,7 +216,7 @@ fn missing_entries(survivor: &Survivor) -> u64 {
     held.unwrap_or(0).saturating_sub(survivor.last_log.index)
 }
 
-/// Describes what the new cluster would have, and what may be missing.
+/// Describes the data that the recovered cluster would contain, and which writes may be missing.
 fn report_text(survivor: &Survivor) -> String {
     let mut text = format!(
         "node {} of cluster {} has the log up to entry {} of term {}, from {}",

@@ -83,7 +83,8 @@ impl RuleArgs {
         for (name, length) in &self.attribute {
             match length {
                 Some(length) => drop(retention.attributes.insert(name.clone(), time::duration(*length))),
-                // Otherwise a mistyped attribute name would silently leave the rule in force.
+                // Refuse to remove an unknown rule, because a mistyped attribute name would
+                // silently leave the real rule in force.
                 None if retention.attributes.remove(name).is_none() => {
                     return Err(Failure::usage(format!(
                         "--attribute: the realm has no rule for {name}"

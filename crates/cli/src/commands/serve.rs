@@ -6,7 +6,7 @@ use clap::Args;
 use holdfast_node::StartError;
 use serde_json::json;
 
-use crate::serve::settings::{SettingSources, merge, validate};
+use crate::serve::settings::{SettingSources, merge_sources, validate};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 
@@ -70,7 +70,7 @@ impl Serve {
 /// Runs the node.
 pub(crate) fn run(serve: &Serve, format: Format) -> Result<(), Failure> {
     let sources = serve.setting_sources();
-    let settings = merge(&sources, std::env::vars());
+    let settings = merge_sources(&sources, std::env::vars());
     if serve.check_config {
         return check_config(&sources, settings, format);
     }
@@ -131,7 +131,7 @@ mod tests {
         let Command::Serve(serve) = Cli::parse_from(line.split(' ')).command else {
             panic!("another command")
         };
-        let settings = merge(&serve.setting_sources(), std::iter::empty()).unwrap();
+        let settings = merge_sources(&serve.setting_sources(), std::iter::empty()).unwrap();
         for (name, value) in [
             ("node.id", "3"),
             ("node.data_dir", "elsewhere"),

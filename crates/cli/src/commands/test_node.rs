@@ -23,7 +23,7 @@ use serde_json::json;
 use tokio::net::TcpSocket;
 use uuid::Uuid;
 
-use crate::serve::settings::{SettingSources, merge, validate};
+use crate::serve::settings::{SettingSources, merge_sources, validate};
 use crate::terminal::exit::{Exit, Failure};
 
 /// How long the node may take to become ready. It needs less than a second, unless the machine is
@@ -76,10 +76,11 @@ fn run_in_directory(home: &Path) -> Result<(), Failure> {
         ],
         ..SettingSources::default()
     };
-    let (config, _warnings) = validate(&sources, merge(&sources, std::iter::empty())?)?;
+    let (config, _warnings) = validate(&sources, merge_sources(&sources, std::iter::empty())?)?;
 
     let has_pipe = rustix::fs::fstat(io::stdin()).is_ok_and(|input| {
-        // Node.js gives its children sockets in place of pipes.
+        // Accept a socket too, because Node.js connects its child processes by sockets instead of
+        // pipes.
         matches!(
             FileType::from_raw_mode(input.st_mode),
             FileType::Fifo | FileType::Socket

@@ -22,8 +22,8 @@ use crate::terminal::args::{AuditArgs, Global, field_name, not_empty, parse_time
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::signals;
 
-/// How long to try to connect to the destination when the command starts. Later, it waits until the
-/// destination works again.
+/// The timeout for connecting to the destination when the command starts. After the start, the
+/// command waits indefinitely for the destination to recover.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The options that store a position in the feed. They conflict with the `--by-…` and `--until`
@@ -174,7 +174,15 @@ pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
         false => None,
     };
     let (file, acknowledger) = (cursor_file.as_ref(), acknowledger.as_ref());
-    let following = follow(&client, request, &call, &mut *sink, file, acknowledger, notify);
+    let following = follow(
+        &client,
+        request,
+        &call,
+        &mut *sink,
+        file,
+        acknowledger,
+        print_notice,
+    );
     let Some(acknowledger) = acknowledger else {
         return Ok(following.await?);
     };
@@ -206,7 +214,7 @@ async fn register_consumer(
         request.parent.clone(),
         name.clone(),
         &global.call(),
-        notify,
+        print_notice,
     )
     .await?;
     let known = known.unwrap_or_default();
@@ -234,7 +242,7 @@ async fn register_consumer(
     )))
 }
 
-fn notify(message: &str) {
+fn print_notice(message: &str) {
     note!("{message}");
 }
 
@@ -264,7 +272,7 @@ impl Watch {
         // Only warn, because a realm without merges does not need these change kinds.
         let merges = [v1::ChangeKind::Merged, v1::ChangeKind::MergeUndone];
         if self.acknowledge && !self.kind.is_empty() && !merges.iter().all(|kind| self.kind.contains(kind)) {
-            notify(
+            print_notice(
                 "warning: without `--kind merged --kind merge-undone`, receipts name this consumer as pending once it \
                  misses such a change",
             );
@@ -281,7 +289,11 @@ impl Watch {
         let format = self.format.map(ChangeFormat::from);
         let Some(url) = &self.to else {
             self.check_acknowledgements(false)?;
-            let lines = Lines::open(self.file.as_deref(), format.unwrap_or(ChangeFormat::Json), notify)?;
+            let lines = Lines::open(
+                self.file.as_deref(),
+                format.unwrap_or(ChangeFormat::Json),
+                print_notice,
+            )?;
             if self.acknowledge && !lines.is_durable() {
                 let why = "--acknowledge needs a file or --to, because the reader of a pipe may lose changes";
                 return Err(Failure::usage(why));
@@ -299,7 +311,7 @@ impl Watch {
         };
         let destination = Destination::parse(url, self.password_file.as_deref())?;
         if destination.is_table()
-            && let Some(option) = self.option_without_meaning_for_tables()
+            && let Some(option) = self.unsupported_table_option()
         {
             return Err(Failure::usage(format!(
                 "{option} cannot be used with a table, which holds all accounts and its own position"
@@ -312,12 +324,13 @@ impl Watch {
             states: &self.state,
             is_continued,
             connect_timeout: global.timeout.unwrap_or(CONNECT_TIMEOUT),
-            notify,
+            print_notice,
         };
         Ok(destination.open(options).await?)
     }
 
-    /// Where to begin without a cursor. `None`: with the next change.
+    /// The start position in the change feed if there is no cursor. `None`: begin with the next
+    /// change.
     fn start_position(&self) -> Result<Option<Start>, Failure> {
         if self.snapshot {
             return Ok(Some(Start::Snapshot(v1::SnapshotStart {})));
@@ -356,7 +369,7 @@ impl Watch {
 
     /// A given option that makes no sense for a table, if any. A table always holds all accounts,
     /// and stores its own position.
-    fn option_without_meaning_for_tables(&self) -> Option<&'static str> {
+    fn unsupported_table_option(&self) -> Option<&'static str> {
         let options = [
             ("--cursor-file", self.cursor_file.is_some()),
             ("--since", self.since.is_some()),

@@ -52,14 +52,14 @@ pub(super) static STOPPING: AtomicBool = AtomicBool::new(false);
 struct ShutdownLogFilter;
 
 impl ShutdownLogFilter {
-    fn concerns(metadata: &Metadata<'_>) -> bool {
+    fn is_openraft_event(metadata: &Metadata<'_>) -> bool {
         metadata.target().starts_with("openraft")
     }
 }
 
 impl<S: tracing::Subscriber> Layer<S> for ShutdownLogFilter {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        if ShutdownLogFilter::concerns(metadata) {
+        if ShutdownLogFilter::is_openraft_event(metadata) {
             Interest::sometimes()
         } else {
             Interest::always()
@@ -67,7 +67,7 @@ impl<S: tracing::Subscriber> Layer<S> for ShutdownLogFilter {
     }
 
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
-        !(ShutdownLogFilter::concerns(metadata) && STOPPING.load(Ordering::Relaxed))
+        !(ShutdownLogFilter::is_openraft_event(metadata) && STOPPING.load(Ordering::Relaxed))
     }
 }
 

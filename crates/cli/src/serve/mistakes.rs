@@ -31,8 +31,8 @@ pub(super) fn find_rounded_number(path: &str, given: &Value, read: &Value) -> Op
     }
 }
 
-/// A data directory with `~` or a variable in its path, which only a shell replaces. An existing
-/// directory is accepted, because an earlier release may have created it under this name.
+/// Reports a data directory whose path contains `~` or a variable, which only a shell expands. An
+/// existing directory is accepted, because an earlier release may have created it under this name.
 pub(super) fn check_unexpanded_path(data_dir: &Path) -> Option<ConfigProblem> {
     let path = data_dir.to_string_lossy();
     let is_for_a_shell = path.starts_with('~') || path.contains('$');

@@ -165,8 +165,9 @@ fn engine_options(config: &Config) -> OpenOptions {
 /// Opens the engine and starts the node. Shuts it down cleanly after a signal.
 async fn serve_until_signal(config: Config, filter: FilterReloader) -> Result<(), Failure> {
     let mut signals = Signals::install()?;
-    // SIGHUP asks for a reload. Only a node in a terminal that has nothing to reload ends as usual,
-    // because the signal then means that the terminal was closed.
+    // SIGHUP asks the node to reload its certificates. If the node runs in a terminal and has
+    // nothing to reload, SIGHUP ends it as usual, because the signal then means that the terminal
+    // was closed.
     let has_terminal = stdin().is_terminal() || stdout().is_terminal() || stderr().is_terminal();
     let reloads = config.tls.is_some() || !has_terminal;
     let hang_up = reloads
@@ -242,7 +243,8 @@ async fn serve_until_signal(config: Config, filter: FilterReloader) -> Result<()
 fn start_failure(error: &StartError) -> Failure {
     let exit = match error {
         StartError::Config(_) | StartError::Transport(_) | StartError::Found(_) => Exit::Usage,
-        // Worth a restart: the address or the other voters may become available.
+        // Exit with a code that allows a restart, because the address or the other voters may
+        // become available.
         StartError::NoSuchAddress(_) | StartError::NoMajority { .. } => Exit::Unavailable,
         StartError::Consensus(_)
         | StartError::IdUsed { .. }

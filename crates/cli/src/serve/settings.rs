@@ -33,7 +33,7 @@ pub(crate) fn configuration(file: &Path) -> Result<Config, Failure> {
         flags: vec![("insecure", Some(true.into()))],
         ..SettingSources::default()
     };
-    let settings = merge(&sources, std::env::vars())?;
+    let settings = merge_sources(&sources, std::env::vars())?;
     let (config, warnings) = validate(&sources, settings)?;
     for warning in warnings {
         note!("warning: {warning}");
@@ -85,7 +85,7 @@ fn read_and_check(
         .as_deref()
         .map_or("the configuration".into(), |path| path.display().to_string());
     let failure = Failure::usage(format!("{source} is invalid:{}", listed.concat()));
-    // This is what a first `holdfast serve` after the installation prints.
+    // A first `holdfast serve` without any configuration ends here, so it gets its own hint.
     let is_first = sources.file.is_none() && config.node.id == 0;
     Err(match warnings.is_empty() {
         true if is_first => failure.hint(
@@ -102,7 +102,7 @@ fn config_error(error: config::ConfigError) -> Failure {
 }
 
 /// Merges all sources of settings.
-pub(crate) fn merge(
+pub(crate) fn merge_sources(
     sources: &SettingSources,
     environment: impl Iterator<Item = (String, String)>,
 ) -> Result<config::Config, Failure> {
@@ -201,7 +201,7 @@ mod tests {
         sources: &SettingSources,
         environment: impl Iterator<Item = (String, String)>,
     ) -> Result<Config, Failure> {
-        merge(sources, environment).and_then(deserialize_config)
+        merge_sources(sources, environment).and_then(deserialize_config)
     }
 
     #[test]
@@ -304,7 +304,8 @@ mod tests {
         ] {
             std::fs::write(&file, text).unwrap();
             let sources = sources(Some(file.clone()));
-            let read = merge(&sources, environment(&[])).and_then(|settings| validate(&sources, settings));
+            let read =
+                merge_sources(&sources, environment(&[])).and_then(|settings| validate(&sources, settings));
             let message = read.unwrap_err().message;
             assert!(message.contains(expected), "{message}");
         }

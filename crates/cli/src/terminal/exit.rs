@@ -62,7 +62,7 @@ impl Exit {
     }
 }
 
-/// The table for `--help`.
+/// The table of exit codes in `--help`.
 pub(crate) const EXIT_CODES_HELP: &str = "\
 Exit codes:
   0  success
@@ -133,7 +133,7 @@ impl Failure {
         self
     }
 
-    /// A failure of a file or the terminal.
+    /// The failure for an I/O error on a file or the terminal.
     pub(crate) fn io(what: impl std::fmt::Display, error: &std::io::Error) -> Self {
         Self::new(Exit::of_io(error.kind()), format!("{what}: {error}"))
     }

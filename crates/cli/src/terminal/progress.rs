@@ -57,7 +57,7 @@ impl Progress {
         }
     }
 
-    /// Skips work of an earlier run. It counts towards the bar but not towards the rate.
+    /// Advances the bar past the input of an earlier run, without counting it towards the rate.
     pub(crate) fn resume_at(&self, bytes: u64) {
         self.bar.set_position(bytes);
         self.bar.reset_eta();

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 use holdfast_client::new_request_id;
 
-/// Set once a change is about to be sent. A command sends at most one with a request ID.
+/// Set just before a change is sent. A command sends at most one change with a request ID.
 static SENT_REQUEST: OnceLock<SentRequest> = OnceLock::new();
 
 struct SentRequest {

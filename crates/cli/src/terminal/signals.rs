@@ -35,7 +35,7 @@ pub(crate) fn listen(kind: SignalKind) -> Result<Signal, Failure> {
 }
 
 /// Listens for SIGHUP, unless the signal is ignored, as under `nohup`.
-pub(crate) fn hangup() -> Result<Option<Signal>, Failure> {
+pub(crate) fn listen_for_hangup() -> Result<Option<Signal>, Failure> {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status
         .lines()

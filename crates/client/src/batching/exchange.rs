@@ -141,7 +141,7 @@ impl BatchExchange<'_> {
         let mut answers = opened
             .map_err(|status| route.handle_refusal(target.address, status))?
             .into_inner();
-        // The calls may have been executed, so drop any details that claim otherwise.
+        // The calls may have been executed, so drop any error details that say they had no effect.
         let broken =
             |status: Status| Status::unavailable(format!("the batch broke off: {}", status.message()));
         while let Some(response) = answers.message().await.map_err(broken)? {

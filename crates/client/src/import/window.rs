@@ -55,19 +55,19 @@ impl Window {
         self.items.front().map(|waiting| waiting.item.index)
     }
 
-    /// Whether an item from this position on has credentials.
+    /// Whether any item at position `from` or later has credentials.
     pub(super) fn has_credentials(&self, from: usize) -> bool {
         let mut items = self.items.range(from..);
         items.any(|waiting| !waiting.item.credentials.is_empty())
     }
 
-    /// Whether an item from this position on has secrets.
+    /// Whether any item at position `from` or later has secrets.
     pub(super) fn has_secrets(&self, from: usize) -> bool {
         let mut items = self.items.range(from..);
         items.any(|waiting| waiting.item.secrets.is_some())
     }
 
-    /// Whether an item from this position on has an etag or attributes to remove.
+    /// Whether any item at position `from` or later has an etag or attributes to remove.
     pub(super) fn has_edits(&self, from: usize) -> bool {
         let mut items = self.items.range(from..);
         items.any(|PendingItem { item, .. }| !item.etag.is_empty() || !item.remove_attributes.is_empty())
@@ -79,7 +79,7 @@ impl Window {
         self.items.push_back(PendingItem { item, bytes });
     }
 
-    /// Removes the oldest item, which has its result.
+    /// Removes the oldest item, after its result has arrived.
     pub(super) fn pop(&mut self) {
         if let Some(waiting) = self.items.pop_front() {
             self.bytes -= waiting.bytes;

@@ -97,7 +97,7 @@ impl ScriptedServer {
             .unwrap_or(Behavior::Answer)
     }
 
-    async fn perform<R: Default>(&self, act: Behavior) -> Result<Response<R>, Status> {
+    async fn act_out_behavior<R: Default>(&self, act: Behavior) -> Result<Response<R>, Status> {
         match act {
             Behavior::Answer
             | Behavior::BreakAfter(_)
@@ -131,7 +131,7 @@ impl AccountService for ScriptedServer {
         request: Request<v1::CreateAccountRequest>,
     ) -> Result<Response<v1::CreateAccountResponse>, Status> {
         let act = self.record_call(&request, &request.get_ref().request_id);
-        self.perform(act).await
+        self.act_out_behavior(act).await
     }
 
     async fn get_account(
@@ -139,7 +139,7 @@ impl AccountService for ScriptedServer {
         request: Request<v1::GetAccountRequest>,
     ) -> Result<Response<v1::GetAccountResponse>, Status> {
         let act = self.record_call(&request, "");
-        self.perform(act).await
+        self.act_out_behavior(act).await
     }
 
     type ImportAccountsStream = ResponseStream<v1::ImportAccountsResponse>;
@@ -260,7 +260,7 @@ impl AccountService for ScriptedServer {
         request: Request<v1::BatchGetAccountsRequest>,
     ) -> Result<Response<v1::BatchGetAccountsResponse>, Status> {
         let act = self.record_call(&request, "");
-        self.perform(act).await
+        self.act_out_behavior(act).await
     }
 
     async fn batch_change_accounts(
@@ -268,7 +268,7 @@ impl AccountService for ScriptedServer {
         request: Request<v1::BatchChangeAccountsRequest>,
     ) -> Result<Response<v1::BatchChangeAccountsResponse>, Status> {
         let act = self.record_call(&request, "");
-        let template = self.perform(act).await?;
+        let template = self.act_out_behavior(act).await?;
         Ok(batch::batch_response(request.into_inner(), template))
     }
 
@@ -284,7 +284,7 @@ impl AccountService for ScriptedServer {
         request: Request<v1::BatchLookupAccountsRequest>,
     ) -> Result<Response<v1::BatchLookupAccountsResponse>, Status> {
         let act = self.record_call(&request, "");
-        self.perform(act).await
+        self.act_out_behavior(act).await
     }
 
     async fn update_account(

@@ -104,7 +104,7 @@ impl<S: Session> Actor<S> {
 
     /// Runs an operation and returns how many units of work it did: accounts for an import,
     /// otherwise 1. If the operation has several parts, their latencies are recorded in `tally`.
-    pub(crate) async fn perform(
+    pub(crate) async fn run_operation(
         &mut self,
         operation: Operation,
         tally: &mut ClientStats,
@@ -117,7 +117,7 @@ impl<S: Session> Actor<S> {
             Operation::Get | Operation::GatheredGet | Operation::UsualGet => {
                 self.get(operation).await.map(|()| 1)
             }
-            Operation::Check => self.check().await.map(|()| 1),
+            Operation::Check => self.check_session().await.map(|()| 1),
             Operation::Extend => self.extend().await.map(|()| 1),
             Operation::Lookup => self.lookup().await.map(|()| 1),
             Operation::LookupAbsent => {
@@ -260,7 +260,7 @@ impl<S: Session> Actor<S> {
         Ok(())
     }
 
-    async fn check(&mut self) -> Result<(), Failure> {
+    async fn check_session(&mut self) -> Result<(), Failure> {
         let visit = self
             .world
             .session_pool()?

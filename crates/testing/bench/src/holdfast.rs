@@ -21,8 +21,8 @@ use crate::target::{
 /// A cluster under load.
 pub struct Holdfast {
     clients: Vec<Client>,
-    /// One per entry of `clients`. Each combines the concurrent calls of several sessions into
-    /// batches.
+    /// One batching client for each entry of `clients`. Each combines the concurrent calls of
+    /// several sessions into batches.
     gathers: Vec<Gather>,
     parent: String,
     options: CallOptions,
@@ -85,7 +85,7 @@ impl Store for Holdfast {
 
     async fn declare_sessions(&self) -> Result<(), Failure> {
         self.sessions
-            .declare(&self.clients[0], &self.parent, &self.options)
+            .declare_collection(&self.clients[0], &self.parent, &self.options)
             .await
             .map_err(failure)
     }

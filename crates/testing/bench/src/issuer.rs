@@ -13,7 +13,7 @@ impl IssuerKey {
     /// A JSON Web Key Set with these keys. Their IDs are their numbers.
     pub fn set(keys: &[IssuerKey]) -> String {
         let published = |key: &IssuerKey| {
-            let x = URL_SAFE_NO_PAD.encode(key.pair().public_key());
+            let x = URL_SAFE_NO_PAD.encode(key.key_pair().public_key());
             json!({ "kty": "OKP", "crv": "Ed25519", "kid": key.0.to_string(), "x": x })
         };
         json!({ "keys": keys.iter().map(published).collect::<Value>() }).to_string()
@@ -29,11 +29,11 @@ impl IssuerKey {
         let signed = [header, claims]
             .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
             .join(".");
-        let signature = URL_SAFE_NO_PAD.encode(self.pair().sign(signed.as_bytes()));
+        let signature = URL_SAFE_NO_PAD.encode(self.key_pair().sign(signed.as_bytes()));
         format!("{signed}.{signature}")
     }
 
-    fn pair(self) -> Ed25519KeyPair {
+    fn key_pair(self) -> Ed25519KeyPair {
         Ed25519KeyPair::from_seed_unchecked(&[self.0; 32]).expect("any 32 bytes are a seed")
     }
 }

@@ -69,7 +69,7 @@ pub struct Measurement {
     pub longest_without_read_ms: Option<u64>,
     /// The longest time without a successful write, in milliseconds. `None` if there was no write.
     pub longest_without_write_ms: Option<u64>,
-    /// The generator's own cost.
+    /// The load generator's own CPU use and start delays.
     pub generator: Generator,
 }
 
@@ -115,7 +115,7 @@ pub struct Errors {
     pub first: String,
 }
 
-/// The generator's own cost, which shows whether it limited the result.
+/// The load generator's own CPU use and start delays, which show whether it was the bottleneck.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Generator {
     /// CPU time of this process during the measurement, in seconds. This includes the generator,
@@ -202,7 +202,7 @@ impl Measurement {
             .iter()
             .map(|(name, latency)| (name.clone(), *latency));
         for (name, latency) in operations.chain([("all".to_owned(), self.all)]).chain(late) {
-            line(format_args!("{name:<14}{}", latency.columns()));
+            line(format_args!("{name:<14}{}", latency.table_columns()));
         }
         for (class, errors) in &self.errors_by_class {
             line(format_args!(
@@ -215,7 +215,7 @@ impl Measurement {
 }
 
 impl Latency {
-    fn columns(&self) -> String {
+    fn table_columns(&self) -> String {
         format!(
             "{:>10}{:>10.0}{:>10}{:>10}{:>10}{:>10}{:>10}",
             self.count, self.mean_us, self.p50_us, self.p95_us, self.p99_us, self.p999_us, self.max_us
@@ -224,7 +224,7 @@ impl Latency {
 }
 
 impl Generator {
-    /// The cost in words, for a measurement of this length.
+    /// Describes the generator's CPU use during a measurement of this length.
     fn describe(&self, seconds: f64) -> String {
         let busy = self.cpu_seconds / (seconds * self.threads as f64);
         let warning = if busy > CPU_BUSY_RATIO_MAX {

@@ -88,7 +88,7 @@ impl Schedule {
         }
     }
 
-    fn due(&self, arrival: u64) -> Instant {
+    fn due_time(&self, arrival: u64) -> Instant {
         self.span.start + Duration::from_nanos((arrival as f64 * self.interval_ns) as u64)
     }
 
@@ -97,7 +97,7 @@ impl Schedule {
     pub(crate) fn never_begun(&self) -> impl Iterator<Item = Instant> + '_ {
         let first = self.next.load(Ordering::Relaxed);
         (first..)
-            .map(|arrival| self.due(arrival))
+            .map(|arrival| self.due_time(arrival))
             .take_while(|due| *due < self.span.end())
     }
 }
@@ -125,7 +125,7 @@ impl Pacer {
                 if now >= schedule.span.end() {
                     return Ok(None);
                 }
-                let due = schedule.due(schedule.next.fetch_add(1, Ordering::Relaxed));
+                let due = schedule.due_time(schedule.next.fetch_add(1, Ordering::Relaxed));
                 if due >= schedule.span.end() {
                     return Ok(None);
                 }
@@ -145,14 +145,14 @@ impl Pacer {
 mod tests {
     use super::*;
 
-    fn span() -> RunWindow {
+    fn test_window() -> RunWindow {
         let start = Instant::now();
         RunWindow::new(start, start, start + Duration::from_millis(100))
     }
 
     #[tokio::test]
     async fn operations_that_start_late_keep_their_due_times() {
-        let span = span();
+        let span = test_window();
         let schedule = Arc::new(Schedule::new(span.clone(), 1_000.0));
         let mut pace = Pacer::open(schedule.clone()).unwrap();
         // No client was free for the first 50 operations.

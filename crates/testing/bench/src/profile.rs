@@ -38,7 +38,8 @@ pub struct Profile {
     pub password_hash: String,
 }
 
-/// The owner of a realistic account. It is cheap to make, because each lookup needs the email.
+/// The owner of a realistic account. Creating one must be cheap, because each lookup needs the
+/// email.
 pub(crate) struct Person {
     seed: u32,
     number: u64,

@@ -79,13 +79,15 @@ impl Population {
     }
 
     fn person(&self, number: u64) -> Option<Person> {
-        let random = SplitMix64::new(scatter(number ^ scatter(EMAIL_SALT ^ u64::from(self.seed))));
+        let random = SplitMix64::new(scramble_number(
+            number ^ scramble_number(EMAIL_SALT ^ u64::from(self.seed)),
+        ));
         (self.shape == Shape::Realistic).then(|| Person::new(self.seed, number, random))
     }
 
     /// The id of account `number`.
     pub fn id(&self, number: u64) -> String {
-        format!("bench-{}-{:016x}", self.seed, scatter(number ^ ID_SALT))
+        format!("bench-{}-{:016x}", self.seed, scramble_number(number ^ ID_SALT))
     }
 
     /// The email of account `number`.
@@ -94,7 +96,7 @@ impl Population {
             Some(person) => person.email(),
             None => format!(
                 "u{:016x}@bench{}.example",
-                scatter(number ^ EMAIL_SALT),
+                scramble_number(number ^ EMAIL_SALT),
                 self.seed
             ),
         }
@@ -116,14 +118,20 @@ impl Population {
     pub fn username(&self, number: u64) -> String {
         match self.person(number) {
             Some(person) => person.username(),
-            None => format!("bench{}_{:016x}", self.seed, scatter(number ^ USERNAME_SALT)),
+            None => format!(
+                "bench{}_{:016x}",
+                self.seed,
+                scramble_number(number ^ USERNAME_SALT)
+            ),
         }
     }
 
     /// A payload for account `number`. Each `edition` gives different bytes. An account is created
     /// with edition 1, and updates choose an edition at random.
     pub fn payload(&self, number: u64, edition: u64) -> Vec<u8> {
-        let mut bytes = SplitMix64::new(scatter(number ^ scatter(edition ^ (u64::from(self.seed) << 32))));
+        let mut bytes = SplitMix64::new(scramble_number(
+            number ^ scramble_number(edition ^ (u64::from(self.seed) << 32)),
+        ));
         let mut payload = Vec::with_capacity(self.payload_bytes + 8);
         while payload.len() < self.payload_bytes {
             payload.extend_from_slice(&bytes.next_u64().to_le_bytes());
@@ -135,7 +143,7 @@ impl Population {
 
 /// Spreads neighbouring numbers over the whole range. The function is one-to-one, so no two
 /// accounts get the same id.
-fn scatter(number: u64) -> u64 {
+fn scramble_number(number: u64) -> u64 {
     SplitMix64::new(number).next_u64()
 }
 

@@ -167,7 +167,8 @@ async fn prepare_in_batches<S: Store>(
     let done = Arc::new(AtomicU64::new(numbers.start));
     let mut clients = JoinSet::new();
     let at_once = match preparation {
-        // A client that creates sessions makes only one call at a time, so use all clients.
+        // Creating sessions is not batched: each client makes one call at a time, so use all
+        // clients.
         Preparation::Sessions => options.clients as usize,
         _ => PREPARING_CLIENTS_MAX.min(options.clients as usize),
     };
@@ -312,7 +313,7 @@ async fn run_client<S: Session>(
         let operation = actor.next_operation();
         let result = tokio::select! {
             biased;
-            result = actor.perform(operation, &mut tally) => result,
+            result = actor.run_operation(operation, &mut tally) => result,
             () = &mut give_up => Err(Failure::new(
                 Class::Unknown,
                 format!("no response {} s after the end", END_GRACE_PERIOD.as_secs()),
@@ -420,7 +421,7 @@ fn build_measurement<S: Store>(
             .min(),
         minutes_p99_us: by_second.minutes_p99_us(),
         windows,
-        all: total.all(),
+        all: total.overall_latency(),
         operations: total.operations(),
         errors: total.errors().values().map(|errors| errors.count).sum(),
         errors_by_class: total.errors().clone(),
@@ -433,7 +434,7 @@ fn build_measurement<S: Store>(
             cpu_seconds: cpu.as_secs_f64(),
             cpu_us_per_operation: cpu.as_secs_f64() * 1e6 / (done.max(1) as f64),
             threads: tokio::runtime::Handle::current().metrics().num_workers(),
-            late: total.lateness(),
+            late: total.start_delays(),
         },
     }
 }

@@ -136,8 +136,8 @@ pub(crate) fn dormant_key(account: u64) -> u128 {
 
 /// A session key as long as the hash of a token, and just as incompressible.
 pub(crate) fn key_text(key: u128) -> String {
-    const ODD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
-    let bytes = [key, key.wrapping_mul(ODD).rotate_left(61)].map(u128::to_be_bytes);
+    const ODD_MULTIPLIER: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
+    let bytes = [key, key.wrapping_mul(ODD_MULTIPLIER).rotate_left(61)].map(u128::to_be_bytes);
     let digits = bytes
         .as_flattened()
         .iter()

@@ -154,7 +154,7 @@ impl ClientStats {
     }
 
     /// Latencies of all whole operations.
-    pub(crate) fn all(&self) -> Latency {
+    pub(crate) fn overall_latency(&self) -> Latency {
         summarize_latency(&self.all)
     }
 
@@ -169,7 +169,7 @@ impl ClientStats {
     }
 
     /// How late the generator started operations. `None` in a closed loop.
-    pub(crate) fn lateness(&self) -> Option<Latency> {
+    pub(crate) fn start_delays(&self) -> Option<Latency> {
         (!self.late.is_empty()).then(|| summarize_latency(&self.late))
     }
 
@@ -279,14 +279,14 @@ mod tests {
         Duration::from_millis(count)
     }
 
-    fn span() -> RunWindow {
+    fn test_window() -> RunWindow {
         let start = Instant::now();
         RunWindow::new(start, start + millis(1_000), start + millis(3_000))
     }
 
     #[test]
     fn only_operations_that_overlap_the_measurement_count() {
-        let span = span();
+        let span = test_window();
         let at = |ms| span.start + millis(ms);
         let mut tally = ClientStats::new(span.clone());
         let mut get = |due, ended| tally.record_operation(Operation::Get, at(due), at(ended), &Ok(1));
@@ -295,7 +295,7 @@ mod tests {
         get(1_500, 1_510);
         get(2_900, 3_400);
         get(3_000, 3_001);
-        let all = tally.all();
+        let all = tally.overall_latency();
         assert_eq!(all.count, 3);
         assert!((499_000..501_000).contains(&all.max_us), "{all:?}");
         let done: Vec<u64> = tally.windows().iter().map(|window| window.done).collect();
@@ -308,24 +308,24 @@ mod tests {
 
     #[test]
     fn allocating_histograms_records_nothing() {
-        let span = span();
+        let span = test_window();
         let mut tally = ClientStats::new(span.clone());
         tally.preallocate(&[Operation::Get]);
         tally.set_window(span.clone());
-        assert_eq!((tally.all().count, tally.lateness()), (0, None));
+        assert_eq!((tally.overall_latency().count, tally.start_delays()), (0, None));
         assert!(tally.operations().is_empty());
         let at = |ms| span.start + millis(ms);
         tally.record_operation(Operation::Get, at(1_000), at(1_010), &Ok(1));
         assert!(
-            (10_000..10_010).contains(&tally.all().max_us),
+            (10_000..10_010).contains(&tally.overall_latency().max_us),
             "{:?}",
-            tally.all()
+            tally.overall_latency()
         );
     }
 
     #[test]
     fn results_of_clients_are_added_up() {
-        let span = span();
+        let span = test_window();
         let at = |ms| span.start + millis(ms);
         let mut one = ClientStats::new(span.clone());
         let mut other = ClientStats::new(span.clone());
@@ -337,7 +337,7 @@ mod tests {
         }
         other.conflicts = 3;
         one.add(&other);
-        assert_eq!(one.all().count, 4);
+        assert_eq!(one.overall_latency().count, 4);
         assert_eq!(one.operations()["get"].count, 2);
         assert!((30_000..30_100).contains(&one.operations()["get"].max_us));
         let errors = &one.errors()[&Class::Unavailable];

@@ -17,7 +17,7 @@ pub trait Store: Send + Sync + 'static {
     /// One client's connection to the store.
     type Session: Session;
 
-    /// The name in tables, such as `holdfast`.
+    /// The store's name in result tables, such as `holdfast`.
     fn name(&self) -> &str;
 
     /// How the store is reached, for the report: connections, driver settings, versions.
@@ -282,7 +282,7 @@ pub enum Class {
 }
 
 impl Class {
-    /// The name in results.
+    /// The name of this failure class in results.
     pub fn name(self) -> &'static str {
         match self {
             Class::Refused => "refused",

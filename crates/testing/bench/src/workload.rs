@@ -162,7 +162,7 @@ impl Operation {
 }
 
 impl Workload {
-    /// The name on the command line.
+    /// The workload's name on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Workload::Create => "create",

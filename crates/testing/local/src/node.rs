@@ -172,7 +172,7 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let node = LocalNode::new(1, home.path());
         assert_eq!(node.pid(), None);
-        // The id in the file now belongs to another program: this test.
+        // The process ID in the pid file now belongs to another program: this test.
         fs::write(node.pid_file(), format!("{}\n", std::process::id())).unwrap();
         assert_eq!(node.pid(), None);
 

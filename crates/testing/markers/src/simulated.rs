@@ -17,12 +17,12 @@ static LUCK_HOOK: Mutex<Option<LuckHook>> = Mutex::new(None);
 #[cfg(feature = "planted")]
 static PLANTED: Mutex<Option<String>> = Mutex::new(None);
 
-/// Sets the function that decides at crash points.
+/// Sets the hook that decides whether a node loses power at a crash point.
 pub fn set_crash_hook(hook: CrashHook) {
     *lock(&CRASH_HOOK) = Some(hook);
 }
 
-/// Sets the function that decides for [`unlucky!`](crate::unlucky!). Without such a function,
+/// Sets the hook that decides when [`unlucky!`](crate::unlucky!) is true. Without a hook,
 /// `unlucky!` is always `false`.
 pub fn set_luck_hook(hook: LuckHook) {
     *lock(&LUCK_HOOK) = Some(hook);

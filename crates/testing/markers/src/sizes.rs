@@ -40,8 +40,8 @@ pub const LEDGER_FILE_ENTRIES: u64 = real_or_simulated(50_000, 2);
 /// the minimum and maximum at other budgets.
 pub const STEP_ACCOUNTS: (f64, [usize; 2]) = real_or_simulated((96.0, [16, 256]), (6.0, [2, 256]));
 
-/// While other log entries are in progress, an entry is proposed only once it has this many
-/// requests. The work that each entry causes on all members takes about as long as ten requests.
+/// While other log entries are in progress, a new entry is proposed only once it has this many
+/// requests. An entry's fixed cost on all members is about that of ten requests.
 pub const ROUND_REQUESTS: usize = real_or_simulated(32, 1);
 
 /// Maximum number of items in one job of an import.

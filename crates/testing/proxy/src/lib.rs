@@ -23,11 +23,11 @@ use tokio::time::{Instant, sleep_until};
 pub struct Proxy {
     /// The address on which the proxy listens.
     pub address: SocketAddr,
-    shared: Arc<Shared>,
+    shared: Arc<ProxyState>,
     accepting: JoinHandle<()>,
 }
 
-struct Shared {
+struct ProxyState {
     connections: Mutex<Connections>,
     /// The bytes that all connections have forwarded to the target.
     bytes: watch::Sender<usize>,
@@ -57,7 +57,7 @@ impl Proxy {
     /// If the address is taken.
     pub async fn between(address: SocketAddr, target: String) -> Self {
         let listener = TcpListener::bind(address).await.expect("the address is free");
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ProxyState {
             connections: Mutex::new(Connections {
                 target,
                 accepted: 0,
@@ -150,7 +150,7 @@ impl Drop for Proxy {
     }
 }
 
-impl Shared {
+impl ProxyState {
     async fn accept(self: Arc<Self>, listener: TcpListener) {
         while let Ok((caller, _)) = listener.accept().await {
             let mut connections = self.connections.lock();

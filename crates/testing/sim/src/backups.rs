@@ -43,7 +43,8 @@ pub(crate) async fn check_restore(applied: u64) -> Result<(), String> {
     let disk = FaultyDisk::new(applied);
     disk.configure(|faults| faults.sync_jitter = Duration::from_millis(2));
     let keys = Keys::default();
-    // Each attempt has more time than the one before, so eventually one completes.
+    // Each restore attempt gets more time before its power cut than the previous one, so eventually
+    // one completes.
     let mut limit = Duration::from_millis(1 + applied % 8);
     let restored = loop {
         let engine = Arc::new(disk.open().map_err(|error| error.to_string())?);

@@ -51,7 +51,7 @@ use succession::LifeSettings;
 
 /// The node id of the other cluster's only machine.
 const FOREIGN_NODE_ID: NodeId = 99;
-/// The size of a disk, bytes.
+/// The size of a simulated disk, in bytes.
 const DISK_BYTES: u64 = 1 << 30;
 /// The last byte of the IP address of the operators' machine.
 const OPERATORS_IP_OCTET: u8 = 255;
@@ -66,12 +66,13 @@ pub struct Cluster {
     /// See [`Configuration::upgrade_final_after_s`].
     upgrade_final_after_s: Option<u64>,
     has_root_key: bool,
-    /// The number of voters that the nodes keep by themselves; 0: they do not change the voters.
+    /// The number of voters that the cluster maintains automatically. 0: it does not change the
+    /// voters.
     voters_kept: u64,
-    /// Whether a node with an empty disk may return by itself.
+    /// Whether a node with an empty disk may rejoin the cluster automatically.
     rebuilds_empty: bool,
     regions: Option<Regions>,
-    /// The settings of a long life. `None` in other runs.
+    /// The settings of a long life (a run through several restored clusters). `None` in other runs.
     succession: Option<LifeSettings>,
     /// The first node of each cluster that was restored or recovered.
     restored_nodes: Mutex<Vec<NodeId>>,
@@ -154,7 +155,7 @@ impl Cluster {
         if let Some(after_s) = self.upgrade_final_after_s {
             config.automation.finalize_upgrade_after_s = after_s;
         }
-        config.root_key = self.has_root_key.then(|| privacy::keys::source_of(id));
+        config.root_key = self.has_root_key.then(|| privacy::keys::node_key_source(id));
         if self.voters_kept > 0 {
             config.automation.voters = self.voters_kept;
             config.automation.replace_after_s = REPLACE_AFTER_S;
@@ -188,7 +189,7 @@ impl Cluster {
             .create_node()
             .name(format!("node-{id}"))
             .ip(ip(id))
-            .init(move || Arc::clone(&process).run())
+            .init(move || Arc::clone(&process).run_node_process())
             .build();
         trace::event("machine", &format!("node={id}"));
         lock(&self.machines).insert(id, Arc::new(Machine { id, host, inside }));
@@ -204,7 +205,7 @@ impl Cluster {
     }
 
     /// Replaces the disk by an empty one. The process must not be running.
-    pub(crate) fn wipe(&self, id: NodeId) {
+    pub(crate) fn wipe_disk(&self, id: NodeId) {
         self.insert_disk(id, self.new_disk(id, self.disks(id).len() as u64));
         trace::event("wipe", &format!("node={id}"));
     }
@@ -294,12 +295,12 @@ impl Cluster {
         &self.armed
     }
 
-    /// The judge of nodes whose disk has failed.
+    /// The checker which verifies that a node stops after its disk has failed.
     pub(crate) fn fail_stop(&self) -> &Arc<FailStop> {
         &self.fail_stop
     }
 
-    /// The judge of nodes whose states differ.
+    /// The checker for nodes whose state differs from that of other replicas.
     pub(crate) fn suspects(&self) -> &Suspects {
         &self.suspects
     }
@@ -402,7 +403,7 @@ impl Cluster {
 
     /// Lets the node listen at another peer address from its next start on. Returns all its
     /// addresses.
-    pub(crate) fn move_peer(&self, id: NodeId) -> v1::MemberAddresses {
+    pub(crate) fn change_peer_address(&self, id: NodeId) -> v1::MemberAddresses {
         let mut addresses = member_addresses(id);
         self.reconfigure(id, |config| {
             let usual = address(id, PEER_PORT);

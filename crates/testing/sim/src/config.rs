@@ -50,7 +50,7 @@ pub struct Configuration {
     /// The zones and regions. `None`: no node has a zone or a region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regions: Option<Regions>,
-    /// What clients do.
+    /// The clients' workload.
     pub workload: Workload,
     /// An initial member that loses its power during the bootstrap, and is restarted shortly
     /// afterwards.
@@ -58,7 +58,7 @@ pub struct Configuration {
     pub founding: Option<FoundingCrash>,
     /// The faults, ordered by time.
     pub faults: Vec<Scheduled>,
-    /// The fault that remains after the safety phase.
+    /// The fault that stays in effect after all other faults have ended.
     pub ending: Ending,
     /// A long life, which replaces the phases and their faults. It uses only the workload's
     /// `clients`, `pause_ms`, `deadline_ms` and `sessions`, and the realm's grace period.
@@ -144,7 +144,7 @@ pub struct RealmRules {
     pub search: bool,
 }
 
-/// What clients do.
+/// The clients' workload: how many there are, and which actions they take.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Workload {
@@ -267,7 +267,7 @@ pub struct Scheduled {
     pub fault: Fault,
 }
 
-/// The fault that remains after the safety phase.
+/// The fault that stays in effect after all other faults have ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Ending {

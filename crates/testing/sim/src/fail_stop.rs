@@ -49,10 +49,10 @@ const ACK_CRASH_POINTS: [&str; 3] = [
 
 /// The fail-stop judge, which tracks the nodes whose disk has failed.
 #[derive(Default)]
-pub struct FailStop(Mutex<Inner>);
+pub struct FailStop(Mutex<FailStopState>);
 
 #[derive(Default)]
-struct Inner {
+struct FailStopState {
     failed: BTreeMap<Node, FailedProcess>,
     ended: BTreeMap<Node, EndedProcess>,
     violations: Vec<Violation>,
@@ -158,7 +158,7 @@ impl FailStop {
         }
         failed.reported = true;
         let message = format!("node {node} {} after its disk had failed: {}", did(), failed.what);
-        inner.report(message);
+        inner.report_violation(message);
     }
 
     /// Checks that all processes whose disk failed end, and write nothing after that.
@@ -199,7 +199,7 @@ impl FailStop {
             written <= ended.written
         });
         for message in wrong {
-            inner.report(message);
+            inner.report_violation(message);
         }
     }
 
@@ -213,7 +213,7 @@ impl FailStop {
         self.lock().failures.get(&node).copied().unwrap_or_default()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, FailStopState> {
         self.0.lock()
     }
 }
@@ -225,8 +225,8 @@ impl FailedProcess {
     }
 }
 
-impl Inner {
-    fn report(&mut self, message: String) {
+impl FailStopState {
+    fn report_violation(&mut self, message: String) {
         if self.violations.len() < VIOLATIONS_MAX {
             trace::event("violation", &message);
             self.violations.push(Violation::new("fail-stop", message));

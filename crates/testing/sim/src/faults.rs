@@ -208,9 +208,9 @@ impl FaultContext {
             Fault::Isolate { target, heard, hears } => {
                 network::isolate(self, *target, *heard, *hears, duration).await
             }
-            Fault::Bridge { over, side } => network::bridge(self, *over, side, duration).await,
+            Fault::Bridge { over, side } => network::partition_with_bridge(self, *over, side, duration).await,
             Fault::RandomClogs { every_ms } => {
-                network::random_clogs(self, *every_ms, duration, choices).await
+                network::cut_random_links(self, *every_ms, duration, choices).await
             }
             Fault::Slow { factor } => network::slow_links(self, *factor, duration).await,
             Fault::Lossy { loss } => network::lossy_links(*loss, duration).await,
@@ -224,7 +224,7 @@ impl FaultContext {
                 loss,
             } => {
                 let latency = Duration::from_millis(*latency_ms);
-                network::poor_link(self, *from, *to, latency, *loss, duration).await
+                network::degrade_link(self, *from, *to, latency, *loss, duration).await
             }
             Fault::ResetAt { point, passes } => crash_points::reset_at(self, point, *passes, duration).await,
             Fault::ResetStreams { target, every_ms } => {
@@ -240,15 +240,15 @@ impl FaultContext {
                 process::restart_storm(self, *target, *every_ms, duration).await
             }
             Fault::Pause { target } => process::pause(self, *target, duration).await,
-            Fault::Blackout => process::blackout(self, duration).await,
-            Fault::LongAbsence { target } => process::long_absence(self, *target, duration).await,
+            Fault::Blackout => process::power_off_all(self, duration).await,
+            Fault::LongAbsence { target } => process::stop_until_log_purged(self, *target, duration).await,
             Fault::SlowSyncs { target, delay_ms } => {
                 disk::slow_syncs(self, *target, *delay_ms, duration).await
             }
-            Fault::StalledSyncs { target } => disk::stalled_syncs(self, *target, duration).await,
-            Fault::StoppedWrites { target } => disk::stopped_writes(self, *target, duration).await,
-            Fault::FailedSync { target } => disk::failed_sync(self, *target, duration).await,
-            Fault::ReadErrors { target } => disk::read_errors(self, *target, duration).await,
+            Fault::StalledSyncs { target } => disk::stall_syncs(self, *target, duration).await,
+            Fault::StoppedWrites { target } => disk::block_writes(self, *target, duration).await,
+            Fault::FailedSync { target } => disk::inject_sync_failure(self, *target, duration).await,
+            Fault::ReadErrors { target } => disk::inject_read_errors(self, *target, duration).await,
             Fault::BitFlip { target, part } => disk::bit_flip(self, *target, *part, duration).await,
             Fault::BitRot { target } => disk::bit_rot(self, *target, duration).await,
             Fault::Full { target } => disk::fill_disk(self, *target, duration, choices).await,
@@ -264,18 +264,22 @@ impl FaultContext {
             Fault::RemoveNode { target } => operators::remove_node(self, *target, duration).await,
             Fault::ReplaceNode { target } => operators::replace_node(self, *target, duration).await,
             Fault::Move { target } => operators::move_node(self, *target, duration).await,
-            Fault::SpareTakesOver { target } => operators::spare_takes_over(self, *target, duration).await,
+            Fault::SpareTakesOver { target } => {
+                operators::fail_over_to_standby(self, *target, duration).await
+            }
             Fault::TransferLeadership => operators::transfer_leadership(self, duration).await,
             Fault::Drain { target } => operators::drain(self, *target, duration).await,
             Fault::TriggerSnapshot { target } => operators::trigger_snapshot(self, *target, duration).await,
             Fault::Reindex => operators::reindex(self, duration).await,
             Fault::Reconfigure { target } => operators::reconfigure(self, *target, duration).await,
-            Fault::Misname { target, what } => mistakes::wrong_identity(self, *target, *what, duration).await,
+            Fault::Misname { target, what } => {
+                mistakes::restart_with_wrong_id(self, *target, *what, duration).await
+            }
             Fault::Stranger => mistakes::start_foreign_node(self, duration).await,
             Fault::WrongState { target, restart } => {
                 stories::corrupt_state(self, *target, *restart, duration).await
             }
-            Fault::SnapshotPause => stories::snapshot_pause(self, duration).await,
+            Fault::SnapshotPause => stories::pause_snapshot_transfer(self, duration).await,
             Fault::AddReplica { region } => regions::add_replica(self, *region),
             Fault::PromoteReplica => operators::promote_replica(self).await,
             Fault::LoseZone { target } => regions::lose_zone(self, *target, duration).await,
@@ -283,9 +287,9 @@ impl FaultContext {
             Fault::IsolateRegion { region } => regions::isolate_region(self, *region, duration).await,
             Fault::Failover => regions::failover(self, duration).await,
             Fault::EmptyDisk { target, told, times } => {
-                regions::empty_disk(self, *target, *told, *times).await
+                regions::wipe_and_rejoin(self, *target, *told, *times).await
             }
-            Fault::EmptyMajority { told } => regions::empty_majority(self, *told, duration).await,
+            Fault::EmptyMajority { told } => regions::wipe_majority(self, *told, duration).await,
         }
     }
 

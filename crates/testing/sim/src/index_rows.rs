@@ -8,8 +8,8 @@ use holdfast_storage::engine::{Direction, EngineError, View};
 use holdfast_storage::schema;
 use holdfast_types::Family;
 
-/// What is wrong with the search indexes in this view. Every account must have the index rows that
-/// follow from its record, and there must be no others.
+/// Describes each inconsistency of the search indexes in this view. Every account must have the
+/// index rows that follow from its record, and there must be no other rows.
 ///
 /// # Errors
 /// If something stored cannot be read.

@@ -19,8 +19,8 @@ use holdfast_types::{
 use crate::history::ITEM_ACCOUNT_PREFIX;
 use crate::privacy::keys::read_keyring;
 
-/// What is wrong with the items and the realms in this view. The cluster must have been at rest for
-/// so long that its purges are complete.
+/// Describes each inconsistency of the items and realms in this view. The cluster must have been
+/// idle long enough to complete its purges.
 ///
 /// # Errors
 /// If something stored cannot be read.
@@ -98,8 +98,8 @@ fn check_inventory(
     let counted: BTreeMap<_, _> = tallies
         .map(|(name, tally)| (name.clone(), [tally.items, tally.deleted, tally.claimed]))
         .collect();
-    // The inventory is not settled here. Ended sessions count as items until the next write, and
-    // only their tally's stamp hides them.
+    // Ended sessions still count as items in the stored inventory until the next write. Only the
+    // session stamp of their tally hides them.
     let is_stamped_wrongly = |(name, tally): (&String, &Tally)| {
         tally.items > 0 && tally.stamp.is_some() != rows.realm().config.has_sessions_in(name)
     };

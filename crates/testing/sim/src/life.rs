@@ -63,13 +63,13 @@ use crate::{faults, trace};
 const RNG_STREAM: u64 = 500;
 /// The pause between two polls of the cluster, and before a retry.
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
-/// How long people work where a chapter has nothing else to wait for.
+/// How long clients send requests in a chapter that waits for no other event.
 const WORK_DURATION: Duration = Duration::from_secs(3);
 
-/// A result, or the violation that ends the life.
+/// A result, or the violation that ends the run.
 type JudgeResult<T = ()> = Result<T, Violation>;
 
-/// The counts and the violation of a long life.
+/// The counters of a long-life run, and its violation, if any.
 #[derive(Default)]
 pub(crate) struct LifeResults {
     /// The number of faults of each kind.
@@ -125,7 +125,7 @@ pub(crate) async fn run(
         results: RefCell::default(),
     };
     let judged = async {
-        Box::pin(world.prepare(life)).await?;
+        Box::pin(world.bootstrap_cluster(life)).await?;
         tokio::select! {
             biased;
             judged = Box::pin(world.run_chapters(life)) => judged,
@@ -145,11 +145,11 @@ pub(crate) async fn run(
 
 impl LifeContext<'_> {
     async fn run_chapters(&self, life: &Life) -> JudgeResult {
-        self.work_for(WORK_DURATION).await?;
+        self.run_clients_for(WORK_DURATION).await?;
         for chapter in &life.chapters {
             self.mail_a_code().await?;
             self.await_convergence().await?;
-            self.checkpoint().await?;
+            self.record_checkpoint().await?;
             trace::event("chapter", &format!("{chapter:?}"));
             Box::pin(self.run_chapter(chapter)).await?;
         }
@@ -167,7 +167,7 @@ impl LifeContext<'_> {
         match chapter {
             Chapter::Fault { fault, for_ms } => {
                 self.request_erasure_compaction().await?;
-                self.work_during(self.inject(fault.clone(), *for_ms)).await
+                self.run_clients_during(self.inject(fault.clone(), *for_ms)).await
             }
             Chapter::EmptyFirstNode => {
                 let target = Target::Node(self.cluster.unretired_ids()[0]);
@@ -176,21 +176,25 @@ impl LifeContext<'_> {
                     told: false,
                     times: 1,
                 };
-                self.work_during(self.inject(fault, 0)).await
+                self.run_clients_during(self.inject(fault, 0)).await
             }
-            Chapter::Outage { leader_stays } => self.work_during(self.outage(*leader_stays)).await,
+            Chapter::Outage { leader_stays } => {
+                self.run_clients_during(self.run_quorum_outage(*leader_stays))
+                    .await
+            }
             Chapter::SlowLink { kbit_per_s, is_new } => {
-                self.work_during(self.slow_link(*kbit_per_s, *is_new)).await
+                self.run_clients_during(self.catch_up_over_slow_link(*kbit_per_s, *is_new))
+                    .await
             }
             Chapter::WrongClocks {
                 by_ms,
                 for_ms,
                 restarts,
-            } => Box::pin(self.wrong_clocks(*by_ms, *for_ms, *restarts)).await,
-            Chapter::Sliding => Box::pin(self.slide_undisturbed()).await,
+            } => Box::pin(self.skew_all_clocks(*by_ms, *for_ms, *restarts)).await,
+            Chapter::Sliding => Box::pin(self.slide_without_faults()).await,
             Chapter::Restore { back } => self.restore(*back).await,
-            Chapter::Mirror { fault, for_ms } => self.mirror(fault, *for_ms).await,
-            Chapter::Repair { fault, for_ms } => Box::pin(self.repair(fault, *for_ms)).await,
+            Chapter::Mirror { fault, for_ms } => self.mirror_during_fault(fault, *for_ms).await,
+            Chapter::Repair { fault, for_ms } => Box::pin(self.repair_during_fault(fault, *for_ms)).await,
             Chapter::Fence => Box::pin(self.replace_while_serving()).await,
             Chapter::Stop => Box::pin(self.replace_after_stop()).await,
             Chapter::Spare => self.restore_excluding_purge().await,
@@ -198,8 +202,8 @@ impl LifeContext<'_> {
         }
     }
 
-    /// Lets people work until `event` is over and their last requests have answers.
-    async fn work_during(&self, event: impl Future<Output = JudgeResult>) -> JudgeResult {
+    /// Runs the clients until `event` has completed and their last requests are answered.
+    async fn run_clients_during(&self, event: impl Future<Output = JudgeResult>) -> JudgeResult {
         let is_over = Cell::new(false);
         let event = async { event.await.map(|()| is_over.set(true)) };
         let clients =
@@ -212,15 +216,15 @@ impl LifeContext<'_> {
         .map(drop)
     }
 
-    async fn work_for(&self, time: Duration) -> JudgeResult {
+    async fn run_clients_for(&self, time: Duration) -> JudgeResult {
         let wait = async {
             sleep(time).await;
             Ok(())
         };
-        self.work_during(wait).await
+        self.run_clients_during(wait).await
     }
 
-    /// Begins a fault, waits and undoes it.
+    /// Injects a fault, and undoes it after `for_ms`.
     async fn inject(&self, fault: Fault, for_ms: u64) -> JudgeResult {
         let only_this = Configuration {
             faults: vec![Scheduled {

@@ -17,7 +17,7 @@ const MESSAGES_MAX: usize = 200_000;
 
 static LATEST_MESSAGES: Mutex<VecDeque<(u64, network::SentMessage)>> = Mutex::new(VecDeque::new());
 
-/// Starts listening.
+/// Starts recording and checking the messages on the network.
 pub(crate) fn listen(cluster: &Arc<Cluster>, fail_stop: &Arc<FailStop>) {
     let (cluster, fail_stop) = (Arc::clone(cluster), Arc::clone(fail_stop));
     network::set_listener(move |overheard| {

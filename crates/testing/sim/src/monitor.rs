@@ -19,7 +19,9 @@ use holdfast_storage::engine::View;
 use holdfast_types::Family;
 use parking_lot::{Mutex, MutexGuard};
 
-use self::stored::{EntryId, decode_vote, durably_applied, durably_purged, holds_durably, read_log_entries};
+use self::stored::{
+    EntryId, decode_vote, durably_applied, durably_purged, has_durable_entry, read_log_entries,
+};
 use crate::cluster::Cluster;
 use crate::config::Node;
 use crate::judges::Violation;
@@ -27,7 +29,8 @@ use crate::trace;
 
 /// How often the monitor checks the nodes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// The crash points that a node passes right after a change that an invariant is about.
+/// The crash points at which the monitor checks a node at once, because each follows a change that
+/// could break an invariant.
 const CHECKED_CRASH_POINTS: [&str; 7] = [
     "apply.written-not-answered",
     "install.marked",
@@ -169,7 +172,7 @@ impl MonitorState {
         let tasks = madsim::runtime::Handle::current().metrics().num_tasks();
         self.most_tasks = self.most_tasks.max(tasks);
         if tasks > TASKS_MAX {
-            self.report(
+            self.report_violation(
                 "bounds",
                 format!("{tasks} tasks are alive; no run needs more than {TASKS_MAX}"),
             );
@@ -238,7 +241,7 @@ impl MonitorState {
     fn check_voters(&mut self, cluster: &Cluster, id: Node, status: &GroupStatus) {
         let mut voters = status.voter_sets.iter().flatten();
         if let Some(replica) = voters.find(|voter| cluster.is_replica(**voter)) {
-            self.report(
+            self.report_violation(
                 "vote",
                 format!("node {id} counts the read replica {replica} as a voter"),
             );
@@ -254,7 +257,7 @@ impl MonitorState {
         ] {
             self.longest_queue = self.longest_queue.max(length);
             if length > QUEUE_LENGTH_MAX {
-                self.report("bounds", format!("node {id}: {length} {queue}"));
+                self.report_violation("bounds", format!("node {id}: {length} {queue}"));
             }
         }
     }
@@ -301,18 +304,18 @@ impl MonitorState {
             ));
         }
         for message in wrong {
-            self.report("monotonic", format!("node {id}: {message}"));
+            self.report_violation("monotonic", format!("node {id}: {message}"));
         }
     }
 
     /// After a power cut, the state must include everything that is purged from the log.
     fn check_log_purge(&mut self, id: Node, durable: &dyn View) {
         let (purged, applied) = (durably_purged(durable), durably_applied(durable));
-        if purged > applied && !stored::is_installing(durable) {
+        if purged > applied && !stored::is_installing_snapshot(durable) {
             let message = format!(
                 "node {id}: the log is durably purged up to {purged}, but the durable state ends with entry {applied}"
             );
-            self.report("monotonic", message);
+            self.report_violation("monotonic", message);
         }
     }
 
@@ -326,7 +329,7 @@ impl MonitorState {
         match self.leaders.get(&status.term) {
             Some(other) if *other != id => {
                 let message = format!("nodes {other} and {id} both lead term {}", status.term);
-                self.report("election-safety", message);
+                self.report_violation("election-safety", message);
             }
             Some(_) => {}
             None => {
@@ -340,10 +343,10 @@ impl MonitorState {
                         "node {id} leads term {} with a log up to entry {last}, but entry {committed} was applied in an earlier term",
                         status.term
                     );
-                    self.report("leader-completeness", message);
+                    self.report_violation("leader-completeness", message);
                 }
-                // The entries must also be the same. A different entry at the same index is found
-                // here.
+                // The leader's entries must also equal the committed ones. This finds a different
+                // entry at the same index.
                 let purged = status.purged.map_or(0, |purged| purged.index);
                 let from = committed.saturating_sub(COMPARED_ENTRIES_MAX).max(purged + 1);
                 self.check_applied_entries(id, from, committed, disk);
@@ -357,7 +360,7 @@ impl MonitorState {
             Some((first, other)) if *first != digest => {
                 let message =
                     format!("nodes {other} and {id} have different states after applying entry {applied}");
-                self.report("replicas", message);
+                self.report_violation("replicas", message);
             }
             Some(_) => {}
             None => {
@@ -376,7 +379,7 @@ impl MonitorState {
                         "node {id} has entry {index} of term {}, but a different entry of term {} was applied at that index",
                         entry.term, first.term
                     );
-                    self.report("log-matching", message);
+                    self.report_violation("log-matching", message);
                 }
                 Some(_) => {}
                 None => {
@@ -395,7 +398,7 @@ impl MonitorState {
                     "entry {index} of term {} on node {id} differs from that on another node",
                     entry.term
                 );
-                self.report("log-matching", message);
+                self.report_violation("log-matching", message);
             }
         }
     }
@@ -436,13 +439,13 @@ impl MonitorState {
         for voters in sets.take(if agreed { usize::MAX } else { 1 }) {
             let durable = voters
                 .iter()
-                .filter(|voter| holds_durably(cluster, **voter, last))
+                .filter(|voter| has_durable_entry(cluster, **voter, last))
                 .count();
             if durable * 2 <= voters.len() {
                 let message = format!(
                     "node {id} applied {last}, but it is durable on only {durable} of the voters {voters:?}"
                 );
-                self.report("quorum", message);
+                self.report_violation("quorum", message);
             }
         }
     }
@@ -459,7 +462,7 @@ impl MonitorState {
             return;
         };
         let Some((term, candidate, elected)) = decode_vote(&stored) else {
-            self.report("vote", format!("node {id} stored an unreadable vote: {stored:?}"));
+            self.report_violation("vote", format!("node {id} stored an unreadable vote: {stored:?}"));
             return;
         };
         let (known, what) = if elected {
@@ -474,11 +477,11 @@ impl MonitorState {
             let message = format!(
                 "in term {term}, node {id} stored {what} node {candidate}, but before that one of node {known} was stored"
             );
-            self.report("vote", message);
+            self.report_violation("vote", message);
         }
     }
 
-    fn report(&mut self, invariant: &str, message: String) {
+    fn report_violation(&mut self, invariant: &str, message: String) {
         let judge = match invariant {
             "bounds" => "bounds",
             "vote" => "votes",

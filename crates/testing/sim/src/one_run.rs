@@ -127,7 +127,8 @@ fn install_unlucky_hook(configuration: &Configuration) {
     holdfast_markers::simulated::set_luck_hook(Box::new(move |name| match name {
         BOOTSTRAP_AT_LEVEL_1 => is_level_1,
         BOOTSTRAP_AT_LAST_RELEASE => is_upgraded,
-        // A long life waits for the first backup of each cluster, and a retry comes a minute later.
+        // Never interrupt backups in a long life: it waits for each cluster's first backup, and a
+        // retry would come only a minute later.
         "backup.interrupted" if is_life => false,
         _ => has_bad_luck && choices.below(4) == 0,
     }));
@@ -295,7 +296,7 @@ async fn check_after_faults(
                 wrong.push(violation("backups", why));
             }
             let fresh = task_counts();
-            people.finish(RECOVERY_TIMEOUT).await;
+            people.judge_final_state(RECOVERY_TIMEOUT).await;
             let more = extra_tasks(&at_rest, &fresh);
             if more.iter().map(|(count, _)| count).sum::<usize>() > EXTRA_TASKS_MAX {
                 let message = format!("tasks at rest that freshly started nodes have not: {more:?}");

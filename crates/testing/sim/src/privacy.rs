@@ -41,7 +41,7 @@ const EXPIRING_ATTRIBUTE: &str = "address";
 /// The pause between two polls of the cluster, and before a retry.
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
-/// Where an account is in the log and in the ledger.
+/// An account's log index of creation, and the position of its purge in the erasure ledger.
 #[derive(Debug, Clone)]
 struct ErasureProgress {
     /// The log index after which the account had its values and its purpose key.
@@ -52,7 +52,7 @@ struct ErasureProgress {
     is_checked: bool,
 }
 
-/// The person of one story.
+/// The person whose two accounts one test scenario (a story) creates and erases.
 #[derive(Debug, Clone)]
 struct DataSubject {
     person: Person,
@@ -73,7 +73,8 @@ impl DataSubject {
         self.pending == Some(Effect::Purged) && self.person.effective_side(side) == FIRST
     }
 
-    /// Accepts the state before the pending request, or the state after it.
+    /// Checks an account's erasure. Accepts the state before the unanswered request, or the state
+    /// after it.
     fn judge_erasure(&self, side: usize, is_gone: bool, keys: &[&[u8]]) -> Result<(), &'static str> {
         let before = self.person.judge_erasure(side, is_gone, keys);
         let Some(deed) = &self.pending else {
@@ -89,9 +90,9 @@ impl DataSubject {
 struct ExpectedState {
     /// All people, by the id of their first account.
     people: BTreeMap<String, DataSubject>,
-    /// Log indexes in the middle of stories. Restores go back to these.
+    /// Log indexes in the middle of the scenarios, to which the test restores go back.
     moments: Vec<u64>,
-    /// The last such log index at which a person who was erased later still had two accounts.
+    /// The last index in `moments` at which a person who was erased later still had two accounts.
     before_a_merge: Option<u64>,
     violations: Vec<Violation>,
 }
@@ -226,7 +227,7 @@ impl PrivacyWorkload {
     }
 
     /// Judges the cluster once all faults are over.
-    pub(crate) async fn finish(&self, timeout: Duration) {
+    pub(crate) async fn judge_final_state(&self, timeout: Duration) {
         if !self.configuration.workload.privacy {
             return;
         }
@@ -253,7 +254,8 @@ impl PrivacyWorkload {
         }
     }
 
-    /// Succeeds once all erasures are recorded, and clean unless a member no longer runs.
+    /// Succeeds once all erasures are recorded in the ledger, and also compacted on every member
+    /// unless one no longer runs.
     async fn check_erasures_done(&self, client: &Client, options: &CallOptions) -> Result<(), String> {
         let number = self
             .request_compaction(client, options)

@@ -1,4 +1,5 @@
-//! Tells a run that hangs from one that waits for a core. CI runs seeds at the lowest priority.
+//! Distinguishes a run that hangs from one that waits for a CPU core. CI runs seeds at the lowest
+//! priority.
 
 use std::fs;
 use std::time::{Duration, Instant};

@@ -34,10 +34,10 @@ const OUTVOTED_MESSAGE: &str = "differs from that of a majority";
 
 /// What is known about damaged nodes and suspects.
 #[derive(Default)]
-pub(crate) struct Suspects(Mutex<Inner>);
+pub(crate) struct Suspects(Mutex<SuspectsState>);
 
 #[derive(Default)]
-struct Inner {
+struct SuspectsState {
     damaged: BTreeSet<Node>,
     suspects: BTreeMap<Node, Suspect>,
     /// The first violation of each node.
@@ -75,7 +75,7 @@ impl Suspects {
                     .remove(&id)
                     .is_some_and(|suspect| suspect.is_settled);
                 if was_settled && inner.damaged.contains(&id) {
-                    inner.report(id, "is damaged and was a suspect, but is none any more");
+                    inner.report_violation(id, "is damaged and was a suspect, but is none any more");
                 }
                 continue;
             }
@@ -90,7 +90,7 @@ impl Suspects {
             }
             let leadership = *group.leadership().borrow();
             if leadership.is_me && leadership.term > suspect.term {
-                inner.report(id, "was elected although it is a suspect");
+                inner.report_violation(id, "was elected although it is a suspect");
             }
         }
     }
@@ -109,14 +109,14 @@ impl Suspects {
         let mut inner = self.lock();
         let is_settled = inner.suspects.get(&id).is_some_and(|suspect| suspect.is_settled);
         if is_suspect && is_settled && FORBIDDEN_SERVICES.iter().any(|service| path.starts_with(service)) {
-            inner.report(id, &format!("answered a call of {path} although it is a suspect"));
+            inner.report_violation(id, &format!("answered a call of {path} although it is a suspect"));
         }
     }
 
     /// Reports a damaged node that a majority has not stopped in time.
     pub(crate) fn report_undetected(&self, node: Node) {
         let what = "is damaged, but was not stopped although all voters run";
-        self.lock().report(node, what);
+        self.lock().report_violation(node, what);
     }
 
     /// All violations of the run.
@@ -124,19 +124,19 @@ impl Suspects {
         let mut inner = self.lock();
         for id in cluster.ids() {
             if was_outvoted(cluster, id) && !inner.damaged.contains(&id) {
-                inner.report(id, "is undamaged, but was stopped as damaged");
+                inner.report_violation(id, "is undamaged, but was stopped as damaged");
             }
         }
         inner.violations.values().cloned().collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, SuspectsState> {
         self.0.lock()
     }
 }
 
-impl Inner {
-    fn report(&mut self, node: Node, what: &str) {
+impl SuspectsState {
+    fn report_violation(&mut self, node: Node, what: &str) {
         self.violations.entry(node).or_insert_with(|| {
             let message = format!("node {node} {what}");
             trace::event("violation", &message);

@@ -48,8 +48,8 @@ pub fn capture_logs(level: Level) {
             write!(w, "{:>14}", now())
         }
     }
-    struct Sink;
-    impl std::io::Write for Sink {
+    struct TraceWriter;
+    impl std::io::Write for TraceWriter {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
             let mut lines = LINES.lock();
             lines.push(String::from_utf8_lossy(bytes).trim_end().to_owned());
@@ -63,7 +63,7 @@ pub fn capture_logs(level: Level) {
         .with_ansi(false)
         .with_timer(SimTime)
         .with_thread_ids(false)
-        .with_writer(|| Sink);
+        .with_writer(|| TraceWriter);
     // openraft repeats the same warnings while a peer is down, and the faults in the trace already
     // explain them.
     let quiet = if level <= Level::WARN {

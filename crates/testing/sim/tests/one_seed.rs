@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 /// The oldest stored run.
 const SCENARIO: &str = "power-cuts-under-writes";
 
-fn run(directory: &Path, surroundings: &str) -> Output {
+fn run_scenario(directory: &Path, surroundings: &str) -> Output {
     Command::new(env!("CARGO_BIN_EXE_holdfast-sim"))
         .args(["run", "--scenario", SCENARIO, "--logs", "info"])
         .current_dir(directory)
@@ -19,7 +19,7 @@ fn run(directory: &Path, surroundings: &str) -> Output {
 
 #[test]
 fn acknowledged_writes_survive_and_a_seed_always_gives_the_same_trace() {
-    let first = run(&std::env::current_dir().unwrap(), "one");
+    let first = run_scenario(&std::env::current_dir().unwrap(), "one");
     let text = String::from_utf8_lossy(&first.stdout);
     let tail: Vec<_> = text.lines().rev().take(30).collect();
     assert!(
@@ -28,7 +28,7 @@ fn acknowledged_writes_survive_and_a_seed_always_gives_the_same_trace() {
         tail.into_iter().rev().collect::<Vec<_>>().join("\n"),
         String::from_utf8_lossy(&first.stderr)
     );
-    let second = run(&std::env::temp_dir(), "another, much longer than the first");
+    let second = run_scenario(&std::env::temp_dir(), "another, much longer than the first");
     let second = String::from_utf8_lossy(&second.stdout);
     let parted = text.lines().zip(second.lines()).find(|(one, other)| one != other);
     assert!(

@@ -14,7 +14,7 @@ use holdfast_sim::runner::regressions::StoredRun;
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=24;
 const SAFETY_MS: u64 = 20_000;
 /// The judge of logins sees only successes. Each of these parts of the trace shows one kind.
-const LOGINS: [&str; 8] = [
+const LOGIN_TRACE_PATTERNS: [&str; 8] = [
     "$argon2id",
     "passkey-",
     "authenticator-",
@@ -26,7 +26,7 @@ const LOGINS: [&str; 8] = [
 ];
 
 /// The seed's configuration without faults.
-fn calm(seed: u64) -> Configuration {
+fn fault_free_config(seed: u64) -> Configuration {
     Configuration {
         scenario: "calm".into(),
         safety_ms: SAFETY_MS,
@@ -39,7 +39,7 @@ fn calm(seed: u64) -> Configuration {
 }
 
 /// Executes a configuration in its own process, like all runs.
-fn run(configuration: &Configuration) -> Output {
+fn run_configuration(configuration: &Configuration) -> Output {
     let file = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("calm-{}.toml", configuration.seed));
     let stored = StoredRun {
         story: "Nothing happens.".into(),
@@ -54,7 +54,7 @@ fn run(configuration: &Configuration) -> Output {
 }
 
 /// The trace events with this name: their times, and their facts by key.
-fn events<'t>(trace: &'t str, name: &str) -> Vec<(u64, BTreeMap<&'t str, &'t str>)> {
+fn trace_events<'t>(trace: &'t str, name: &str) -> Vec<(u64, BTreeMap<&'t str, &'t str>)> {
     let event = |line: &'t str| {
         let mut words = line.split_whitespace();
         let at = words.next()?.parse().ok()?;
@@ -68,9 +68,9 @@ fn a_healthy_cluster_completes_every_kind_of_action() {
     let mut succeeded: BTreeMap<Action, u64> = BTreeMap::new();
     let mut logins = BTreeSet::new();
     for seed in SEEDS {
-        let configuration = calm(seed);
+        let configuration = fault_free_config(seed);
         let began = Instant::now();
-        let output = run(&configuration);
+        let output = run_configuration(&configuration);
         let wall = began.elapsed();
         let trace = String::from_utf8_lossy(&output.stdout);
         let tail: Vec<_> = trace.lines().rev().take(20).collect();
@@ -80,9 +80,9 @@ fn a_healthy_cluster_completes_every_kind_of_action() {
             tail.into_iter().rev().collect::<Vec<_>>().join("\n"),
             String::from_utf8_lossy(&output.stderr)
         );
-        let prepared = events(&trace, "prepared")[0].0;
+        let prepared = trace_events(&trace, "prepared")[0].0;
         let until = prepared + SAFETY_MS * 1_000_000;
-        let calls = events(&trace, "call");
+        let calls = trace_events(&trace, "call");
         let in_time = calls
             .iter()
             .filter(|(at, _)| (prepared..until).contains(at))
@@ -97,18 +97,24 @@ fn a_healthy_cluster_completes_every_kind_of_action() {
             "seed {seed}: only {in_time} calls: {:?}",
             configuration.workload
         );
-        let received = events(&trace, "feed");
+        let received = trace_events(&trace, "feed");
         assert!(
             received.iter().any(|(_, facts)| facts["changes"] != "0"),
             "seed {seed}: no consumer received a change"
         );
-        for (_, facts) in events(&trace, "action") {
+        for (_, facts) in trace_events(&trace, "action") {
             let action: Action = serde_json::from_str(facts["kind"]).unwrap();
             *succeeded.entry(action).or_default() += facts["done"].parse::<u64>().unwrap();
         }
         let lines = trace.lines().filter(|line| line.contains(" login account="));
-        logins.extend(lines.flat_map(|line| LOGINS.into_iter().filter(move |part| line.contains(part))));
-        if logins.len() == LOGINS.len() && succeeded.len() == 21 && succeeded.values().all(|times| *times > 0)
+        logins.extend(lines.flat_map(|line| {
+            LOGIN_TRACE_PATTERNS
+                .into_iter()
+                .filter(move |part| line.contains(part))
+        }));
+        if logins.len() == LOGIN_TRACE_PATTERNS.len()
+            && succeeded.len() == 21
+            && succeeded.values().all(|times| *times > 0)
         {
             return;
         }

@@ -1,8 +1,8 @@
 //! `holdfast account export`: everything stored about one person, for a GDPR access request.
 //!
 //! The cluster's stream has three [sections](Section). Each entry becomes a JSON value, which a
-//! [`DocumentFormat`] writes at once. So both formats have the same content, and memory does not grow
-//! with the number of items.
+//! [`DocumentFormat`] writes at once. So both formats have the same content, and memory does not
+//! grow with the number of items.
 
 mod html;
 mod json;
@@ -76,14 +76,15 @@ struct ExportHeader {
 
 /// An output format of the export. Each section is written once, even if it is empty.
 trait DocumentFormat {
-    fn begin(&self, out: &mut dyn Write, head: &ExportHeader) -> io::Result<()>;
+    fn write_header(&self, out: &mut dyn Write, head: &ExportHeader) -> io::Result<()>;
     fn begin_section(&self, out: &mut dyn Write, section: Section) -> io::Result<()>;
-    /// `before` is the number of earlier entries in the section.
-    fn entry(&self, out: &mut dyn Write, section: Section, before: u64, entry: Value) -> io::Result<()>;
+    /// Writes one entry. `before` is the number of earlier entries in the section.
+    fn write_entry(&self, out: &mut dyn Write, section: Section, before: u64, entry: Value)
+    -> io::Result<()>;
     fn end_section(&self, out: &mut dyn Write, section: Section, entries: u64) -> io::Result<()>;
     /// Writes the end marker. If it is missing, a reader must be able to tell that the export is
     /// incomplete.
-    fn end(&self, out: &mut dyn Write) -> io::Result<()>;
+    fn write_end_marker(&self, out: &mut dyn Write) -> io::Result<()>;
 }
 
 /// Runs the command.
@@ -121,7 +122,7 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
 }
 
 impl Export {
-    /// Returns the number of entries in each section.
+    /// Writes the export stream to `out`. Returns the number of entries in each section.
     async fn write(&self, mut stream: PersonalExport, out: impl Write) -> Result<[u64; 3], Failure> {
         let failed = |error: io::Error| Failure::io(self.file.display(), &error);
         let ending = self.file.extension().unwrap_or_default();
@@ -133,12 +134,12 @@ impl Export {
         let mut writer = SectionWriter::new(document, BufWriter::new(out));
         let broken = |error| Failure::from(error).hint("the export is incomplete; run the command again");
         while let Some(message) = stream.next_message().await.map_err(broken)? {
-            if !writer.add(message).map_err(failed)? {
+            if !writer.write_message(message).map_err(failed)? {
                 let why = "the cluster sent the parts of the export in the wrong order";
                 return Err(Failure::new(Exit::Internal, why));
             }
         }
-        writer.finish().map_err(failed)
+        writer.finish_document().map_err(failed)
     }
 }
 
@@ -163,7 +164,7 @@ impl<'d, W: Write> SectionWriter<'d, W> {
 
     /// Writes a message's entries. Returns `false` if an entry belongs to a section that is already
     /// closed.
-    fn add(&mut self, message: v1::ExportPersonalDataResponse) -> io::Result<bool> {
+    fn write_message(&mut self, message: v1::ExportPersonalDataResponse) -> io::Result<bool> {
         if self.open.is_none() {
             let first = message.accounts.first().and_then(|one| one.account.as_ref());
             let head = ExportHeader {
@@ -177,7 +178,7 @@ impl<'d, W: Write> SectionWriter<'d, W> {
                      run `holdfast collection set {name} --secret false`. For sessions, add --session-values instead"
                 );
             }
-            self.document.begin(&mut self.out, &head)?;
+            self.document.write_header(&mut self.out, &head)?;
             self.document.begin_section(&mut self.out, Section::Accounts)?;
             self.open = Some(0);
         }
@@ -198,7 +199,7 @@ impl<'d, W: Write> SectionWriter<'d, W> {
             }
             self.advance_to_section(at)?;
             self.document
-                .entry(&mut self.out, section, self.counts[at], entry)?;
+                .write_entry(&mut self.out, section, self.counts[at], entry)?;
             self.counts[at] += 1;
         }
         Ok(true)
@@ -218,9 +219,9 @@ impl<'d, W: Write> SectionWriter<'d, W> {
         Ok(())
     }
 
-    fn finish(mut self) -> io::Result<[u64; 3]> {
+    fn finish_document(mut self) -> io::Result<[u64; 3]> {
         self.advance_to_section(SECTIONS.len())?;
-        self.document.end(&mut self.out)?;
+        self.document.write_end_marker(&mut self.out)?;
         self.out.flush()?;
         Ok(self.counts)
     }
@@ -284,12 +285,12 @@ mod tests {
         let mut out = Vec::new();
         let mut writer = SectionWriter::new(document, &mut out);
         for message in markup_messages() {
-            assert!(writer.add(message).unwrap());
+            assert!(writer.write_message(message).unwrap());
         }
         if is_finished {
-            assert_eq!(writer.finish().unwrap(), [1, 0, 2]);
+            assert_eq!(writer.finish_document().unwrap(), [1, 0, 2]);
         } else {
-            assert!(!writer.add(markup_messages()[0].clone()).unwrap());
+            assert!(!writer.write_message(markup_messages()[0].clone()).unwrap());
         }
         String::from_utf8(out).unwrap()
     }

@@ -92,7 +92,7 @@ fn change_row(change: &ChangeJson) -> Vec<String> {
     ]
 }
 
-/// The changed fields, or the changed items.
+/// The names of the fields or items that a change has touched, for a table cell.
 fn changed_fields(change: &ChangeJson) -> String {
     let item = |item: &serde_json::Value| {
         let sign = if item["deleted"] == true { "-" } else { "+" };

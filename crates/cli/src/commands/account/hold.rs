@@ -72,7 +72,7 @@ pub(crate) async fn show_held_account(held: &Held, global: &Global) -> Result<()
     };
     let response = global.client()?.get_held_account(request, &global.call()).await?;
     if let Some(account) = &response.account
-        && is_later_than_its_hold(account, &held.case_reference)
+        && changed_since_hold(account, &held.case_reference)
     {
         note!(
             "warning: the values that the hold has kept are missing, as after the import of an export; \
@@ -82,9 +82,9 @@ pub(crate) async fn show_held_account(held: &Held, global: &Global) -> Result<()
     show::print_account(global, response.account, &response.consistency_token)
 }
 
-/// Whether the account was updated after the hold was placed. If so, these are not the preserved
-/// values, because their last change is the hold itself.
-fn is_later_than_its_hold(account: &v1::Account, case: &str) -> bool {
+/// Whether the account was updated after the legal hold was placed. If so, its fields are not the
+/// values that the hold preserves: the last change to those is the hold itself.
+fn changed_since_hold(account: &v1::Account, case: &str) -> bool {
     let order = |time: Option<prost_types::Timestamp>| time.map(|time| (time.seconds, time.nanos));
     let mut holds = account.legal_holds.iter();
     holds.any(|hold| hold.case_reference == case && order(hold.create_time) < order(account.update_time))

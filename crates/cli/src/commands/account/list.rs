@@ -70,11 +70,11 @@ pub(super) async fn print_pages(
         let page_size = page_size_max.min(i32::try_from(left).unwrap_or(i32::MAX));
         let (accounts, next) = read(page_size, page_token).await?;
         for account in accounts {
-            printer.add(account)?;
+            printer.add_account(account)?;
             left -= 1;
         }
         if left == 0 || next.is_empty() {
-            return printer.finish(!next.is_empty());
+            return printer.print_remaining_rows(!next.is_empty());
         }
         page_token = next;
     }
@@ -97,7 +97,7 @@ impl AccountPrinter {
     }
 
     /// Prints an account as JSON, or buffers its row for the table.
-    fn add(&mut self, account: v1::Account) -> Result<(), Failure> {
+    fn add_account(&mut self, account: v1::Account) -> Result<(), Failure> {
         self.is_empty = false;
         let account = AccountJson::from(account);
         match self.format {
@@ -119,7 +119,7 @@ impl AccountPrinter {
     }
 
     /// Prints the remaining rows. `more` says that the cluster has further accounts.
-    fn finish(mut self, more: bool) -> Result<(), Failure> {
+    fn print_remaining_rows(mut self, more: bool) -> Result<(), Failure> {
         self.print_table()?;
         if self.format == Format::Json {
             return Ok(());

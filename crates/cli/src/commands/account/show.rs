@@ -91,7 +91,7 @@ pub(super) fn account_text(account: &AccountJson) -> String {
         ("updated", time(&account.update_time)),
         ("deletion", time(&account.delete_time)),
         ("purge", time(&account.purge_time)),
-        ("merged into", survivor_text(account)),
+        ("merged into", merge_survivor_text(account)),
     ])
 }
 
@@ -148,7 +148,7 @@ fn legal_holds_text(account: &AccountJson) -> String {
     cases.collect::<Vec<_>>().join("\n")
 }
 
-fn survivor_text(account: &AccountJson) -> String {
+fn merge_survivor_text(account: &AccountJson) -> String {
     let survivor = account_id(&account.merged_into);
     match &account.merge_undo_time {
         Some(time) => format!("{survivor}  (can be undone until {time})"),

@@ -21,12 +21,12 @@ pub(super) fn parse_rate(text: &str) -> Result<f64, String> {
 pub(super) struct CopyProgress {
     bar: ProgressBar,
     visible: bool,
-    /// The log entry at which the bar begins, once it shows the archived log.
+    /// The log index at which the bar begins, once it shows the replay of the archived log.
     first_entry: Option<u64>,
 }
 
 impl CopyProgress {
-    /// `bytes_total` may be approximate.
+    /// Starts the progress display. `bytes_total` may be approximate.
     pub(super) fn new(bytes_total: u64, visible: bool) -> Self {
         let template = "{bar:32} {percent:>3}%  {bytes}  {bytes_per_sec}  {elapsed} elapsed, {eta} left";
         CopyProgress {
@@ -36,7 +36,8 @@ impl CopyProgress {
         }
     }
 
-    /// Counts bytes that an earlier attempt has copied. They say nothing about the speed.
+    /// Advances the bar by bytes that an earlier attempt has copied. They do not count towards the
+    /// speed.
     pub(super) fn resume_at(&self, bytes: u64) {
         self.bar.set_position(bytes);
         self.bar.reset_eta();
@@ -51,7 +52,7 @@ impl CopyProgress {
                     .suspend(|| note!("continuing an interrupted restore after {found} of the backup"));
                 self.resume_at(bytes);
             }
-            RestoreStep::Loaded(bytes) => self.copied(bytes),
+            RestoreStep::Loaded(bytes) => self.add_copied_bytes(bytes),
             RestoreStep::Applied { index, last } => {
                 let first = *self.first_entry.get_or_insert_with(|| {
                     let template =
@@ -66,7 +67,7 @@ impl CopyProgress {
     }
 
     /// Advances the bar by bytes that were just copied.
-    pub(super) fn copied(&self, bytes: u64) {
+    pub(super) fn add_copied_bytes(&self, bytes: u64) {
         self.bar.inc(bytes);
     }
 }

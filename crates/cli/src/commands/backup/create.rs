@@ -95,7 +95,7 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
         Ok(reserved) => reserved,
         Err(error) => {
             if earlier.is_none() {
-                nodes.release(&opened).await;
+                nodes.release_state(&opened).await;
             }
             return Err(failed(error));
         }
@@ -110,7 +110,7 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
     };
     let manifest = copy_with_retries(create, &nodes, &mut opened, &reserved, writer, key.as_ref()).await?;
     let name = &manifest.name;
-    nodes.release(&opened).await;
+    nodes.release_state(&opened).await;
     record_backup(create, global, &client, &manifest, opened.export.header.log_time).await;
     if key.is_none() {
         warn_if_others_are_encrypted(&place).await;
@@ -139,7 +139,7 @@ async fn find_interrupted(
         return Ok(None);
     }
     let mut found = Vec::new();
-    // Complete backups come last, in the order of their times.
+    // The list has complete backups last, ordered by creation time.
     for backup in place.list().await? {
         if let (Some(complete), None) = (&backup.manifest, &create.name)
             && !backup.name.starts_with(SCHEDULED)
@@ -195,8 +195,8 @@ impl From<BackupError> for CopyError {
     }
 }
 
-/// Copies the state until the backup is complete. After a failure, it leaves only what another
-/// command can continue.
+/// Copies the node's state until the backup is complete. After a failure, the partial backup is
+/// kept only if a later command can resume it.
 async fn copy_with_retries<'r>(
     create: &Create,
     nodes: &SourceNodes<'_>,
@@ -220,7 +220,8 @@ async fn copy_with_retries<'r>(
         if failure.exit != Exit::Unavailable || attempt == ATTEMPTS_MAX {
             break (failure, true);
         }
-        // If the node has released the state, it is short of disk space and would do so again.
+        // Do not ask the node to keep another state: if it has released the earlier one, it is
+        // short of disk space and would do so again.
         let earlier = match nodes.open(Some(writer.progress()), false).await {
             Ok(again) => std::mem::replace(opened, again),
             Err(failure) => break (failure, true),
@@ -231,7 +232,7 @@ async fn copy_with_retries<'r>(
         } else {
             note!("the backup was interrupted ({}); starting again", failure.message);
             attempt += 1;
-            nodes.release(&earlier).await;
+            nodes.release_state(&earlier).await;
             reserved.clear().await;
             writer = Writer::begin(reserved, opened.source.clone(), key);
         }
@@ -241,7 +242,7 @@ async fn copy_with_retries<'r>(
         note!("to continue this backup within a day, run the command again with --name {name} --resume");
     } else {
         reserved.discard().await;
-        nodes.release(opened).await;
+        nodes.release_state(opened).await;
     }
     Err(failure)
 }
@@ -261,7 +262,7 @@ async fn copy_chunks(
         let Some(chunk) = export.next_chunk().await.map_err(CopyError::Node)? else {
             return Ok(None);
         };
-        progress.copied(chunk.len() as u64);
+        progress.add_copied_bytes(chunk.len() as u64);
         if let Some(pace) = &mut pace {
             pace.copied(chunk.len()).await;
         }
@@ -273,7 +274,7 @@ async fn copy_chunks(
 /// Warns after an unencrypted backup if other backups are encrypted, because `--key-file` may have
 /// been forgotten.
 async fn warn_if_others_are_encrypted(place: &Place) {
-    // The credentials may not allow reading.
+    // Ignore errors, because the storage credentials may not allow listing backups.
     let backups = place.fail_fast().list().await.unwrap_or_default();
     let mut manifests = backups.iter().filter_map(|backup| backup.manifest.as_ref());
     if manifests.any(|manifest| manifest.encryption.is_some()) {
@@ -285,8 +286,8 @@ async fn warn_if_others_are_encrypted(place: &Place) {
     }
 }
 
-/// Tells the cluster about the backup, so that its age can be watched. A failure does not make the
-/// backup useless.
+/// Reports the backup to the cluster, so that the age of the last backup can be monitored. The
+/// backup is usable even if this fails.
 async fn record_backup(
     create: &Create,
     global: &Global,

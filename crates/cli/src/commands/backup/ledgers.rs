@@ -1,5 +1,5 @@
-//! Which erasure ledgers `restore`, `verify` and `recover` read, and the hints for problems with
-//! them.
+//! The options that choose which erasure ledgers `restore`, `verify` and `recover` read, and the
+//! hints for ledger errors.
 
 use std::collections::BTreeMap;
 
@@ -30,12 +30,12 @@ pub(super) struct LedgerArgs {
 
 impl LedgerArgs {
     /// Opens the backup locations named by `--ledger`.
-    pub(super) fn places(&self) -> Result<Vec<Place>, Failure> {
+    pub(super) fn ledger_locations(&self) -> Result<Vec<Place>, Failure> {
         self.ledger.iter().map(|name| open_place(name)).collect()
     }
 
     /// For each cluster named by the options, whether its erasures are re-applied.
-    pub(super) fn relatives(&self) -> Result<BTreeMap<String, bool>, Failure> {
+    pub(super) fn reapply_by_cluster(&self) -> Result<BTreeMap<String, bool>, Failure> {
         if let Some(both) = self
             .erasures_of
             .iter()
@@ -52,8 +52,8 @@ impl LedgerArgs {
     }
 }
 
-/// The hint for a problem with the ledgers.
-pub(super) fn advice(doubt: &LedgerProblem) -> String {
+/// The hint that tells the operator how to resolve an error in the erasure ledgers.
+pub(super) fn problem_hint(doubt: &LedgerProblem) -> String {
     match doubt {
         LedgerProblem::Unrelated(_) => "check the id, and add --ledger PLACE if its ledger is elsewhere".into(),
         LedgerProblem::Unencrypted => "if you trust it, add --allow-unencrypted; a cluster without [backup] encrypts its ledger \
@@ -70,10 +70,10 @@ pub(super) fn advice(doubt: &LedgerProblem) -> String {
     }
 }
 
-pub(super) fn refusal(doubt: &LedgerProblem) -> Failure {
+pub(super) fn problem_failure(doubt: &LedgerProblem) -> Failure {
     let exit = match doubt {
         LedgerProblem::Unrelated(_) => Exit::Usage,
         LedgerProblem::Unencrypted | LedgerProblem::Gaps(_) | LedgerProblem::Undecided(_) => Exit::Conflict,
     };
-    Failure::new(exit, doubt.to_string()).hint(advice(doubt))
+    Failure::new(exit, doubt.to_string()).hint(problem_hint(doubt))
 }

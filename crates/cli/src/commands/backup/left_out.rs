@@ -1,4 +1,5 @@
-//! The file in the new data directory that names the later restrictions, revocations and removals.
+//! Writes `left-out.jsonl` in the new data directory. It lists the restrictions, revocations and
+//! removals that were made after the restored point in time.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -102,7 +103,7 @@ impl LeftOut {
         }
     }
 
-    pub(super) fn add(&mut self, finding: &Finding) -> Result<(), BackupError> {
+    pub(super) fn write_finding(&mut self, finding: &Finding) -> Result<(), BackupError> {
         let mut also_by: Vec<_> = finding.authors.iter().map(author_json).collect();
         let mut last = also_by.pop().unwrap_or_default();
         last.time = last.time.or(finding.use_time.map(time_text));

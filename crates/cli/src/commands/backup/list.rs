@@ -28,15 +28,15 @@ pub(crate) struct List {
     place: String,
 }
 
-/// A backup, and how far the archived log continues it.
-struct Entry {
+/// A backup, and the archived log that follows it.
+struct BackupEntry {
     backup: Backup,
     log: Option<Continuation>,
 }
 
-impl Entry {
+impl BackupEntry {
     /// The last file of the log that continues the backup without a gap.
-    fn last(&self) -> Option<&LogFile> {
+    fn last_log_file(&self) -> Option<&LogFile> {
         self.log.as_ref()?.files.last()
     }
 
@@ -44,7 +44,7 @@ impl Entry {
         self.backup.manifest.is_none() && self.backup.problem.is_none()
     }
 
-    fn row(&self) -> Vec<String> {
+    fn table_row(&self) -> Vec<String> {
         let name = self.backup.name.clone();
         let Some(manifest) = &self.backup.manifest else {
             let state = if self.is_incomplete() {
@@ -58,7 +58,8 @@ impl Entry {
         vec![
             name,
             shard.map_or_else(String::new, |shard| shard.log_time.clone()),
-            self.last().map_or_else(String::new, |last| time_text(last.time)),
+            self.last_log_file()
+                .map_or_else(String::new, |last| time_text(last.time)),
             shard.map_or_else(String::new, |shard| shard.log_index.to_string()),
             thousands(manifest.shards.iter().map(|shard| shard.rows).sum()),
             bytes(manifest.bytes()),
@@ -74,7 +75,7 @@ impl Entry {
         ]
     }
 
-    fn document(&self) -> Value {
+    fn to_json(&self) -> Value {
         let manifest = self.backup.manifest.as_ref();
         let until = |last: &LogFile| json!({ "log_index": last.last, "log_time": time_text(last.time) });
         let gap = self.log.as_ref().and_then(|log| log.gap);
@@ -84,7 +85,7 @@ impl Entry {
             "encrypted": manifest.map(|manifest| manifest.encryption.is_some()),
             "problem": self.backup.problem,
             "bytes": manifest.map(Manifest::bytes),
-            "log_until": self.last().map(until),
+            "log_until": self.last_log_file().map(until),
             "log_gap": gap.map(|(first, last)| json!({ "first": first, "last": last })),
             "backup": manifest,
         })
@@ -102,8 +103,8 @@ pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
         .map_err(failed)?;
     let clusters = generations.summaries(&place).await.map_err(failed)?;
     if global.output == Format::Json {
-        let documents: Vec<Value> = entries.iter().map(Entry::document).collect();
-        let document = json!({ "place": place.shown(), "keeps_versions": place.keeps_versions(), "backups": documents, "clusters": Vec::from_iter(clusters.iter().map(cluster_document)) });
+        let documents: Vec<Value> = entries.iter().map(BackupEntry::to_json).collect();
+        let document = json!({ "place": place.shown(), "keeps_versions": place.keeps_versions(), "backups": documents, "clusters": Vec::from_iter(clusters.iter().map(cluster_json)) });
         return output::line(&document.to_string());
     }
     if entries.is_empty() {
@@ -122,20 +123,20 @@ pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
             "KEY",
             "ROOT KEY",
         ],
-        entries.iter().map(Entry::row).collect(),
+        entries.iter().map(BackupEntry::table_row).collect(),
     ))?;
     print_clusters(&clusters)?;
     for problem in entries.iter().filter_map(|entry| entry.backup.problem.as_ref()) {
         note!("{problem}");
     }
-    // Several backups may be followed by the same gap.
+    // Report each gap in the archived log once, although it may follow several backups.
     let gaps = entries.iter().filter_map(|entry| entry.log.as_ref()?.gap);
     for (first, last) in gaps.collect::<BTreeSet<_>>() {
         note!(
             "the archived log lacks the entries {first} to {last}, so the points in time among them cannot be restored"
         );
     }
-    if entries.iter().any(Entry::is_incomplete) {
+    if entries.iter().any(BackupEntry::is_incomplete) {
         note!(
             "a backup that is not complete is still being written, or was interrupted and can be continued or deleted"
         );
@@ -169,7 +170,7 @@ fn successor(role: &Role) -> (Option<&str>, Option<&str>) {
     }
 }
 
-fn cluster_document(one: &Summary) -> Value {
+fn cluster_json(one: &Summary) -> Value {
     let (replaced_by, its_place) = successor(&one.role);
     json!({
         "cluster_id": one.cluster_id,
@@ -213,7 +214,7 @@ fn print_clusters(clusters: &[Summary]) -> Result<(), Failure> {
 }
 
 /// Finds the archived log after each backup.
-async fn attach_logs(place: &Place, backups: Vec<Backup>) -> Result<Vec<Entry>, Failure> {
+async fn attach_logs(place: &Place, backups: Vec<Backup>) -> Result<Vec<BackupEntry>, Failure> {
     let mut logs: BTreeMap<String, Vec<LogFile>> = BTreeMap::new();
     let mut entries = Vec::new();
     for backup in backups {
@@ -230,7 +231,7 @@ async fn attach_logs(place: &Place, backups: Vec<Backup>) -> Result<Vec<Entry>, 
             };
             log = Some(Continuation::after(shard.log_index, files));
         }
-        entries.push(Entry { backup, log });
+        entries.push(BackupEntry { backup, log });
     }
     Ok(entries)
 }

@@ -34,14 +34,14 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use self::point_in_time::TargetArgs;
-pub(super) use self::report::Told;
+pub(super) use self::report::RenderedReport;
 pub(super) use self::restoring::{RestoreArgs, TerminalHost};
-pub(super) use self::secrets::RootKeyTrial;
+pub(super) use self::secrets::RootKeyArgs;
 use crate::terminal::args::{Global, not_empty};
 use crate::terminal::exit::{Exit, Failure};
 
-/// Memory for loading rows into a data directory.
-const MEMORY_BYTES: u64 = 256 << 20;
+/// The storage engine's memory budget while rows are loaded into a data directory.
+const RESTORE_MEMORY_BYTES: u64 = 256 << 20;
 
 /// Back up the cluster, and restore it as a new one.
 #[derive(Debug, Subcommand)]
@@ -104,7 +104,7 @@ impl StateArgs {
         BackupQuery {
             name: self.name.clone(),
             cluster_id: self.cluster.map(|cluster| cluster.to_string()),
-            moment: self.until.moment(),
+            moment: self.until.point_in_time(),
         }
     }
 }
@@ -114,7 +114,7 @@ pub(super) fn open_place(name: &str) -> Result<Place, Failure> {
     Ok(Place::open(name).map_err(failed)?.with_retries(retry_policy()))
 }
 
-/// The keys in these files.
+/// Reads the backup encryption keys from these files.
 pub(super) fn read_keys(files: &[PathBuf], allow_unencrypted: bool) -> Result<Keys, Failure> {
     Ok(Keys {
         keys: files
@@ -135,7 +135,7 @@ fn warn_if_unproven(is_proven: bool) {
     }
 }
 
-/// The key in a file.
+/// Reads a backup encryption key from a file.
 fn read_key(path: &Path) -> Result<Key, Failure> {
     Key::parse(&text::read(path)?).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
 }
@@ -153,7 +153,7 @@ pub(super) fn failed(error: BackupError) -> Failure {
         | BackupError::OfOriginal { .. }
         | BackupError::Unencrypted(_)
         | BackupError::NewerFormat { .. } => Exit::Usage,
-        BackupError::LedgerProblem(doubt) => return ledgers::refusal(doubt),
+        BackupError::LedgerProblem(doubt) => return ledgers::problem_failure(doubt),
         BackupError::Refused(refusal) => match refusal.obstacle {
             RefusalKind::Input => Exit::Usage,
             RefusalKind::State => Exit::Conflict,
@@ -230,7 +230,7 @@ pub(super) fn with_advice(failure: Failure) -> Failure {
 
 /// Opens a data directory that no node uses.
 pub(super) async fn open_engine(directory: &Path) -> Result<Arc<dyn Engine>, Failure> {
-    open_engine_with(directory, MEMORY_BYTES).await
+    open_engine_with(directory, RESTORE_MEMORY_BYTES).await
 }
 
 /// Like [`open_engine`], with this memory budget.
@@ -261,7 +261,7 @@ fn document(place: &Place, manifest: &Manifest) -> Value {
     json!({ "place": place.shown(), "bytes": manifest.bytes(), "backup": manifest })
 }
 
-/// The new cluster, according to the configuration of its first node.
+/// Describes the restored cluster, from the configuration of its first node.
 pub(super) fn new_cluster(config: &Config, old_cluster_id: &str) -> Result<NewCluster, Failure> {
     let cluster_id = config.cluster_id();
     if cluster_id.to_string() == old_cluster_id {
@@ -282,8 +282,8 @@ pub(super) fn new_cluster(config: &Config, old_cluster_id: &str) -> Result<NewCl
     })
 }
 
-/// Refuses the id of a cluster that has run, as far as the configured backup location knows. A
-/// restore that is run again after the loss of a disk would otherwise split that cluster.
+/// Refuses a cluster ID that the configured backup location already knows. Otherwise, running a
+/// restore again after the loss of a disk would create two clusters with the same ID.
 pub(super) async fn check_id_is_new(config: &Config) -> Result<(), Failure> {
     let Some(place) = config.ledger_place() else {
         return Ok(());
@@ -297,7 +297,7 @@ pub(super) async fn check_id_is_new(config: &Config) -> Result<(), Failure> {
                 "if only this node has lost its data, replace it; a new cluster needs a new id from `uuidgen`",
             ));
         }
-        // The backup location may be lost together with the cluster.
+        // Only warn, because the backup location may have been lost together with the cluster.
         Err(error) => note!("warning: it cannot be checked that no cluster has had the id {id}: {error}"),
     }
     Ok(())

@@ -23,7 +23,7 @@ pub(super) struct TargetArgs {
 
 impl TargetArgs {
     /// The chosen point in time. `None`: neither option was given.
-    pub(super) fn moment(&self) -> Option<PointInTime> {
+    pub(super) fn point_in_time(&self) -> Option<PointInTime> {
         let time = self.to_time.map(PointInTime::Time);
         time.or(self.to_index.map(PointInTime::Index))
     }

@@ -1,4 +1,4 @@
-//! What `restore` and `recover` say when they have made a cluster.
+//! The report that `restore` and `recover` print after they have created a cluster.
 
 use std::path::Path;
 
@@ -12,24 +12,24 @@ use serde_json::{Value, json};
 use super::TerminalHost;
 use crate::commands::reach::{STAMP_NOTE, SessionOwner};
 
-const ACCESS: &str = "certificates that were revoked after the restored time work again; revoke them anew, and \
+const ACCESS_WARNING: &str = "certificates that were revoked after the restored time work again; revoke them anew, and \
                       redo later changes of roles and stops of callers";
 
-/// A report as fields of a JSON document, and as lines.
-pub(crate) struct Told {
+/// A restore report, rendered as JSON fields and as text.
+pub(crate) struct RenderedReport {
     fields: [(&'static str, Value); 6],
     pub(crate) text: String,
 }
 
-impl Told {
-    /// Also prints the warnings.
+impl RenderedReport {
+    /// Renders a restore report, and prints its warnings.
     pub(crate) fn of(report: &Report, desk: &TerminalHost) -> Self {
-        let (erasures, erased) = erasures(&report.erased);
-        let (left_out, named) = changes(&report.changes, &desk.left_out.path.to_string_lossy());
-        let (purpose, meant) = purpose(report);
-        let (collections, about_sessions) = sessions(report.ended.as_ref());
+        let (erasures, erased) = render_erasures(&report.erased);
+        let (left_out, named) = render_changes(&report.changes, &desk.left_out.path.to_string_lossy());
+        let (purpose, meant) = render_purpose(report);
+        let (collections, about_sessions) = render_sessions(report.ended.as_ref());
         let fate = report.ended.as_ref().map_or("kept", |_| "ended");
-        Told {
+        RenderedReport {
             fields: [
                 ("erasures", erasures),
                 ("left_out", left_out),
@@ -38,7 +38,7 @@ impl Told {
                 ("codes", fate.into()),
                 ("collections", collections),
             ],
-            text: format!("{erased}\n{named}\n{about_sessions}\n{ACCESS}{meant}"),
+            text: format!("{erased}\n{named}\n{about_sessions}\n{ACCESS_WARNING}{meant}"),
         }
     }
 
@@ -50,7 +50,7 @@ impl Told {
 }
 
 /// Whether all acknowledged writes of the old cluster were archived, and what to do if not.
-pub(super) fn ending(report: &Report, directory: &Path, now: Millis) -> (Value, String) {
+pub(super) fn render_archive_end(report: &Report, directory: &Path, now: Millis) -> (Value, String) {
     let ArchiveEnd {
         cluster_id,
         archive,
@@ -85,8 +85,9 @@ pub(super) fn ending(report: &Report, directory: &Path, now: Millis) -> (Value, 
     (document, text)
 }
 
-/// The collections of each realm, and what has become of sessions and one-time codes.
-fn sessions(ended: Option<&EndedSessions>) -> (Value, String) {
+/// Reports whether the restore has ended sessions and one-time codes, and in which collections of
+/// each realm.
+fn render_sessions(ended: Option<&EndedSessions>) -> (Value, String) {
     let Some(EndedSessions { realms, is_upgraded }) = ended else {
         let text = "sessions go on, also those that were logged out or ended after the restored time; one-time \
                     codes that were used since work again";
@@ -103,7 +104,7 @@ fn sessions(ended: Option<&EndedSessions>) -> (Value, String) {
         let name = format!("realms/{id}");
         let whose = SessionOwner::Realm(&name);
         lines.extend(match reach.reached.is_empty() {
-            true => whose.unreached(reach),
+            true => whose.unended_session_lines(reach),
             false => whose.lines(reach),
         });
         document[&name] = whose.document(reach);
@@ -124,7 +125,7 @@ fn sessions(ended: Option<&EndedSessions>) -> (Value, String) {
     (document, lines.join("\n"))
 }
 
-fn purpose(report: &Report) -> (Value, String) {
+fn render_purpose(report: &Report) -> (Value, String) {
     let Some(Provenance {
         is_copy,
         generation,
@@ -164,7 +165,7 @@ fn purpose(report: &Report) -> (Value, String) {
     (document, format!("\n{text}"))
 }
 
-fn changes(changes: &Changes, file: &str) -> (Value, String) {
+fn render_changes(changes: &Changes, file: &str) -> (Value, String) {
     for why in &changes.unknown {
         note!("warning: the restore may lift restrictions and revive credentials that it cannot name: {why}");
     }
@@ -215,7 +216,7 @@ fn changes(changes: &Changes, file: &str) -> (Value, String) {
     (document, text)
 }
 
-fn erasures(erased: &ErasureReport) -> (Value, String) {
+fn render_erasures(erased: &ErasureReport) -> (Value, String) {
     let (repeated, known_until) = (&erased.repeated, time_text(erased.known_until));
     let paused_until = erased.paused_until.map(time_text);
     if erased.secrets_given_up {
@@ -272,13 +273,13 @@ fn erasures(erased: &ErasureReport) -> (Value, String) {
     let text = format!(
         "erasures are known until {known_until}{missing}; erased again: {}{}{more}",
         parts.join(", "),
-        details(repeated, paused_until)
+        reapplied_lines(repeated, paused_until)
     );
     (document, text)
 }
 
-/// A further line of the report for each kind of change that was made.
-fn details(repeated: &Reapplied, paused_until: Option<String>) -> String {
+/// One report line for each kind of later change that the restore has re-applied.
+fn reapplied_lines(repeated: &Reapplied, paused_until: Option<String>) -> String {
     let counts = [
         ("requests for deletion repeated", repeated.deletions),
         ("deletions undone", repeated.undeletions),

@@ -10,9 +10,10 @@ use holdfast_restore::{Origin, Preflight, RestoreHost as _};
 use holdfast_storage::engine::Engine;
 use serde_json::json;
 
-use super::report::ending;
+use super::report::render_archive_end;
 use super::{
-    RestoreArgs, StateArgs, TerminalHost, Told, failed, open_engine_with, open_place, warn_if_unproven,
+    RenderedReport, RestoreArgs, StateArgs, TerminalHost, failed, open_engine_with, open_place,
+    warn_if_unproven,
 };
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
@@ -56,7 +57,8 @@ pub(crate) struct Restore {
 /// Creates the new node's data directory, or opens that of an interrupted restore.
 async fn open_directory(config: &Config) -> Result<Arc<dyn Engine>, Failure> {
     data_dir::create(&config.node.data_dir)?;
-    // The node's memory decides the size of its tables, and the speed of a long replay.
+    // Use the node's own memory budget, because it decides the size of the engine's tables and the
+    // speed of a long log replay.
     open_engine_with(&config.node.data_dir, (config.limits.memory_budget_mib << 20) / 2).await
 }
 
@@ -65,7 +67,7 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
     let (keys, restoring) = (restore.selected.keys()?, &restore.restoring);
     let config = settings::configuration(&restore.config)?;
     let place = open_place(&restore.selected.place)?;
-    let mut generations = restoring.generations(Some(&place), keys, &config).await?;
+    let mut generations = restoring.read_generations(Some(&place), keys, &config).await?;
     let chosen = Box::pin(generations.choose(&place, &restore.selected.wanted()))
         .await
         .map_err(failed)?;
@@ -103,8 +105,8 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
     data_dir::give_to_owner(directory)?;
 
     warn_if_unproven(report.is_proven);
-    let (told, log_time) = (Told::of(&report, &desk), time_text(report.log_time));
-    let (end, first_line) = ending(&report, directory, desk.now());
+    let (told, log_time) = (RenderedReport::of(&report, &desk), time_text(report.log_time));
+    let (end, first_line) = render_archive_end(&report, directory, desk.now());
     let mut document = json!({
         "end": end,
         "backup": backup,

@@ -29,7 +29,8 @@ use crate::terminal::args::{Global, duration_with_unit, not_empty};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
-/// The memory budget of the temporary store for later changes. The rest is on disk.
+/// The memory budget of the temporary store for the changes after the restored point in time. Data
+/// beyond the budget stays on disk.
 const SCRATCH_MEMORY_BYTES: u64 = 64 << 20;
 
 /// What the new cluster is for.
@@ -126,8 +127,8 @@ fn keys_or_default(given: Keys, config: &Config) -> Result<Keys, Failure> {
     }
 }
 
-/// See [`RestoreOptions::archives_with`]. `None` while the key file does not exist yet, so that no
-/// personal data is stored unencrypted.
+/// The key with which the new node encrypts its backups; see [`RestoreOptions::archives_with`].
+/// `None` while the key file does not exist yet, so that no personal data is stored unencrypted.
 fn archive_key(config: &Config) -> Result<Option<Option<Key>>, Failure> {
     Ok(
         match config.backup.as_ref().map(|backup| backup.key_file.as_deref()) {
@@ -140,7 +141,7 @@ fn archive_key(config: &Config) -> Result<Option<Option<Key>>, Failure> {
 
 impl RestoreArgs {
     /// The full names of the accounts and realms from `--spare` and `--spare-file`.
-    fn spared(&self) -> Result<BTreeSet<String>, Failure> {
+    fn spared_names(&self) -> Result<BTreeSet<String>, Failure> {
         let mut names = self.spare.clone();
         if let Some(file) = &self.spare_file {
             let lines = text::read(file)?;
@@ -164,7 +165,7 @@ impl RestoreArgs {
         Ok(names.into_iter().map(full_name).collect())
     }
 
-    fn sparing(&self) -> Result<Sparing, Failure> {
+    fn erasure_exemptions(&self) -> Result<Sparing, Failure> {
         let mut sparing = match &self.with_plan {
             Some(file) => Sparing::of_plan(&text::read(file)?).map_err(failed)?,
             None => Sparing::default(),
@@ -191,10 +192,10 @@ impl RestoreArgs {
                 .or(copy.then_some(Purpose::Copy)),
             running: self.purpose.fence.iter().map(Uuid::to_string).collect(),
             without_fence: self.purpose.no_fence,
-            relatives: self.ledgers.relatives()?,
+            relatives: self.ledgers.reapply_by_cluster()?,
             accepts_gaps: self.accept_missing_erasures,
-            spared: self.spared()?,
-            sparing: self.sparing()?,
+            spared: self.spared_names()?,
+            sparing: self.erasure_exemptions()?,
             keeps_sessions: self.keep_sessions,
             pause_ms: self.pause_purges.map_or(0, |length| length.as_millis() as u64),
             actor: Actor {
@@ -212,7 +213,7 @@ impl RestoreArgs {
 
     /// Reads the generation records in three kinds of backup locations: the backup's, the one in
     /// the new node's `config`, and those named by `--ledger`.
-    pub(crate) async fn generations(
+    pub(crate) async fn read_generations(
         &self,
         of_backup: Option<&Place>,
         given: Keys,
@@ -225,8 +226,8 @@ impl RestoreArgs {
         match config.ledger_place().map(open_place) {
             Some(Ok(place)) => places.push(place),
             Some(Err(failure)) if places.is_empty() => return Err(failure),
-            // The folder may be meant only for the new cluster. If a ledger is missed, that is a
-            // gap.
+            // Only warn, because the configured location may be meant only for the new cluster. A
+            // ledger that is missed shows up as a gap.
             Some(Err(failure)) => {
                 note!(
                     "warning: no ledger was read from the backup location in the configuration: {}",
@@ -235,8 +236,9 @@ impl RestoreArgs {
             }
             None => {}
         }
-        places.extend(self.ledgers.places()?);
-        // The backup may have been made with another key than the ledger.
+        places.extend(self.ledgers.ledger_locations()?);
+        // Also try the configured ledger key, because the backup may be encrypted with a different
+        // key.
         if let Some(file) = config.ledger_key_file().filter(|file| file.exists()) {
             let key = read_key(file)?;
             if keys
@@ -295,7 +297,8 @@ impl RestoreArgs {
     }
 }
 
-/// Gives a restore its progress bar, its temporary store and its file of findings.
+/// Provides a restore with a progress bar, a temporary store, and the file that lists the changes
+/// it leaves out.
 pub(crate) struct TerminalHost {
     directory: PathBuf,
     /// The size of the backup, and whether a bar may be shown.
@@ -346,7 +349,7 @@ impl RestoreHost for TerminalHost {
     }
 
     fn found(&mut self, finding: &Finding) -> Result<(), BackupError> {
-        self.left_out.add(finding)
+        self.left_out.write_finding(finding)
     }
 
     fn found_all(&mut self, changes: &Changes) -> Result<(), BackupError> {

@@ -1,6 +1,7 @@
-//! The temporary copy of `backup verify`, or of the later rows that a restore reads. It has
-//! readable data of people who may have been purged since, so it must not stay behind. A command
-//! that was killed cannot remove its copy. The next one does, if no process holds its lock.
+//! The temporary directory for the copy that `backup verify` restores, or for the later rows that a
+//! restore reads. It has readable data of people who may have been purged since, so it must be
+//! removed. If a command is killed, the next command removes the directory, unless a process holds
+//! its lock.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -10,7 +11,8 @@ const DIR_PREFIX: &str = "holdfast-verify-";
 /// The lock file of a temporary directory. It is empty until it is locked.
 const LOCK_FILE: &str = "in-use";
 const DATA_DIR: &str = "data";
-/// How often the removal is tried. After a signal, other threads may still be adding files.
+/// Maximum number of attempts to remove the directory. After a signal, other threads may still be
+/// adding files.
 const REMOVE_ATTEMPTS: usize = 20;
 
 /// A directory that is removed when this is dropped.
@@ -22,7 +24,7 @@ pub(super) struct Scratch {
 impl Scratch {
     /// Creates a temporary directory in `parent`, and removes the abandoned ones there.
     pub(super) fn new(parent: &Path) -> io::Result<Self> {
-        // The user may be allowed to write to a directory, but not to list it.
+        // Ignore errors, because the user may be allowed to write to `parent`, but not to list it.
         for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
             if entry.file_name().to_string_lossy().starts_with(DIR_PREFIX)
                 && entry.file_type().is_ok_and(|kind| kind.is_dir())
@@ -52,7 +54,7 @@ impl Scratch {
         Some(Scratch { path, lock })
     }
 
-    /// An empty directory for the copy.
+    /// The subdirectory that holds the temporary data. It starts empty.
     pub(super) fn data(&self) -> PathBuf {
         self.path.join(DATA_DIR)
     }

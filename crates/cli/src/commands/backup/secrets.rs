@@ -1,4 +1,4 @@
-//! What `verify` says about the root key of a state.
+//! Checks for `backup verify` which root key the secrets in a backup need.
 
 use std::path::PathBuf;
 
@@ -17,7 +17,7 @@ const LOST_KEY_HINT: &str = "if it is lost for good, restore with a new root key
 
 /// The root key that `verify` tries.
 #[derive(Debug, Args)]
-pub(crate) struct RootKeyTrial {
+pub(crate) struct RootKeyArgs {
     /// Fail unless the root key in this file opens the secrets.
     #[arg(long, value_name = "FILE", conflicts_with = "root_key_of")]
     pub(crate) root_key_file: Option<PathBuf>,
@@ -26,7 +26,7 @@ pub(crate) struct RootKeyTrial {
     pub(crate) root_key_of: Option<PathBuf>,
 }
 
-impl RootKeyTrial {
+impl RootKeyArgs {
     /// The root keys to try, if any.
     pub(crate) fn root_keys(&self) -> Result<Option<RootKeys>, Failure> {
         if let Some(path) = &self.root_key_of {
@@ -44,7 +44,8 @@ impl RootKeyTrial {
     }
 }
 
-/// Says which root key a state needs, as JSON and as a further line. Fails if `root` lacks it.
+/// Reports which root key the restored state needs, as JSON and as a line of text. Fails if `root`
+/// lacks that key.
 pub(super) async fn verify(view: &dyn View, root: Option<&RootKeys>) -> Result<(Value, String), Failure> {
     let stored = keys::read(view).map_err(unreadable)?.value;
     let name = stored.root_key();

@@ -36,9 +36,9 @@ pub(super) struct StateStream {
 }
 
 impl SourceNodes<'_> {
-    /// Opens the rest of the state of an interrupted backup, if its node comes back in time.
-    /// Otherwise it opens the present state of any node. `keep_again` says whether that state is
-    /// to be kept although the node has released the earlier one.
+    /// Resumes the state stream of an interrupted backup, if its node comes back in time. Otherwise
+    /// streams the current state of any node. `keep_again`: whether the node should keep the new
+    /// state for resuming, even if it has released the earlier one.
     pub(super) async fn open(
         &self,
         earlier: Option<&Progress>,
@@ -67,8 +67,9 @@ impl SourceNodes<'_> {
         let keep = loop {
             let failure = match self.open_node(&node, &rest).await {
                 Ok(opened) if earlier.is_of(&opened.source) => return Ok(opened),
-                // This stream is of no use. If the node has another state under that name, as in a
-                // copy of a data directory, the stream even lacks its first rows.
+                // The node sent a different state, so the backup cannot be resumed. If that state
+                // has the same name, as in a copied data directory, the stream even lacks its first
+                // rows.
                 Ok(_) => break keep_again,
                 Err(failure) if matches!(failure.exit, Exit::Unavailable | Exit::NotFound) => failure,
                 Err(failure) => return Err(failure),
@@ -108,7 +109,8 @@ impl SourceNodes<'_> {
         let mut failed: Option<Failure> = None;
         for address in addresses {
             let node = client.node(&address)?;
-            // A node flushes before it keeps its state, which takes longer than an ordinary call.
+            // Use a long timeout, because the node flushes to disk before it keeps its state for
+            // the backup.
             let error = match node.export_state(request.clone(), &global.newcomer_call()).await {
                 Ok(export) => return self.wrap_stream(export, address),
                 Err(error) => error,
@@ -142,7 +144,7 @@ impl SourceNodes<'_> {
     }
 
     /// Tells the node that its state is no longer needed.
-    pub(super) async fn release(&self, opened: &StateStream) {
+    pub(super) async fn release_state(&self, opened: &StateStream) {
         let (Some(kept_state), Ok(node)) = (
             opened.source.kept_state.clone(),
             self.client.node(&opened.address),

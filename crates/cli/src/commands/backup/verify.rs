@@ -13,16 +13,16 @@ use holdfast_storage::schema::ledger;
 use serde_json::json;
 
 use super::copy_progress::CopyProgress;
-use super::ledgers::{LedgerArgs, advice, refusal};
+use super::ledgers::{LedgerArgs, problem_failure, problem_hint};
 use super::scratch::Scratch;
-use super::secrets::{self, RootKeyTrial};
+use super::secrets::{self, RootKeyArgs};
 use super::{StateArgs, document, failed, open_engine, open_place, unreadable, warn_if_unproven};
 use crate::serve::data_dir;
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 use crate::terminal::progress::{is_visible, thousands};
-use crate::terminal::signals::{Signals, hangup};
+use crate::terminal::signals::{Signals, listen_for_hangup};
 
 /// Test a restore in a temporary directory.
 ///
@@ -36,7 +36,7 @@ pub(crate) struct Verify {
     #[command(flatten)]
     selected: StateArgs,
     #[command(flatten)]
-    trial: RootKeyTrial,
+    trial: RootKeyArgs,
     /// Directory for the temporary copy. It needs about as much space as the data of a node.
     #[arg(
         long,
@@ -63,7 +63,7 @@ pub(crate) struct Verify {
 /// Runs the command.
 pub(super) async fn run(verify: &Verify, global: &Global) -> Result<(), Failure> {
     // Without handlers, these signals would end the process before the copy is removed.
-    let (mut signals, mut hangup) = (Signals::install()?, hangup()?);
+    let (mut signals, mut hangup) = (Signals::install()?, listen_for_hangup()?);
     tokio::select! {
         biased;
         _ = signals.next() => Err(Failure::interrupted()),
@@ -77,7 +77,7 @@ async fn test_restore(verify: &Verify, global: &Global) -> Result<(), Failure> {
     let keys = verify.selected.keys()?;
     let root = verify.trial.root_keys()?;
     let named = open_place(&verify.selected.place)?;
-    let places = [vec![named.clone()], verify.ledgers.places()?].concat();
+    let places = [vec![named.clone()], verify.ledgers.ledger_locations()?].concat();
     let mut generations = Generations::read(places, keys.clone(), None)
         .await
         .map_err(failed)?;
@@ -86,7 +86,7 @@ async fn test_restore(verify: &Verify, global: &Global) -> Result<(), Failure> {
         .map_err(failed)?;
     let (place, manifest) = (&chosen.place, &chosen.manifest);
     let kin = generations
-        .family(&manifest.cluster_id, &verify.ledgers.relatives()?)
+        .family(&manifest.cluster_id, &verify.ledgers.reapply_by_cluster()?)
         .await
         .map_err(failed)?;
     require_newest(&kin, &chosen).await.map_err(failed)?;
@@ -106,7 +106,7 @@ async fn test_restore(verify: &Verify, global: &Global) -> Result<(), Failure> {
     let state_digest = digest_text(state.digest);
     let later = check_ledgers(verify, &kin, &restored.restored.view()).await?;
     let (root_key, root_key_line) = secrets::verify(&*restored.restored.view(), root.as_ref()).await?;
-    // This closes the files before their directory is deleted.
+    // Close the restored engine's files before their directory is deleted.
     drop(restored);
     drop(progress);
     let mut document = document(place, manifest);
@@ -139,7 +139,7 @@ async fn test_restore(verify: &Verify, global: &Global) -> Result<(), Failure> {
     })
 }
 
-/// Reads the ledgers as a restore would.
+/// Reads and checks the erasure ledgers in the same way as a restore.
 async fn check_ledgers(
     verify: &Verify,
     kin: &ClusterFamily,
@@ -147,12 +147,15 @@ async fn check_ledgers(
 ) -> Result<LaterErasures, Failure> {
     let later = Box::pin(kin.later_erasures(&**view)).await.map_err(failed)?;
     match later.doubt(verify.accept_missing_erasures) {
-        // The backup is good whatever the operator decides, but `--list-erased` depends on the
-        // decision.
+        // The backup is valid whether or not another cluster's erasures apply to it, but
+        // `--list-erased` needs that decision.
         Some(doubt @ LedgerProblem::Undecided(_)) if verify.list_erased.is_none() => {
-            note!("warning: a restore needs a decision: {doubt}; {}", advice(&doubt));
+            note!(
+                "warning: a restore needs a decision: {doubt}; {}",
+                problem_hint(&doubt)
+            );
         }
-        Some(doubt) => return Err(refusal(&doubt)),
+        Some(doubt) => return Err(problem_failure(&doubt)),
         None => {}
     }
     for gap in &later.gaps {

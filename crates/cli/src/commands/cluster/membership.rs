@@ -94,7 +94,7 @@ pub(super) fn print_membership(
     })
 }
 
-/// A warning about a membership that survives fewer failures than its number of voters suggests.
+/// A warning if the membership tolerates fewer failures than its number of voters suggests.
 fn voter_count_warning(membership: &v1::Membership) -> Option<String> {
     let is_voter = |member: &&v1::Member| member.role() == v1::MemberRole::Voter;
     match membership.members.iter().filter(is_voter).count() {

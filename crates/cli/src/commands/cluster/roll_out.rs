@@ -111,7 +111,7 @@ struct RolloutJob<'c> {
 
 impl RolloutJob<'_> {
     async fn plan_action(&mut self) -> Result<Action, Failure> {
-        // A new client each time, because a replaced pod has another IP address.
+        // Create a new client for each poll, because a replaced pod has a new IP address.
         let found = nodes::query_all(&self.global.client()?, &self.global).await?;
         let view = ClusterView {
             found,

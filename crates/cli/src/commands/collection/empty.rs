@@ -45,8 +45,8 @@ impl Empty {
             .await
             .map_err(|error| {
                 let mut failure = Failure::from(error);
-                // Replace the default hint. It names one request ID, but each account's deletion has
-                // its own.
+                // Replace the default hint. It names one request ID, but each account's deletion
+                // has its own request ID.
                 if emptied > 0 || failure.exit == Exit::UnknownOutcome {
                     failure.message += "; some items may be deleted already";
                     failure = failure.hint("run the same command again");

@@ -113,7 +113,8 @@ fn console_url(metrics: &str) -> String {
     format!("http://{metrics}/")
 }
 
-/// The directory to add to `PATH`, unless `holdfast` already runs this program.
+/// The directory to add to `PATH`. `None` if the command `holdfast` already resolves to this
+/// program.
 fn dir_to_add_to_path(program: &Path) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path)
@@ -132,7 +133,7 @@ fn conflicting_env_vars() -> impl Iterator<Item = String> {
     std::env::vars_os()
         .filter_map(|(name, _)| name.into_string().ok())
         .filter(|name| {
-            // Names with two underscores are settings of nodes.
+            // Variables with two underscores in their name configure nodes, not commands.
             let is_tls = name.starts_with("HOLDFAST_TLS_") && !name.contains("__");
             is_tls || name == "HOLDFAST_REALM"
         })

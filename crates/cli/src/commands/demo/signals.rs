@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::signal::unix::Signal;
 
 use crate::terminal::exit::Failure;
-use crate::terminal::signals::{Signals, hangup};
+use crate::terminal::signals::{Signals, listen_for_hangup};
 
 /// Number of signals received.
 static SIGNAL_COUNT: AtomicUsize = AtomicUsize::new(0);
@@ -28,7 +28,7 @@ pub(super) fn install_handlers() -> Result<(), Failure> {
         .map_err(|error| Failure::io("cannot start the runtime", &error))?;
     let (signals, hangup) = {
         let _inside = runtime.enter();
-        (Signals::install()?, hangup()?)
+        (Signals::install()?, listen_for_hangup()?)
     };
     std::thread::spawn(move || runtime.block_on(count_signals(signals, hangup)));
     Ok(())

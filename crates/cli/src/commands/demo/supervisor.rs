@@ -47,7 +47,7 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Watches the nodes until a signal arrives. Fails if no node is left.
-    pub(super) fn watch(&mut self) -> Result<(), Failure> {
+    pub(super) fn supervise_nodes(&mut self) -> Result<(), Failure> {
         while !signals::stop_requested() {
             for supervised in &mut self.nodes {
                 supervised.poll_process(self.program)?;

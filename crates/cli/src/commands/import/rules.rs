@@ -15,7 +15,7 @@ use holdfast_wire::convert::realms::add_new_rule_paths;
 use serde_json::Value;
 
 use crate::commands::export::position_file;
-use crate::commands::realm::rules::{RuleDifference, are_of_release_0_1, build_update, diff_rules};
+use crate::commands::realm::rules::{RuleDifference, build_update, diff_rules, is_from_release_0_1};
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 
@@ -68,7 +68,7 @@ pub(super) async fn reconcile_rules(
     };
     // Run this check even if no rule differs, because it also detects rules that were read from
     // another cluster.
-    let is_empty = match is_empty(client, global, seen, &options).await {
+    let is_empty = match is_realm_empty(client, global, seen, &options).await {
         Ok(is_empty) => is_empty,
         Err(_) if !restore => return Ok(()),
         Err(failure) => return Err(failure),
@@ -76,7 +76,7 @@ pub(super) async fn reconcile_rules(
     let rules = realm.config.unwrap_or_default();
     let differences = diff_rules(&exported, &rules);
     // Nodes of 0.1.0 refuse a restore. Do not change the rules for a restore that will fail.
-    if differences.is_empty() || restore && are_of_release_0_1(&rules) {
+    if differences.is_empty() || restore && is_from_release_0_1(&rules) {
         return Ok(());
     }
     if restore && is_empty {
@@ -123,9 +123,9 @@ async fn update_realm_rules(
     Ok(())
 }
 
-/// Says that a restore from a stream does not restore the rules. An export stores them in another
-/// file than its accounts.
-pub(super) fn warn_of_stream(global: &Global) {
+/// Warns that a restore from a stream does not restore the realm's rules, because an export stores
+/// those in a separate file.
+pub(super) fn warn_rules_not_restored(global: &Global) {
     note!(
         "warning: the rules of {} are not restored, because a stream contains only accounts. They are in \
          FILE.position.json beside the export; to restore them too, import FILE by its name",
@@ -146,7 +146,7 @@ fn read_exported_rules(path: &Path) -> Option<Value> {
 /// consistency token of the rules, which a node of another cluster refuses. If both clusters have
 /// the same ID, the node waits in vain for the token's position, and the call fails. The mistake is
 /// not noticed if the node's own log is longer.
-async fn is_empty(
+async fn is_realm_empty(
     client: &Client,
     global: &Global,
     seen: v1::Consistency,

@@ -91,7 +91,7 @@ impl Put {
             context: self.change.why.context(),
         };
         let response = global.client()?.put_item(request, &global.call()).await?;
-        show_stored(
+        print_stored_item(
             global,
             &response.etag,
             response.expire_time,
@@ -147,7 +147,7 @@ impl Update {
             context: self.change.why.context(),
         };
         let response = global.client()?.update_item(request, &global.call()).await?;
-        show_stored(
+        print_stored_item(
             global,
             &response.etag,
             response.expire_time,
@@ -156,7 +156,7 @@ impl Update {
     }
 }
 
-fn show_stored(
+fn print_stored_item(
     global: &Global,
     etag: &str,
     expire_time: Option<Timestamp>,

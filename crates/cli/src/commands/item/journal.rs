@@ -31,7 +31,8 @@ pub(super) struct Journal {
 /// The cluster ID and the realm's number. They distinguish the realm from others with the same
 /// name, in other clusters or created later.
 pub(super) async fn realm_identity(client: &Client, global: &Global) -> Result<Vec<u8>, Failure> {
-    // Both are in the consistency token of any read, and every role may make this read.
+    // The consistency token of any read contains the cluster ID and the realm's number. Every role
+    // may make this read.
     let request = v1::BatchGetAccountsRequest {
         parent: global.realm_name(),
         names: vec![format!("{}/accounts/item-import", global.realm_name())],

@@ -156,7 +156,8 @@ fn item_row(item: ItemJson) -> Vec<String> {
     ]
 }
 
-/// Visits the first `limit` items of a list. Returns whether there may be more.
+/// Calls a function for each of the first `limit` items of a list. Returns whether there may be
+/// more.
 pub(super) async fn for_each_item(
     client: &Client,
     global: &Global,

@@ -146,7 +146,8 @@ impl Import {
                     failure.message
                 );
                 if failure.exit == Exit::UnknownOutcome {
-                    // Replace the default hint. It names one request ID, but each line has its own.
+                    // Replace the default hint. It names one request ID, but each line has its own
+                    // request ID.
                     failure.hint =
                         Some("import the same file again; existing items stay as they are".to_owned());
                 }
@@ -224,7 +225,7 @@ impl Import {
         };
         match Journal::open(&path, &realm_identity(client, global).await?) {
             Ok(journal) => Ok(Some(journal)),
-            // The input file may be in a read-only directory.
+            // The default journal is beside the input file, which may be in a read-only directory.
             Err(error) if self.journal.is_none() && !path.exists() => {
                 note!(
                     "warning: {}: {error}; without --journal, a second run brings taken items back",

@@ -108,7 +108,7 @@ fn problems_table(first: &[Problem], count: u64) -> String {
         return String::new();
     }
     let rows = first.iter().map(|one| {
-        // Quotation marks show an empty ID, and spaces around one.
+        // Quote an invalid ID, so that an empty ID or surrounding spaces are visible.
         let id = match holdfast_types::AccountId::new(one.user_id.as_str()) {
             Ok(_) => one.user_id.clone(),
             Err(_) => format!("{:?}", one.user_id),

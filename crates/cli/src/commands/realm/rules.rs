@@ -10,7 +10,7 @@ use crate::terminal::args::duration;
 
 /// Whether the rules are from a node of 0.1.0. Such a node lacks some rules, and cannot restore
 /// accounts.
-pub(crate) fn are_of_release_0_1(config: &v1::RealmConfig) -> bool {
+pub(crate) fn is_from_release_0_1(config: &v1::RealmConfig) -> bool {
     config.change_retention.is_none()
 }
 
@@ -21,11 +21,11 @@ pub(crate) fn to_json(config: &v1::RealmConfig) -> Value {
         "deletion_grace": seconds_text(config.deletion_grace),
         "request_window": seconds_text(config.request_window),
         "max_record_bytes": config.max_record_bytes,
-        "unverified": unverified_name(config),
+        "unverified": unverified_policy_name(config),
         "email_local_part_case_insensitive": config.email_local_part_case_insensitive,
         "default_phone_region": config.default_phone_region,
     });
-    if !are_of_release_0_1(config) {
+    if !is_from_release_0_1(config) {
         rules["change_retention"] = seconds_text(config.change_retention).into();
         rules["change_log_bytes_max"] = config.change_log_bytes_max.into();
         rules["displace_unverified"] = config.displace_unverified.into();
@@ -115,7 +115,7 @@ fn config_with_rule(rule: &str, value: &Value) -> Option<v1::RealmConfig> {
 }
 
 /// The policy for unverified identifiers.
-pub(super) fn unverified_name(config: &v1::RealmConfig) -> &'static str {
+pub(super) fn unverified_policy_name(config: &v1::RealmConfig) -> &'static str {
     config
         .unverified()
         .as_str_name()

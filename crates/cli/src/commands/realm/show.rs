@@ -18,7 +18,7 @@ pub(super) fn print_realm(
 ) -> Result<(), Failure> {
     let realm = realm.ok_or_else(|| Failure::new(Exit::Internal, "the response contains no realm"))?;
     let config = realm.config.clone().unwrap_or_default();
-    let unverified = rules::unverified_name(&config);
+    let unverified = rules::unverified_policy_name(&config);
     let document = json!({
         "realm": to_json(&realm),
         "consistency_token": token_text(token),
@@ -147,7 +147,7 @@ fn usage_fields(realm: &v1::Realm, config: &v1::RealmConfig) -> [(&'static str, 
     ]
 }
 
-/// A line for each retention rule, and one for their limit. Empty if there is no rule.
+/// One line for each retention rule, and one for the daily limit. Empty if there is no rule.
 pub(crate) fn retention_text(config: &v1::RealmConfig) -> String {
     let retention = config.retention.clone().unwrap_or_default();
     let text = |length| duration_text(Some(length));

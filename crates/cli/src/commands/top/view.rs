@@ -369,7 +369,7 @@ fn millis(time: Option<Timestamp>) -> i64 {
 
 fn rate_text(rate: f64) -> String {
     match rate {
-        // Without calls, the sum of their rates is -0.
+        // Print 0 explicitly, because the sum of an empty list of rates is -0.
         0.0 => "0".to_owned(),
         10.0.. => format!("{rate:.0}"),
         _ => format!("{rate:.1}"),

@@ -10,7 +10,7 @@ use holdfast_node::SystemClock;
 use holdfast_types::{Clock, Millis};
 use holdfast_undo::{Backups, Cluster, Error};
 
-use crate::commands::backup::{RootKeyTrial, failed, open_place, read_keys};
+use crate::commands::backup::{RootKeyArgs, failed, open_place, read_keys};
 use crate::terminal::args::{Global, parse_time_or_age};
 use crate::terminal::exit::{Exit, Failure};
 
@@ -46,7 +46,7 @@ pub(crate) struct BackupArgs {
 
 impl BackupArgs {
     pub(crate) fn open(&self, global: &Global) -> Result<Backups, Failure> {
-        let root = RootKeyTrial {
+        let root = RootKeyArgs {
             root_key_file: self.root_key_file.clone(),
             root_key_of: self.root_key_of.clone(),
         };

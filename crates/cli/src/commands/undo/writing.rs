@@ -57,9 +57,9 @@ impl WriteArgs {
         )
     }
 
-    /// Runs all rounds, and prints each change and a summary. Fails if a field has a conflict, or
-    /// if there are `unseen` collections (without a change feed), which may hide one. Only an undo
-    /// passes a `reach`.
+    /// Applies the edits round by round, and prints each change and a summary. Fails if a field has
+    /// a conflict, or if there are `unseen` collections (without a change feed), which may hide a
+    /// conflict. Only an undo passes `reach`, the collections in which sessions can be ended.
     pub(crate) async fn run_rounds(
         &self,
         global: &Global,
@@ -152,7 +152,7 @@ impl WriteArgs {
                 (names, true) => format!("the sessions of {accounts} have ended in: {names}"),
                 (names, false) => format!("--apply would end the sessions of {accounts} in: {names}"),
             });
-            lines.extend(whose.unreached(reach));
+            lines.extend(whose.unended_session_lines(reach));
             lines.extend([CODES_NOTE, STAMP_NOTE].map(String::from));
         }
         if !open.is_empty() {

@@ -48,7 +48,8 @@ pub(crate) fn duration_with_unit(text: &str) -> Result<Duration, String> {
 /// day.
 pub(crate) fn time_of_day(text: &str, now: &ZonedDateTime) -> Option<Result<Timestamp, String>> {
     let is_part_of_time = |byte: u8| byte.is_ascii_digit() || b":.,".contains(&byte);
-    // With an offset, jiff would read a time of day, too, but ignore the offset.
+    // Exclude times with a UTC offset, because jiff would parse them as a time of day and ignore
+    // the offset.
     if !text.contains(':') || !text.bytes().all(is_part_of_time) {
         return None;
     }

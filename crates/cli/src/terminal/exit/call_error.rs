@@ -106,7 +106,8 @@ fn clock_skew_hint(error: &ClientError) -> Option<String> {
     ))
 }
 
-/// Whether a retry can help, according to the error. An unknown outcome has its own hint instead.
+/// Text that says whether a retry can help after this error. An unknown outcome has its own hint
+/// instead.
 pub(super) fn retry_text(cause: &ClientError) -> Option<String> {
     if cause.outcome == Outcome::Unknown {
         return None;
@@ -120,7 +121,7 @@ pub(super) fn retry_text(cause: &ClientError) -> Option<String> {
     })
 }
 
-/// Whether the port accepts only encrypted connections, and this one was not.
+/// Whether the call failed because it was unencrypted and the port requires TLS.
 fn needs_tls(error: &ClientError) -> bool {
     error.reason.is_empty() && error.message.ends_with(TLS_NEEDED)
 }

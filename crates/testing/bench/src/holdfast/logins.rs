@@ -45,9 +45,9 @@ pub(super) async fn record_first_logins(
 /// Where logins store their sessions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sessions {
-    /// In a plain collection, which a cluster of any release can have.
+    /// Sessions are items of a plain collection, which every release supports.
     Plain,
-    /// In a collection that is declared with `sessions`.
+    /// Sessions are items of a collection that is declared with `sessions`.
     Real,
 }
 
@@ -60,7 +60,7 @@ impl Sessions {
     }
 
     /// Declares the sessions' collection in the realm, unless it exists.
-    pub(super) async fn declare(
+    pub(super) async fn declare_collection(
         self,
         client: &Client,
         parent: &str,

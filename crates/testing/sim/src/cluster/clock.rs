@@ -6,11 +6,11 @@ use parking_lot::Mutex;
 /// A clock that can have an offset, and can run too fast or too slow.
 #[derive(Debug, Default)]
 pub struct SkewedClock {
-    state: Mutex<Skew>,
+    state: Mutex<ClockSkew>,
 }
 
 #[derive(Debug, Default, Clone, Copy)]
-struct Skew {
+struct ClockSkew {
     /// The difference from true time at `since_ms`.
     offset_ms: i64,
     /// How much too fast the clock runs, in parts per million.
@@ -23,7 +23,7 @@ impl SkewedClock {
     /// Sets the clock's difference from true simulated time. Negative means behind.
     pub fn set_offset_ms(&self, offset_ms: i64) {
         let mut state = self.lock();
-        *state = Skew {
+        *state = ClockSkew {
             offset_ms,
             since_ms: true_time_ms(),
             ..*state
@@ -35,7 +35,7 @@ impl SkewedClock {
     pub fn set_drift_ppm(&self, drift_ppm: i64) {
         let mut state = self.lock();
         let now = true_time_ms();
-        *state = Skew {
+        *state = ClockSkew {
             offset_ms: state.offset_at(now),
             drift_ppm,
             since_ms: now,
@@ -47,12 +47,12 @@ impl SkewedClock {
         self.lock().offset_at(true_time_ms())
     }
 
-    fn lock(&self) -> parking_lot::MutexGuard<'_, Skew> {
+    fn lock(&self) -> parking_lot::MutexGuard<'_, ClockSkew> {
         self.state.lock()
     }
 }
 
-impl Skew {
+impl ClockSkew {
     fn offset_at(&self, now_ms: u64) -> i64 {
         let passed = now_ms.saturating_sub(self.since_ms) as i64;
         self.offset_ms + passed * self.drift_ppm / 1_000_000

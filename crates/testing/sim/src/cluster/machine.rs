@@ -104,9 +104,9 @@ impl ProcessContext {
             .clone()
     }
 
-    /// The process: the production start on the machine's disk. It runs until it fails or is told
-    /// to stop.
-    pub(super) async fn run(self: Arc<Self>) {
+    /// The node's process: runs the production start-up code on the machine's disk, until the node
+    /// fails or is told to stop.
+    pub(super) async fn run_node_process(self: Arc<Self>) {
         let (config, incarnation) = {
             let mut state = self.state();
             state.incarnation += 1;
@@ -115,8 +115,8 @@ impl ProcessContext {
             match (state.misnamed, others.clone().find(|other| *other != self.id)) {
                 (Some(IdentityPart::Cluster), _) => config.cluster.id = OTHER_CLUSTER_ID,
                 (Some(IdentityPart::Node), Some(another)) => config.node.id = another,
-                // A node that joined later has no initial members in its configuration whose id it
-                // could take.
+                // A node that joined later keeps its ID, because its configuration lists no initial
+                // member whose ID it could take.
                 (Some(IdentityPart::Node), None) | (None, _) => {}
             }
             (config, state.incarnation)

@@ -50,7 +50,7 @@ impl Cluster {
     }
 
     /// Switches a machine off permanently.
-    pub(crate) fn retire(&self, id: NodeId) {
+    pub(crate) fn retire_machine(&self, id: NodeId) {
         trace::event("retire", &format!("node={id}"));
         self.member_changes().gone.insert(id);
         self.hold_down(id);

@@ -1,5 +1,5 @@
-//! The clusters of a long life. Each has new machines and an id of its own, and all share one
-//! backup location.
+//! The successive clusters of a long life, a run in which clusters are lost and restored. Each has
+//! new machines and its own ID, and all share one backup location.
 
 use holdfast_consensus::{NewCluster, PeerAddresses};
 use holdfast_node::Config;
@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::settings::{CLUSTER_ID, initial_member, node_config};
 use super::{Cluster, lock};
 
-/// The settings that all nodes of a long life share.
+/// The settings that all nodes share in a long life (a run through several restored clusters).
 pub(super) struct LifeSettings {
     pub(super) founds_on_command: bool,
     pub(super) log_entries: u64,
@@ -50,7 +50,8 @@ impl Cluster {
             .collect()
     }
 
-    /// Gives a node the settings of a long life.
+    /// Adds the settings of a long life (a run through several restored clusters) to a node's
+    /// configuration.
     pub(super) fn configure_for_life(&self, config: &mut Config) {
         let Some(succession) = &self.succession else {
             return;
@@ -68,7 +69,7 @@ impl Cluster {
         }
     }
 
-    /// The next cluster and its first node.
+    /// The ID and the first node of the cluster that the next restore creates.
     pub(crate) fn next_cluster(&self) -> NewCluster {
         let first = initial_member(self.next_id());
         NewCluster {

@@ -46,7 +46,7 @@ pub enum Fault {
         /// One side, without the node `over`. The remaining nodes are on the other side.
         side: Vec<Node>,
     },
-    /// Network: links fail and recover in one direction, one after another.
+    /// Network: random links fail and recover, each in one direction.
     RandomClogs {
         /// Mean time between two changes, in milliseconds.
         every_ms: u64,

@@ -1,4 +1,4 @@
-//! The configuration of a long life.
+//! The configuration of a long life: a run in which the cluster is repeatedly lost and restored.
 
 use std::num::NonZeroU64;
 
@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Fault;
 
-/// One in this many seeds draws a long life. The number is odd, so that lives have odd and even
-/// seeds.
-const SEEDS_PER_LIFE: u64 = 11;
+/// One in this many seeds gives a long life (a run with restores). The number is odd, so that such
+/// runs have both odd and even seeds.
+const LONG_LIFE_SEED_INTERVAL: u64 = 11;
 
 /// A run in which the same people use a cluster, and then the clusters that are restored from it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -25,9 +25,9 @@ pub struct Life {
 }
 
 impl Life {
-    /// Whether this seed draws a long life.
+    /// Whether this seed gives a long life instead of an ordinary run.
     pub fn is_drawn_by(seed: u64) -> bool {
-        seed.is_multiple_of(SEEDS_PER_LIFE)
+        seed.is_multiple_of(LONG_LIFE_SEED_INTERVAL)
     }
 }
 
@@ -42,7 +42,8 @@ pub enum Chapter {
         /// How long the fault lasts, in milliseconds.
         for_ms: u64,
     },
-    /// A job is stopped, and accounts are repaired by writes with etags during a fault.
+    /// A faulty batch job is stopped, and its accounts are repaired by writes with etags during a
+    /// fault.
     Repair {
         /// The fault to inject.
         fault: Fault,
@@ -78,7 +79,7 @@ pub enum Chapter {
     SlowLink {
         /// The link's bandwidth.
         kbit_per_s: NonZeroU64,
-        /// Whether the replica is new. Otherwise it was cut off.
+        /// Whether the replica is new. Otherwise it is an existing one that was partitioned.
         is_new: bool,
     },
     /// All nodes are lost. The state at the start of an earlier chapter is restored, and the new

@@ -17,7 +17,7 @@ use crate::cluster::Cluster;
 use crate::config::DiskFailure;
 use crate::trace;
 
-/// The faults that wait for a node, by crash point.
+/// The faults that wait until a node passes a crash point, by the name of that point.
 pub(crate) type ArmedFaults = Arc<Mutex<BTreeMap<String, Vec<ArmedFault>>>>;
 
 /// A fault that waits until a node passes a crash point.
@@ -39,7 +39,7 @@ enum CrashEffect {
     CutTo(MachineId),
 }
 
-/// The crash points that the swarm chooses from.
+/// The crash points at which random runs may cut a node's power.
 pub(super) const POWER_CUT_POINTS: &[&str] = &[
     "apply.written-not-answered",
     "backup.file-stored",

@@ -15,8 +15,8 @@ use crate::config::{DamagedPart, Target};
 const FREE_BYTES_MIN: u64 = 8 * 1024;
 /// The minimum duration of a sync on a failing disk.
 const FAILING_SYNC_DELAY: Duration = Duration::from_millis(150);
-/// How long a wiped node can reach no other node. Before it starts, it asks the others whether they
-/// know its id. The node stops asking earlier than this, and so starts without an answer.
+/// How long a wiped node is isolated. Before it starts, it asks the other nodes whether they know
+/// its ID. It gives up before the isolation ends, and so starts without an answer.
 const ISOLATION_DURATION: Duration = Duration::from_millis(2_500);
 /// The key of the vote, as documented in `holdfast_consensus`: shard, tag.
 const VOTE_KEY: &[u8] = &[0, 0, 0, 0, b'v'];
@@ -52,14 +52,14 @@ async fn inject_disk_error(
 }
 
 /// Syncs and reads of files do not return.
-pub(super) async fn stalled_syncs(run: &FaultContext, target: Target, duration: Duration) -> bool {
+pub(super) async fn stall_syncs(run: &FaultContext, target: Target, duration: Duration) -> bool {
     let stalled = |faults: &mut Faults| (faults.sync_stalled, faults.reads_stalled) = (true, true);
     inject_disk_fault(run, target, duration, stalled).await
 }
 
 /// The engine accepts no writes. In RocksDB, a write would now block its thread. So a node that
 /// writes without checking first is paused until the fault ends.
-pub(super) async fn stopped_writes(run: &FaultContext, target: Target, duration: Duration) -> bool {
+pub(super) async fn block_writes(run: &FaultContext, target: Target, duration: Duration) -> bool {
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
@@ -81,12 +81,12 @@ pub(super) async fn stopped_writes(run: &FaultContext, target: Target, duration:
 }
 
 /// The next sync fails, and unsynced data is undefined afterwards.
-pub(super) async fn failed_sync(run: &FaultContext, target: Target, duration: Duration) -> bool {
+pub(super) async fn inject_sync_failure(run: &FaultContext, target: Target, duration: Duration) -> bool {
     inject_disk_error(run, target, duration, |faults| faults.fail_next_sync = true).await
 }
 
 /// Reads fail.
-pub(super) async fn read_errors(run: &FaultContext, target: Target, duration: Duration) -> bool {
+pub(super) async fn inject_read_errors(run: &FaultContext, target: Target, duration: Duration) -> bool {
     inject_disk_error(run, target, duration, make_unreadable).await
 }
 
@@ -179,7 +179,7 @@ pub(super) async fn wipe(run: &FaultContext, target: Target, told: bool, duratio
     run.cluster.hold_down(id);
     run.cluster.cut_power(id);
     sleep(POWER_OFF_DURATION).await;
-    run.cluster.wipe(id);
+    run.cluster.wipe_disk(id);
     run.cluster.release(id);
     if !told {
         network::isolate_machine(run, run.cluster.machine_id(id), ISOLATION_DURATION).await;

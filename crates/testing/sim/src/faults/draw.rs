@@ -177,7 +177,7 @@ const KINDS: &[FaultKind] = &[
 ];
 
 /// The stories: faults that take several steps, and exclude most other faults.
-const STORIES: &[FaultKind] = &[
+const MULTI_STEP_FAULTS: &[FaultKind] = &[
     kind(
         |c, n| Fault::WrongState {
             target: target(c, n),
@@ -217,9 +217,9 @@ pub fn varieties() -> BTreeSet<String> {
     let mut choices = SplitMix64::new(1);
     let kinds = KINDS
         .iter()
-        .chain(STORIES)
+        .chain(MULTI_STEP_FAULTS)
         .chain(regions::KINDS)
-        .chain(regions::STORIES)
+        .chain(regions::MULTI_STEP_FAULTS)
         .map(|kind| (kind.make)(&mut choices, 5));
     let founding = super::crash_points::BOOTSTRAP_POINTS.iter();
     let founding = founding.map(|point| format!("founding-crash {point}"));
@@ -253,7 +253,8 @@ pub fn draw(choices: &mut SplitMix64, nodes: u64, safety_ms: u64) -> (Vec<Schedu
             KINDS.iter().filter(|_| choices.below(100) < share).collect()
         }
     };
-    // How many faults a run has: from a few, one after the other, to many at the same time.
+    // The fault intensity of the run: from a few faults that do not overlap, to many at the same
+    // time.
     let intensity = 1 + choices.below(3);
     let mut faults = Vec::new();
     for kind in chosen {
@@ -274,15 +275,15 @@ pub fn draw(choices: &mut SplitMix64, nodes: u64, safety_ms: u64) -> (Vec<Schedu
     (faults, ending)
 }
 
-/// In one of twelve runs, replaces the faults by a story. Faults of the links between clients and
-/// nodes stay.
+/// In one of twelve runs, replaces the faults by a story (a multi-step fault). Faults of the links
+/// between clients and nodes are kept.
 pub fn draw_story(choices: &mut SplitMix64, faults: &mut Vec<Scheduled>, nodes: u64, safety_ms: u64) {
     if choices.below(12) > 0 {
         return;
     }
     faults.retain(is_client_link_fault);
-    // The first story has more variants, so it is chosen more often.
-    let story = &STORIES[usize::from(choices.below(4) == 0)];
+    // The first multi-step fault has more variants, so it is chosen more often.
+    let story = &MULTI_STEP_FAULTS[usize::from(choices.below(4) == 0)];
     faults.extend(schedule_fault(choices, story, nodes, safety_ms));
     faults.sort_by_key(|scheduled| scheduled.at_ms);
 }
@@ -391,7 +392,7 @@ fn draw_power_cut_at(choices: &mut SplitMix64, _nodes: u64) -> Fault {
     let points = super::crash_points::POWER_CUT_POINTS;
     let point = points[choices.below(points.len() as u64) as usize];
     let passes_max = match point.split('.').next() {
-        // Only a former leader that was cut off passes this point.
+        // Only a former leader that was partitioned passes this crash point.
         Some("log") if point.ends_with("truncation-queued") => 1,
         // Every write passes these crash points.
         Some("log" | "apply") => 300,

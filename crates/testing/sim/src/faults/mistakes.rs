@@ -19,7 +19,7 @@ const ISOLATION_DURATION: Duration = Duration::from_millis(1_700);
 
 /// The node restarts with a wrong cluster id or node id in its configuration, and with the right
 /// one when the fault ends.
-pub(super) async fn wrong_identity(
+pub(super) async fn restart_with_wrong_id(
     run: &FaultContext,
     target: Target,
     what: IdentityPart,

@@ -136,7 +136,12 @@ pub(super) async fn isolate(
 }
 
 /// Two groups can reach each other only through one node.
-pub(super) async fn bridge(run: &FaultContext, over: Node, side: &[Node], duration: Duration) -> bool {
+pub(super) async fn partition_with_bridge(
+    run: &FaultContext,
+    over: Node,
+    side: &[Node],
+    duration: Duration,
+) -> bool {
     let ids = run.cluster.ids();
     let links = select_links(run, &ids, |from, to| {
         from != over && to != over && side.contains(&from) != side.contains(&to)
@@ -144,8 +149,8 @@ pub(super) async fn bridge(run: &FaultContext, over: Node, side: &[Node], durati
     cut_links_for(run, links, duration).await
 }
 
-/// Links fail and recover in one direction, one after another.
-pub(super) async fn random_clogs(
+/// Random links fail and recover, each in one direction.
+pub(super) async fn cut_random_links(
     run: &FaultContext,
     every_ms: u64,
     duration: Duration,
@@ -216,7 +221,7 @@ pub(super) async fn lose_requests(run: &FaultContext, target: Target, duration: 
 }
 
 /// Messages from one node to another take longer and are lost more often than on other links.
-pub(super) async fn poor_link(
+pub(super) async fn degrade_link(
     run: &FaultContext,
     from: Node,
     to: Node,

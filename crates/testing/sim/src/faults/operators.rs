@@ -21,11 +21,11 @@ use crate::config::Target;
 use crate::trace;
 use crate::workload::REALM;
 
-/// The maximum number of voters that operators create.
+/// Operators add no voter beyond this number.
 const VOTERS_MAX: usize = 7;
-/// The minimum number of voters that operators leave.
+/// Operators remove no voter below this number.
 const VOTERS_MIN: usize = 3;
-/// The maximum duration of one attempt.
+/// The timeout of one attempt at an operator's request.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -103,7 +103,7 @@ pub(super) async fn remove_node(run: &FaultContext, target: Target, duration: Du
     }
     sleep_until(until).await;
     if removed {
-        run.cluster.retire(id);
+        run.cluster.retire_machine(id);
     }
     removed
 }
@@ -182,7 +182,7 @@ pub(super) async fn move_node(run: &FaultContext, target: Target, duration: Dura
         return false;
     }
     let until = Instant::now() + duration;
-    let addresses = run.cluster.move_peer(id);
+    let addresses = run.cluster.change_peer_address(id);
     run.cluster.member_changes().moving.insert(id, addresses);
     run.cluster.kill(id);
     run.cluster.restart(id);
@@ -194,7 +194,7 @@ pub(super) async fn move_node(run: &FaultContext, target: Target, duration: Dura
 
 /// A voter stays down while there is a standby. Returns whether the standby has taken over its
 /// vote.
-pub(super) async fn spare_takes_over(run: &FaultContext, target: Target, duration: Duration) -> bool {
+pub(super) async fn fail_over_to_standby(run: &FaultContext, target: Target, duration: Duration) -> bool {
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
@@ -216,7 +216,7 @@ pub(super) async fn spare_takes_over(run: &FaultContext, target: Target, duratio
     let is_replaced = members.is_some_and(|members| members.iter().all(|member| member.node_id != id));
     run.cluster.member_changes().lost.remove(&id);
     if is_replaced {
-        run.cluster.retire(id);
+        run.cluster.retire_machine(id);
     } else {
         // After all faults, `heal` makes the standby a voter.
         run.cluster.member_changes().joining.insert(spare);
@@ -422,7 +422,7 @@ pub(super) async fn heal(cluster: &std::sync::Arc<Cluster>) {
             for id in cluster.ids() {
                 let is_member = members.iter().any(|member| machine_of(member.node_id) == id);
                 if !is_member && !cluster.is_retired(id) && !cluster.is_replica(id) {
-                    cluster.retire(id);
+                    cluster.retire_machine(id);
                 }
             }
         }

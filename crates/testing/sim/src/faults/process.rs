@@ -86,7 +86,7 @@ pub(super) async fn pause(run: &FaultContext, target: Target, duration: Duration
 }
 
 /// All nodes lose power at the same moment.
-pub(super) async fn blackout(run: &FaultContext, duration: Duration) -> bool {
+pub(super) async fn power_off_all(run: &FaultContext, duration: Duration) -> bool {
     power_off(run, |_| true, duration).await
 }
 
@@ -107,7 +107,7 @@ pub(super) async fn power_off(run: &FaultContext, chosen: impl Fn(Node) -> bool,
 
 /// The node is down until the leader has purged the next entry that the node needs, or until the
 /// time is up.
-pub(super) async fn long_absence(run: &FaultContext, target: Target, duration: Duration) -> bool {
+pub(super) async fn stop_until_log_purged(run: &FaultContext, target: Target, duration: Duration) -> bool {
     let Some(id) = run.resolve_target(target) else {
         return false;
     };

@@ -18,7 +18,7 @@ const REJOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a node that lost its disk stays isolated if `told` is false. The node stops asking the
 /// others about its id before this time is over.
 const ISOLATION_DURATION: Duration = Duration::from_secs(7);
-/// How often a story checks the condition that it waits for.
+/// How often a multi-step fault polls the condition that it waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A read replica starts in a far region.
@@ -79,7 +79,7 @@ pub(super) async fn failover(run: &FaultContext, duration: Duration) -> bool {
 
 /// A node loses its disk `times` times. Each time, it must rejoin in its old role under the next
 /// id.
-pub(super) async fn empty_disk(run: &FaultContext, target: Target, told: bool, times: u64) -> bool {
+pub(super) async fn wipe_and_rejoin(run: &FaultContext, target: Target, told: bool, times: u64) -> bool {
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
@@ -123,7 +123,7 @@ pub(super) async fn empty_disk(run: &FaultContext, target: Target, told: bool, t
 
 /// A majority of the voters lose their disks. They must neither bootstrap a cluster nor join one.
 /// When the fault ends, they get their disks back.
-pub(super) async fn empty_majority(run: &FaultContext, told: bool, duration: Duration) -> bool {
+pub(super) async fn wipe_majority(run: &FaultContext, told: bool, duration: Duration) -> bool {
     let cluster = &run.cluster;
     let mut emptied = cluster.voters();
     emptied.truncate(emptied.len() / 2 + 1);
@@ -146,7 +146,7 @@ pub(super) async fn empty_majority(run: &FaultContext, told: bool, duration: Dur
 async fn restart_on_empty_disks(run: &FaultContext, ids: &[NodeId], told: bool) {
     for id in ids {
         run.cluster.cut_power(*id);
-        run.cluster.wipe(*id);
+        run.cluster.wipe_disk(*id);
         run.cluster.restart(*id);
     }
     if !told {

@@ -15,12 +15,12 @@ use crate::config::Target;
 use crate::suspects::was_outvoted;
 use crate::{run_end, trace};
 
-/// How long the cluster works without the absent voters before the damage. The time is short, so
-/// that the log still has the entries that those voters miss.
+/// How long a minority of the voters is down before a node's state is damaged. The time is short,
+/// so that the log still has the entries that those voters miss.
 const DAMAGE_DELAY: Duration = Duration::from_millis(150);
 /// How long the voters may take to stop a damaged node, once all of them run.
 const DETECTION_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a story checks the condition that it waits for.
+/// How often a multi-step fault polls the condition that it waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long an operator may take to add or replace a node.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(8);
@@ -94,7 +94,7 @@ async fn corrupt_digest(disk: &FaultyDisk) {
 
 /// A new node needs a snapshot, and the link to it pauses for `duration` in the middle of the
 /// transfer. The transfer must continue, not begin again.
-pub(super) async fn snapshot_pause(run: &FaultContext, duration: Duration) -> bool {
+pub(super) async fn pause_snapshot_transfer(run: &FaultContext, duration: Duration) -> bool {
     for id in run.cluster.voters() {
         operators::trigger_snapshot(run, Target::Node(id), POLL_INTERVAL).await;
     }

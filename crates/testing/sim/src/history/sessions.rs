@@ -55,7 +55,7 @@ pub enum SessionFact {
     },
     /// A fact about a device's session, which expires, slides and is evicted.
     Device {
-        /// Names the session through all its rotations.
+        /// The device's name, which identifies the session across key rotations.
         device: String,
         /// What the answer says.
         fact: DeviceFact,

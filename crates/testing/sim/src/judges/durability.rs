@@ -56,7 +56,7 @@ fn check_no_rollback(
     evidence: &Evidence<'_>,
     verdict: &mut Verdict,
 ) {
-    // What was known when: time, revision, and the call that shows it.
+    // Each revision that an answer has shown: the answer's time, the revision, and the call.
     let mut known: Vec<(u64, u64, u64)> = Vec::new();
     for observed in &track.observations {
         known.push((observed.returned(), observed.seen.min_revision(), observed.by.id));
@@ -151,7 +151,8 @@ fn check_final_rows(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdi
             .iter()
             .map(|at| &evidence.requests[*at])
             .filter(|request| request.may_have_effect());
-        // A restriction that ends by itself makes a second change.
+        // A temporary restriction makes two revisions: one when it is added, and one when it
+        // expires.
         let changes = possible.map(|request| 1 + u64::from(request.input.restricts_temporarily()));
         let most = changes.sum::<u64>() + u64::from(purged);
         if row.revision > most {

@@ -13,7 +13,7 @@ pub(crate) use self::requests::{Request, RequestOutcome};
 use super::model::{self, Account, Present};
 use crate::history::{AccountView, Consistency, History, Input, Operation, Outcome, Output, State};
 
-/// Later than any time in a run.
+/// A time later than any in a run, for events that never happen.
 pub(crate) const NEVER: u64 = u64::MAX;
 
 /// What an answer shows about one account.
@@ -319,9 +319,9 @@ fn attribute_revisions(track: &mut AccountHistory<'_>, requests: &[Request<'_>])
                     model::Evaluation::Stays | model::Evaluation::No(_) => None,
                 };
             }
-            // The service may have made this revision by itself. So it proves nothing about the
-            // requests with an unknown outcome.
-            (None, Some(before)) if may_have_been_due(before, now.as_ref()) => {}
+            // The service may have made this revision automatically (a purge or an expiry). So it
+            // proves nothing about the requests with an unknown outcome.
+            (None, Some(before)) if may_be_automatic_change(before, now.as_ref()) => {}
             (None, Some(before)) => {
                 // The request must lead from the previous state to the state that was seen.
                 let leads_to =
@@ -348,7 +348,7 @@ fn attribute_revisions(track: &mut AccountHistory<'_>, requests: &[Request<'_>])
 
 /// Whether the service may have created the next revision by itself, because a restriction ended or
 /// a purge was due. `now` is the account at that revision, if an answer shows it.
-fn may_have_been_due(before: &Account, now: Option<&Account>) -> bool {
+fn may_be_automatic_change(before: &Account, now: Option<&Account>) -> bool {
     let ended = model::after_restriction_end(before);
     let may_have_ended = ended.is_some_and(|ended| now.is_none_or(|now| ended == *now));
     // A purge creates the last revision. So a revision that no answer shows, but that others

@@ -83,8 +83,8 @@ fn check_answers_agree(request: &Request<'_>, verdict: &mut Verdict) {
             Some(_) => {}
         }
     }
-    // A stale etag is not recorded. But if an outcome was recorded before, the retry must get that
-    // outcome.
+    // An etag mismatch is not recorded under the request ID. But if another outcome was recorded
+    // before, the retry must get that outcome.
     for call in request
         .calls
         .iter()

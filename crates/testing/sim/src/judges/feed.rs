@@ -44,7 +44,7 @@ pub fn judge(history: &History, ends: &[EndState]) -> Verdict {
         .collect();
     for last in (0..history.feed.len()).filter(|at| !continued.contains(at)) {
         verdict.checked += 1;
-        let path = message_chain(&history.feed, last);
+        let path = messages_leading_to(&history.feed, last);
         if let Err((wrong, call)) = replay_messages(&path, &log) {
             let message = format!("consumer {}, up to message {last}: {wrong}", path[0].consumer);
             verdict.violation(JUDGE, message, call);
@@ -80,7 +80,7 @@ fn check_image_order(feed: &[FeedMessage], verdict: &mut Verdict) {
     }
 }
 
-/// Whether nothing personal is left, if the account was purged.
+/// Whether the change contains no personal data, or its account was not purged.
 fn is_erased(change: &FeedChange) -> bool {
     let AccountView {
         state,
@@ -134,8 +134,8 @@ impl<'h> ChangeLog<'h> {
     }
 }
 
-/// The messages up to this one, oldest first.
-fn message_chain(feed: &[FeedMessage], last: usize) -> Vec<&FeedMessage> {
+/// The message at index `last` and all messages that it continues from, oldest first.
+fn messages_leading_to(feed: &[FeedMessage], last: usize) -> Vec<&FeedMessage> {
     let previous = |at: &usize| feed[*at].start.previous();
     let mut path: Vec<&FeedMessage> = std::iter::successors(Some(last), previous)
         .map(|at| &feed[at])
@@ -144,7 +144,7 @@ fn message_chain(feed: &[FeedMessage], last: usize) -> Vec<&FeedMessage> {
     path
 }
 
-/// Builds a copy from these messages as a consumer does, and checks each step.
+/// Builds a copy of the accounts from these messages, as a consumer does, and checks each step.
 fn replay_messages<'h>(path: &[&'h FeedMessage], log: &ChangeLog<'h>) -> Result<(), FeedViolation> {
     let from_snapshot = path[0].start == FeedStart::Snapshot;
     let mut copy: BTreeMap<&'h str, &'h FeedChange> = BTreeMap::new();
@@ -238,7 +238,7 @@ fn position_after(
     ))
 }
 
-/// A consumer that has received every change has the accounts as they are.
+/// Checks that the copy of a consumer that has received every change equals the final accounts.
 fn check_final_copy(
     copy: &BTreeMap<&str, &FeedChange>,
     from_snapshot: bool,
@@ -308,7 +308,7 @@ mod tests {
         }
     }
 
-    fn rejects(feed: Vec<FeedMessage>) -> bool {
+    fn judge_rejects(feed: Vec<FeedMessage>) -> bool {
         let history = History {
             feed,
             ..History::default()
@@ -320,7 +320,7 @@ mod tests {
     fn a_copy_from_a_snapshot_has_every_change_once() {
         use FeedStart::{After, Snapshot};
         let judged = |last: &[(Option<ChangeKind>, &str, u64)]| {
-            rejects(vec![
+            judge_rejects(vec![
                 message(Snapshot, &[(None, "a", 1)], None),
                 message(After(0), &[(None, "b", 1)], Some(2)),
                 message(After(1), last, Some(4)),
@@ -350,8 +350,8 @@ mod tests {
                 message(After(0), again, Some(4)),
             ]
         };
-        assert!(!rejects(feed(&all)));
-        assert!(rejects(feed(&all[1..])));
+        assert!(!judge_rejects(feed(&all)));
+        assert!(judge_rejects(feed(&all[1..])));
     }
 
     #[test]
@@ -363,15 +363,15 @@ mod tests {
                 message(After(0), &[(UPDATED, "a", 2), (UPDATED, "b", 2)], Some(4)),
             ]
         };
-        assert!(!rejects(feed(3)));
-        assert!(rejects(feed(4)));
+        assert!(!judge_rejects(feed(3)));
+        assert!(judge_rejects(feed(4)));
     }
 
     #[test]
     fn a_stream_of_new_changes_has_all_that_were_requested_later() {
         let judged = |changes: &[(Option<ChangeKind>, &str, u64)]| {
             let mut history = History::default();
-            // The first message arrives at 10.
+            // The first message arrives at time 10.
             for (time, account) in [(1, "a"), (2, "b"), (20, "a"), (30, "b")] {
                 history.unknown((time, time + 1), update(account, "f"));
             }

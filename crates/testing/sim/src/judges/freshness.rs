@@ -53,7 +53,7 @@ pub fn judge(history: &History) -> Verdict {
     verdict
 }
 
-/// The state must have begun before the read ended.
+/// Checks that the state which a read showed existed before the read returned.
 fn check_not_from_future(
     observed: &Observation<'_>,
     track: &AccountHistory<'_>,
@@ -189,7 +189,7 @@ mod tests {
 
     const MS: u64 = NS_PER_MS;
 
-    fn rejects(history: &History) -> bool {
+    fn judge_rejects(history: &History) -> bool {
         !judge(history).violations.is_empty()
     }
 
@@ -219,7 +219,7 @@ mod tests {
                 get_with("a", Consistency::Stale { max_ms }),
                 output,
             );
-            rejects(&history)
+            judge_rejects(&history)
         };
         let old = || Output::Account(view("a", 1, "f1", &[]));
         assert!(read(Some(96), old()));
@@ -239,7 +239,7 @@ mod tests {
             get_with("a", any),
             Output::Account(view("a", 2, "f2", &[])),
         );
-        assert!(rejects(&history));
+        assert!(judge_rejects(&history));
     }
 
     #[test]
@@ -249,7 +249,7 @@ mod tests {
             let consistency = Consistency::AtLeast { operation, position };
             let output = Output::Account(view("a", revision, fingerprint, &[]));
             history.ok_at((10 * MS, 11 * MS), got, get_with("a", consistency), output);
-            rejects(&history)
+            judge_rejects(&history)
         };
         assert!(!read(1, 5, 5, 1, "f1"));
         assert!(!read(1, 5, 9, 2, "f2"));

@@ -148,17 +148,17 @@ fn timed_steps<'e>(
 
 enum ModelStep<'e> {
     Call(&'e ItemCall, &'e ItemAnswer),
-    /// The log clock goes from one expiry to the next.
+    /// The log clock advances from one item's expiry time to the next.
     Clock {
         from: u64,
         to: u64,
     },
-    /// An attempt whose answer was lost. The purge has deleted the value, so no retry gets it.
+    /// A take whose answer was lost. A purge has deleted the taken value, so no retry gets it.
     LostTake(Place),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-struct Pair {
+struct AccountPairState {
     items: BTreeMap<Place, ItemView>,
     /// The survivor's items that go back if the merge is undone.
     moved: BTreeSet<Place>,
@@ -175,14 +175,14 @@ struct Pair {
 struct ItemsModel;
 
 impl<'e> Model for &'e ItemsModel {
-    type State = Pair;
+    type State = AccountPairState;
     type Call = ModelStep<'e>;
 
-    fn initial(&self) -> Pair {
-        Pair::default()
+    fn initial(&self) -> AccountPairState {
+        AccountPairState::default()
     }
 
-    fn step(&self, state: &Pair, step: &ModelStep<'e>) -> Option<Pair> {
+    fn step(&self, state: &AccountPairState, step: &ModelStep<'e>) -> Option<AccountPairState> {
         let mut pair = state.clone();
         match *step {
             ModelStep::Call(call, answer) if call.is_purged_take_retry(answer) => {
@@ -190,13 +190,13 @@ impl<'e> Model for &'e ItemsModel {
             }
             ModelStep::Call(call, ItemAnswer::Refused(reason)) => require(pair.may_refuse(call, reason))?,
             ModelStep::Call(call, answer) => {
-                require(pair.refusal(call, true).is_none())?;
+                require(pair.expected_refusal(call, true).is_none())?;
                 pair.apply(call, answer)?;
             }
             ModelStep::Clock { from, to } => require(std::mem::replace(&mut pair.clock_ms, to) == from)?,
             ModelStep::LostTake(place) => drop(pair.items.remove(&place)?),
         }
-        let Pair {
+        let AccountPairState {
             items,
             moved,
             clock_ms,
@@ -219,20 +219,21 @@ fn require(holds: bool) -> Option<()> {
     holds.then_some(())
 }
 
-impl Pair {
+impl AccountPairState {
     fn may_refuse(&self, call: &ItemCall, reason: &str) -> bool {
-        // Holds, and the time to undo a merge, are not in the model.
+        // The model lacks legal holds and the deadline for undoing a merge, so these calls may
+        // always be refused.
         matches!(
             call,
             ItemCall::Hold(..) | ItemCall::Purge(_) | ItemCall::Merge | ItemCall::Undo
         ) || [true, false]
             .iter()
-            .any(|guess| self.refusal(call, *guess) == Some(reason))
+            .any(|guess| self.expected_refusal(call, *guess) == Some(reason))
     }
 
-    /// Why a call must be refused. `guess`: whether a moved item has the expected etag, and
-    /// whether a merge is final.
-    fn refusal(&self, call: &ItemCall, guess: bool) -> Option<&'static str> {
+    /// The reason for which a call must be refused, if any. `guess` answers what the model cannot
+    /// know: whether a moved item has the expected etag, and whether a merge is final.
+    fn expected_refusal(&self, call: &ItemCall, guess: bool) -> Option<&'static str> {
         let unmet = |(place, expected): &(Place, Precondition)| match (*expected, self.items.get(place)) {
             (Precondition::Exists(false), Some(_)) => Some("ITEM_EXISTS"),
             (Precondition::Exists(true) | Precondition::Etag(_), None) => Some("ITEM_NOT_FOUND"),
@@ -257,7 +258,7 @@ impl Pair {
             }
             ItemCall::ByKey(call) => self
                 .resolve_key_owner(call)
-                .map_or(Some("ITEM_NOT_FOUND"), |call| self.refusal(&call, guess)),
+                .map_or(Some("ITEM_NOT_FOUND"), |call| self.expected_refusal(&call, guess)),
             ItemCall::Redeem(place, value, put) => self.closed[put.0.0].or(match self.items.get(place) {
                 None => Some("ITEM_NOT_FOUND"),
                 Some(item) => value
@@ -329,9 +330,9 @@ impl Pair {
             (ItemCall::Read(_, places), ItemAnswer::Items(found)) => self.check_read(places, found)?,
             (ItemCall::Put(writes) | ItemCall::Transact(writes), ItemAnswer::Written(etag, expire_ms)) => {
                 self.advance_etag(writes.values[0].0.0, *etag)?;
-                self.write(&writes.values, Some(*etag), *expire_ms);
+                self.write_items(&writes.values, Some(*etag), *expire_ms);
             }
-            (ItemCall::Delete(writes), _) => self.write(&writes.values, None, None),
+            (ItemCall::Delete(writes), _) => self.write_items(&writes.values, None, None),
             (ItemCall::Clear(side, collection), _) => {
                 self.items
                     .retain(|place, _| (place.0, place.1) != (*side, *collection));
@@ -348,7 +349,7 @@ impl Pair {
                 let old = self.items.get(place)?;
                 require(ttl_ms.is_some() || old.expire_ms.filter(|_| value.is_some()) == *expire_ms)?;
                 let value = value.clone().unwrap_or_else(|| old.value.clone());
-                self.write(&[(*place, Some(value))], Some(*etag), *expire_ms);
+                self.write_items(&[(*place, Some(value))], Some(*etag), *expire_ms);
             }
             (ItemCall::ByKey(call), _) => self.apply(&self.resolve_key_owner(call)?, answer)?,
             (ItemCall::Transfer(_, amount, values), ItemAnswer::Items(found)) => {
@@ -357,16 +358,16 @@ impl Pair {
                 };
                 self.increment(*from, -amount, None, sent)?;
                 self.increment(*to, *amount, None, received)?;
-                // Only the receiver gets values.
-                self.write(values, received.etag, None);
+                // A transfer writes items only in the receiving account.
+                self.write_items(values, received.etag, None);
             }
             (ItemCall::Redeem(place, _, put), ItemAnswer::Items(found)) => {
                 require(self.items.remove(place)?.value == found.first()?.1.value)?;
-                self.write(&[(put.0, Some(put.1.clone()))], None, None);
+                self.write_items(&[(put.0, Some(put.1.clone()))], None, None);
             }
             (ItemCall::Hold(..), _) => {}
             (ItemCall::Purge(side), _) => self.closed[*side] = Some(PURGED_REASON),
-            (ItemCall::Merge, _) => self.merge(),
+            (ItemCall::Merge, _) => self.merge_accounts(),
             (ItemCall::Undo, _) => {
                 self.closed[1] = None;
                 for place in std::mem::take(&mut self.moved) {
@@ -393,7 +394,7 @@ impl Pair {
         require(std::mem::replace(&mut self.etags[side], etag) < etag)
     }
 
-    fn write(&mut self, values: &[(Place, Option<String>)], etag: Option<u64>, expire_ms: Option<u64>) {
+    fn write_items(&mut self, values: &[(Place, Option<String>)], etag: Option<u64>, expire_ms: Option<u64>) {
         for (place, value) in values {
             match value.clone() {
                 Some(value) => self.insert(
@@ -409,7 +410,7 @@ impl Pair {
         }
     }
 
-    fn merge(&mut self) {
+    fn merge_accounts(&mut self) {
         self.closed[1] = Some(MERGED_REASON);
         self.items
             .retain(|place, _| (place.0, place.1) != (1, Collection::Brief));
@@ -440,7 +441,7 @@ mod tests {
     const MERGED_ITEM: Place = Place(1, Collection::Moved, 0);
 
     /// Whether the judge accepts these calls. They begin at 0, 100, 200 ms and so on.
-    fn accepts(calls: &[AnsweredCall]) -> bool {
+    fn judge_accepts(calls: &[AnsweredCall]) -> bool {
         let event = |(at, (call, answer)): (u64, &AnsweredCall)| ItemEvent {
             realm: "realm".into(),
             pair: 1,
@@ -485,12 +486,12 @@ mod tests {
     #[test]
     fn an_item_is_taken_once_and_ends_with_its_account() {
         let take = || (ItemCall::Take(SURVIVOR_ITEM), item_answer(SURVIVOR_ITEM, None));
-        assert!(accepts(&[
+        assert!(judge_accepts(&[
             put(SURVIVOR_ITEM, 1, None),
             take(),
             read(SURVIVOR_ITEM, empty_answer())
         ]));
-        assert!(!accepts(&[put(SURVIVOR_ITEM, 1, None), take(), take()]));
+        assert!(!judge_accepts(&[put(SURVIVOR_ITEM, 1, None), take(), take()]));
         let purged = |answer| {
             [
                 put(SURVIVOR_ITEM, 1, None),
@@ -498,7 +499,10 @@ mod tests {
                 read(SURVIVOR_ITEM, answer),
             ]
         };
-        assert!(accepts(&purged(empty_answer())) && !accepts(&purged(item_answer(SURVIVOR_ITEM, None))));
+        assert!(
+            judge_accepts(&purged(empty_answer()))
+                && !judge_accepts(&purged(item_answer(SURVIVOR_ITEM, None)))
+        );
     }
 
     #[test]
@@ -509,9 +513,9 @@ mod tests {
             || (ItemCall::Purge(0), empty_answer()),
         );
         let take = || (ItemCall::Take(SURVIVOR_ITEM), item_answer(SURVIVOR_ITEM, None));
-        assert!(accepts(&[first(), take(), purge(), expired(take().0)]));
-        assert!(!accepts(&[first(), take(), expired(take().0), purge()]));
-        assert!(!accepts(&[first(), purge(), expired(first().0)]));
+        assert!(judge_accepts(&[first(), take(), purge(), expired(take().0)]));
+        assert!(!judge_accepts(&[first(), take(), expired(take().0), purge()]));
+        assert!(!judge_accepts(&[first(), purge(), expired(first().0)]));
     }
 
     #[test]
@@ -520,20 +524,25 @@ mod tests {
             || put(SURVIVOR_ITEM, 1, Some(150)),
             || read(SURVIVOR_ITEM, item_answer(SURVIVOR_ITEM, Some(150))),
         );
-        assert!(!accepts(&[first(), read(SURVIVOR_ITEM, empty_answer())]));
-        assert!(accepts(&[
+        assert!(!judge_accepts(&[first(), read(SURVIVOR_ITEM, empty_answer())]));
+        assert!(judge_accepts(&[
             first(),
             seen(),
             seen(),
             read(SURVIVOR_ITEM, empty_answer())
         ]));
-        assert!(!accepts(&[
+        assert!(!judge_accepts(&[
             first(),
             seen(),
             read(SURVIVOR_ITEM, empty_answer()),
             seen()
         ]));
-        assert!(!accepts(&[first(), seen(), put(MERGED_ITEM, 1, None), seen()]));
+        assert!(!judge_accepts(&[
+            first(),
+            seen(),
+            put(MERGED_ITEM, 1, None),
+            seen()
+        ]));
     }
 
     #[test]
@@ -551,6 +560,6 @@ mod tests {
                 read(last, item_answer(last, None)),
             ]
         };
-        assert!(accepts(&undone(MERGED_ITEM)) && !accepts(&undone(SURVIVOR_ITEM)));
+        assert!(judge_accepts(&undone(MERGED_ITEM)) && !judge_accepts(&undone(SURVIVOR_ITEM)));
     }
 }

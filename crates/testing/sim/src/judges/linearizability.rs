@@ -245,7 +245,7 @@ mod tests {
         let mut missed = history.clone();
         missed.ok((100, 110), lookup("x"), Output::NotFound);
         assert!(rejects(&missed));
-        // A second owner while the first one still has it.
+        // A second account gets the identifier while the first account still has it.
         early.ok(
             (20, 30),
             create("b", "f2", &["x"]),

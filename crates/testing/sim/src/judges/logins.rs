@@ -64,7 +64,7 @@ pub fn judge(events: &[LoginEvent]) -> Verdict {
     verdict
 }
 
-/// What is wrong with an event, and the other event that shows it.
+/// A description of the violation, and the other event that conflicts with this one.
 type Conflict<'e> = Option<(&'static str, &'e LoginEvent)>;
 
 /// Checks the use of a secret against its other uses, and adds it to `others`.
@@ -135,7 +135,7 @@ mod tests {
         }
     }
 
-    fn passes(events: &[LoginEvent]) -> bool {
+    fn judge_accepts(events: &[LoginEvent]) -> bool {
         judge(events).violations.is_empty()
     }
 
@@ -145,11 +145,11 @@ mod tests {
             let secret = "s".to_owned();
             event(account, time, LoginFact::Used { secret, mark })
         };
-        assert!(passes(&[used("a", (0, 1), 4), used("b", (2, 3), 5)]));
-        assert!(passes(&[used("a", (0, 2), 5), used("a", (1, 3), 4)]));
-        assert!(!passes(&[used("a", (0, 2), 5), used("a", (1, 3), 5)]));
-        assert!(!passes(&[used("a", (0, 1), 5), used("b", (2, 3), 4)]));
-        assert!(!passes(&[used("b", (2, 3), 4), used("a", (0, 1), 5)]));
+        assert!(judge_accepts(&[used("a", (0, 1), 4), used("b", (2, 3), 5)]));
+        assert!(judge_accepts(&[used("a", (0, 2), 5), used("a", (1, 3), 4)]));
+        assert!(!judge_accepts(&[used("a", (0, 2), 5), used("a", (1, 3), 5)]));
+        assert!(!judge_accepts(&[used("a", (0, 1), 5), used("b", (2, 3), 4)]));
+        assert!(!judge_accepts(&[used("b", (2, 3), 4), used("a", (0, 1), 5)]));
     }
 
     #[test]
@@ -160,7 +160,7 @@ mod tests {
             sets_password,
         };
         let with = |account, time, between: LoginFact| {
-            passes(&[
+            judge_accepts(&[
                 event("a", (2, 3), LoginFact::CodeCreated { code: "old".into() }),
                 event(account, time, between),
                 event("a", (6, 7), redeemed("old", "log in", false)),
@@ -190,7 +190,7 @@ mod tests {
                 succeeded,
                 has_session,
             };
-            passes(&[event("banned", (0, 1), ban), event(account, (2, 3), fact)])
+            judge_accepts(&[event("banned", (0, 1), ban), event(account, (2, 3), fact)])
         };
         assert!(login("a", true, true) && login("a", false, false) && login("banned", false, false));
         assert!(!login("a", true, false) && !login("a", false, true));
@@ -201,7 +201,7 @@ mod tests {
     fn a_restriction_stays_and_the_later_end_wins_in_a_merge() {
         let until = |end: u64| RestrictionEnds::from([("fraud".to_owned(), end)]);
         let then = |fact| {
-            passes(&[
+            judge_accepts(&[
                 event("a", (0, 1), LoginFact::Restricted(until(10))),
                 event("b", (0, 1), LoginFact::Restricted(until(20))),
                 event("a", (2, 3), fact),

@@ -97,7 +97,7 @@ impl Service {
 
     /// Executes a call at the time `at`, in nanoseconds. A read that may be stale can get earlier
     /// rows.
-    fn run(&mut self, operation: &Operation, at: u64, random: &mut Random) -> Outcome {
+    fn execute_call(&mut self, operation: &Operation, at: u64, random: &mut Random) -> Outcome {
         let now_ms = EPOCH_MS + at / 1_000_000;
         self.purge_due_accounts(at, now_ms);
         if random.chance(20) {
@@ -127,7 +127,7 @@ impl Service {
             row.revision += 1;
             row.update_time_ms = now_ms;
             let change = (row.revision, ChangeKind::Purged);
-            move_claims(&mut rows, &account, &before, &Account::Purged, now_ms);
+            update_identifier_claims(&mut rows, &account, &before, &Account::Purged, now_ms);
             self.commit(at, rows, &account, Some(change), None);
         }
     }
@@ -243,7 +243,7 @@ impl Service {
             return Ok((revision, ImportAction::Skipped));
         }
         if !self.has_bug(Bug::ClaimKept) {
-            move_claims(&mut rows, account, &before, &after, now_ms);
+            update_identifier_claims(&mut rows, account, &before, &after, now_ms);
         }
         let created = before == Account::Absent;
         let (kind, purge_time_ms) = match input {
@@ -444,7 +444,7 @@ impl Service {
     }
 }
 
-fn move_claims(rows: &mut Rows, account: &str, before: &Account, after: &Account, now_ms: u64) {
+fn update_identifier_claims(rows: &mut Rows, account: &str, before: &Account, after: &Account, now_ms: u64) {
     let identifiers = |account: &Account| match account {
         Account::Present(Present { identifiers, .. }) => identifiers.clone(),
         Account::Absent | Account::Purged => Default::default(),

@@ -177,7 +177,7 @@ fn replay(evidence: &Evidence<'_>, verdict: &mut Verdict) {
     }
 }
 
-/// The state at one position.
+/// The state of all accounts at one log position of the replay.
 struct ReplayState<'e, 'h> {
     evidence: &'e Evidence<'h>,
     accounts: BTreeMap<&'h str, Account>,

@@ -32,7 +32,7 @@ impl Possession {
     }
 }
 
-/// How far an account is on its way to erasure.
+/// The account's stage of erasure: active, pending deletion, or gone.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ErasureStage {
     /// The account is in use.
@@ -44,10 +44,11 @@ pub enum ErasureStage {
     Gone,
 }
 
-/// An account. While it is merged, the survivor's stage and hold count.
+/// The model of one account. While it is merged, the survivor's erasure stage and legal hold apply
+/// to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Account {
-    /// How far the account is on its way to erasure.
+    /// The account's stage of erasure.
     pub stage: ErasureStage,
     /// Whether the account has a legal hold.
     pub is_held: bool,
@@ -99,7 +100,7 @@ pub struct Person {
     /// decides.
     is_merge_open: bool,
     is_hold_open: [bool; 2],
-    /// How many restores went back to before a merge or its undoing.
+    /// How many restores went back to a time before a merge, or before a merge was undone.
     forks: u32,
     /// Whether the second account's stage is unknown: two clusters disagree on whether it is erased
     /// with the first account, and a restore applies the erasure ledgers of both.
@@ -153,14 +154,14 @@ impl Person {
         match deed {
             Effect::Activated => account.stage = ErasureStage::Active,
             Effect::Added(thing) => drop(account.things.insert(thing)),
-            Effect::Removed(thing) => self.remove(|one| *one == thing),
+            Effect::Removed(thing) => self.remove_possessions(|one| *one == thing),
             Effect::Withdrew => {
                 let keys: Vec<_> = self
                     .possessions(side)
                     .into_iter()
                     .filter(Possession::is_key)
                     .collect();
-                self.remove(|one| keys.contains(one));
+                self.remove_possessions(|one| keys.contains(one));
                 self.destroyed_keys.extend(keys);
                 self.has_withdrawn = true;
             }
@@ -179,7 +180,7 @@ impl Person {
         }
     }
 
-    fn remove(&mut self, is_chosen: impl Fn(&Possession) -> bool) {
+    fn remove_possessions(&mut self, is_chosen: impl Fn(&Possession) -> bool) {
         for account in &mut self.accounts {
             account.things.retain(|thing| !is_chosen(thing));
         }
@@ -190,7 +191,7 @@ impl Person {
         if self.has_withdrawn {
             let all = self.accounts.iter().flat_map(|account| &account.things);
             self.doubted_keys.extend(all.filter(|one| one.is_key()).cloned());
-            self.remove(Possession::is_key);
+            self.remove_possessions(Possession::is_key);
         }
     }
 

@@ -111,8 +111,9 @@ struct Search<'c, M: Model> {
 }
 
 /// A configuration on the current path, and the calls that may come next.
-struct Frame<S> {
-    /// The number of linearized calls when it was entered, and the value of `first`.
+struct SearchFrame<S> {
+    /// The number of linearized calls, and the value of `first`, when the search entered this
+    /// frame.
     depth: usize,
     first: usize,
     candidates: std::vec::IntoIter<(usize, S)>,
@@ -122,31 +123,31 @@ impl<M: Model> Search<'_, M> {
     fn run(&mut self, steps: u64) -> SearchResult {
         let mut state = self.model.initial();
         let mut left = steps;
-        let mut stack: Vec<Frame<M::State>> = Vec::new();
+        let mut stack: Vec<SearchFrame<M::State>> = Vec::new();
         loop {
             // Go deeper: place all calls that fit and change nothing, then one that changes the
             // state.
             let reads = self.linearize_reads(&state);
             left = left.saturating_sub(1 + reads);
-            if self.all_known_done() {
+            if self.all_answered_linearized() {
                 return SearchResult::Linearizable;
             }
             if left == 0 {
                 return SearchResult::Undecided;
             }
             let candidates = match self.entered.insert((self.done.clone(), state.clone())) {
-                true => self.candidates(&state),
+                true => self.next_write_candidates(&state),
                 false => Vec::new(),
             };
             if candidates.is_empty() {
                 self.record_dead_end(&state);
             }
-            stack.push(Frame {
+            stack.push(SearchFrame {
                 depth: self.order.len(),
                 first: self.first,
                 candidates: candidates.into_iter(),
             });
-            // Go back until there is an alternative.
+            // Backtrack to the last frame that has an untried call.
             state = loop {
                 let Some(frame) = stack.last_mut() else {
                     return self
@@ -167,7 +168,7 @@ impl<M: Model> Search<'_, M> {
         }
     }
 
-    fn all_known_done(&mut self) -> bool {
+    fn all_answered_linearized(&mut self) -> bool {
         while self.known.get(self.first).is_some_and(|at| self.done.has(*at)) {
             self.first += 1;
         }
@@ -212,7 +213,7 @@ impl<M: Model> Search<'_, M> {
     /// The remaining calls that returned and may come next, because no other remaining call
     /// returned before they began.
     fn eligible_calls(&mut self) -> Vec<usize> {
-        self.all_known_done();
+        self.all_answered_linearized();
         let mut open = Vec::new();
         let mut first_return = u64::MAX;
         for at in &self.known[self.first..] {
@@ -232,7 +233,7 @@ impl<M: Model> Search<'_, M> {
 
     /// The calls that may come next, except reads, each with the state after it. Calls that
     /// returned are listed before those with an unknown outcome.
-    fn candidates(&mut self, state: &M::State) -> Vec<(usize, M::State)> {
+    fn next_write_candidates(&mut self, state: &M::State) -> Vec<(usize, M::State)> {
         let mut open = self.eligible_calls();
         let first_return = open
             .iter()
@@ -254,7 +255,7 @@ impl<M: Model> Search<'_, M> {
             .collect()
     }
 
-    /// Records where the search got stuck, if it never got further.
+    /// Records where the search got stuck, if this is its deepest attempt so far.
     fn record_dead_end(&mut self, state: &M::State) {
         let depth = self.order.len();
         if self

@@ -45,7 +45,7 @@ pub fn judge(history: &History) -> Verdict {
         checked: graph.nodes.len() as u64,
         ..Verdict::default()
     };
-    for component in graph.components() {
+    for component in graph.strong_components() {
         let cycle = graph.shortest_cycle(&component);
         let steps: Vec<String> = cycle
             .iter()
@@ -355,7 +355,8 @@ mod tests {
             batch_output(vec![view("a", 2, "a2", &[]), view("b", 1, "b1", &[])]),
         );
         assert_eq!(cycle_operations(&fine), [0; 0]);
-        // It sees the second write but not the first, which had ended before the second began.
+        // The read sees the second write but not the first, which had ended before the second
+        // began.
         history.ok(
             (15, 60),
             batch(&["a", "b"]),

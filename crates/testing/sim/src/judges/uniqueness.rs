@@ -412,7 +412,7 @@ mod tests {
             history
         };
         assert!(rejects(&history((40, 45)), &[]));
-        // It may have given up the identifier before the other account got it.
+        // The first account may have given up the identifier before the other account got it.
         assert!(!rejects(&history((12, 15)), &[]));
     }
 

@@ -129,7 +129,7 @@ impl LifeContext<'_> {
     }
 
     /// Bootstraps the cluster, and creates the realm and the probe account.
-    pub(super) async fn prepare(&self, life: &Life) -> JudgeResult {
+    pub(super) async fn bootstrap_cluster(&self, life: &Life) -> JudgeResult {
         if life.founds_on_command {
             self.call_with_retries("init_cluster", &|client, options| {
                 Box::pin(async move {
@@ -181,7 +181,8 @@ impl LifeContext<'_> {
         Ok(())
     }
 
-    /// Waits until the current entries of the erasure ledger have reached a stage.
+    /// Waits until all current entries of the erasure ledger have reached a stage, such as
+    /// "recorded".
     pub(super) async fn await_erasures(
         &self,
         stage: &str,

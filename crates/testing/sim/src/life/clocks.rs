@@ -22,15 +22,15 @@ const LONG_TTL_MS: u64 = 300_000;
 const REMAINING_TTL_MS: u64 = 12_000;
 /// For how long an item may still be read after its expiry.
 const LATE_EXPIRY_MAX: Duration = Duration::from_millis(1_500);
-/// No node can know how long it was off while its clock is behind. The cluster makes up for that
-/// time at the correction, so a lifetime may end this much early.
+/// How early an item may expire. A node cannot know how long it was off while its clock is behind,
+/// and the cluster adds that time when the clocks are corrected.
 const EARLY_EXPIRY_MAX: Duration = Duration::from_secs(5);
-/// The longest time for which the cluster certainly ignores a clock jump. People work only during
-/// jumps that are this short, because otherwise their purges would come late.
+/// The longest time for which the cluster certainly ignores a clock jump. Clients run only during
+/// jumps that are this short, because otherwise their purges would be late.
 const IGNORED_JUMP_MS_MAX: u64 = 20_000;
 
 impl LifeContext<'_> {
-    pub(super) async fn wrong_clocks(&self, by_ms: i64, for_ms: u64, restarts: bool) -> JudgeResult {
+    pub(super) async fn skew_all_clocks(&self, by_ms: i64, for_ms: u64, restarts: bool) -> JudgeResult {
         let (counter, request_id) = (format!("count-{}", self.newest_index()), self.request_id());
         self.put_with_ttl("before", LONG_TTL_MS).await?;
         self.check_increment_once(&counter, &request_id).await?;
@@ -70,7 +70,7 @@ impl LifeContext<'_> {
         };
         match restarts || for_ms > IGNORED_JUMP_MS_MAX {
             true => watch.await?,
-            false => Box::pin(self.work_during(watch)).await?,
+            false => Box::pin(self.run_clients_during(watch)).await?,
         }
         set(0);
 

@@ -22,7 +22,8 @@ const SESSION_TTL_MS: u64 = 1_500;
 /// The outage ends long after the session's expiry, plus the second for which an expired item may
 /// still be read.
 const OUTAGE_DURATION: Duration = Duration::from_secs(6);
-/// Callers retry at once, so that one of them gets a node's first answer.
+/// The delay before a retry. It is short, so that a caller gets the node's first answer after the
+/// outage.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The number of items that the replica misses, 3 MB in total.
@@ -32,7 +33,7 @@ const ITEM_BYTES: usize = 60_000;
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl LifeContext<'_> {
-    pub(super) async fn outage(&self, leader_stays: bool) -> JudgeResult {
+    pub(super) async fn run_quorum_outage(&self, leader_stays: bool) -> JudgeResult {
         change!(
             self,
             put_item,
@@ -81,7 +82,7 @@ impl LifeContext<'_> {
     }
 
     /// The replica must catch up within twice the time that the link needs for the missed bytes.
-    pub(super) async fn slow_link(&self, kbit_per_s: NonZeroU64, is_new: bool) -> JudgeResult {
+    pub(super) async fn catch_up_over_slow_link(&self, kbit_per_s: NonZeroU64, is_new: bool) -> JudgeResult {
         if is_new {
             self.write_large_items().await?;
         }
@@ -93,7 +94,8 @@ impl LifeContext<'_> {
             .await?;
             self.isolate_node(replica);
             self.write_large_items().await?;
-            // The leader gives its stream up, and later sends the entries in large requests.
+            // Wait until the leader abandons its replication stream. It later sends the missed
+            // entries in large requests.
             sleep(OUTAGE_DURATION).await;
             self.cluster.links().uncut_all();
         }
@@ -125,7 +127,8 @@ impl LifeContext<'_> {
         );
         limit(None);
         self.count_fault("slow-link");
-        // Later snapshots and backups would make the run slow.
+        // Delete the large items, because later snapshots and backups of them would make the run
+        // slow.
         for key in 0..MISSED_ITEMS {
             call!(
                 self,

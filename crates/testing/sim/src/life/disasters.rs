@@ -76,7 +76,7 @@ async fn last_archived_index(cluster_id: Uuid) -> Result<u64, BoxError> {
 
 impl LifeContext<'_> {
     /// Records the current state as a checkpoint that can be restored.
-    pub(super) async fn checkpoint(&self) -> JudgeResult {
+    pub(super) async fn record_checkpoint(&self) -> JudgeResult {
         let cluster_id = self.cluster.id();
         let has_backup = async || {
             Ok(backup_before(cluster_id, self.newest_index())
@@ -106,7 +106,7 @@ impl LifeContext<'_> {
 
     pub(super) async fn restore(&self, back: usize) -> JudgeResult {
         let then = self.rewind_to_checkpoint(back);
-        self.work_for(WORK_DURATION).await?;
+        self.run_clients_for(WORK_DURATION).await?;
         let options = self.lose_cluster(&then).await?;
         let disk = Box::pin(self.restore_to_disk(&then, &options)).await;
         self.count_fault("restore");
@@ -117,9 +117,9 @@ impl LifeContext<'_> {
     pub(super) async fn restore_excluding_purge(&self) -> JudgeResult {
         let who = self.sign_up("spared-").await?;
         self.send_request(who, FIRST, RequestKind::Delete).await?;
-        self.checkpoint().await?;
+        self.record_checkpoint().await?;
         let then = self.rewind_to_checkpoint(0);
-        self.work_during(self.await_purge(who)).await?;
+        self.run_clients_during(self.await_purge(who)).await?;
         let mut options = self.lose_cluster(&then).await?;
         self.people.borrow_mut()[who].apply(FIRST, Effect::Activated);
         options.spared = BTreeSet::from([account_name(&self.person(who).ids[FIRST])]);
@@ -131,12 +131,13 @@ impl LifeContext<'_> {
 
     pub(super) async fn recover(&self) -> JudgeResult {
         let then = self.rewind_to_checkpoint(0);
-        // A leader that is cut off would add requests to its log that the model cannot know.
+        // Do not isolate the leader: it would append requests to its log that the model cannot
+        // know.
         let mut members = self.cluster.unretired_ids();
         members.retain(|id| Some(*id) != self.cluster.leader());
         let survivor = members[self.random_below(members.len())];
         self.isolate_node(survivor);
-        self.work_for(WORK_DURATION).await?;
+        self.run_clients_for(WORK_DURATION).await?;
         let options = self.lose_cluster(&then).await?;
         let disk = Box::pin(self.recover_to_disk(survivor, &options)).await;
         self.count_fault("recover");
@@ -147,7 +148,8 @@ impl LifeContext<'_> {
     /// Switches all machines off permanently, and rewinds the model to `then`. Returns the options
     /// for the restore.
     async fn lose_cluster(&self, then: &Checkpoint) -> JudgeResult<RestoreOptions> {
-        // The grace period is short. This request is still pending when the cluster is lost.
+        // Request a deletion now, so that it is still pending when the cluster is lost, despite the
+        // short grace period.
         if let Some(who) = self
             .filter_people(|one| one.stage(FIRST) == ErasureStage::Active)
             .first()
@@ -161,7 +163,7 @@ impl LifeContext<'_> {
         then.await_archive().await?;
         for id in self.cluster.unretired_ids() {
             self.cluster.cut_power(id);
-            self.cluster.retire(id);
+            self.cluster.retire_machine(id);
         }
         for (who, person) in self.people.borrow_mut().iter_mut().enumerate() {
             person.restore(then.people.get(who).unwrap_or(&Person::default()));
@@ -196,7 +198,7 @@ impl LifeContext<'_> {
         options: &RestoreOptions,
     ) -> Result<FaultyDisk, BoxError> {
         let disk = self.cluster.disk(survivor);
-        self.cluster.wipe(survivor);
+        self.cluster.wipe_disk(survivor);
         let engine: Arc<dyn Engine> = Arc::new(disk.open()?);
         let origin = Origin::of_survivor(Survivor::read(&engine, SHARD).await?, &*engine);
         restore_cluster(options, origin, engine).await?;
@@ -221,6 +223,6 @@ impl LifeContext<'_> {
             }
             Ok(())
         };
-        self.work_during(grow).await
+        self.run_clients_during(grow).await
     }
 }

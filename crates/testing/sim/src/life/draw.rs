@@ -8,7 +8,8 @@ use crate::workload::dice::Dice;
 /// The number of this module's random stream, which separates its choices from all others.
 const RNG_STREAM: u64 = 501;
 
-/// A life with the seed, the latencies and the disks of another run. It loses its cluster twice.
+/// Draws a long life with the seed, the latencies and the disks of `run`. Its cluster is lost
+/// twice.
 pub(crate) fn draw(mut run: Configuration) -> Configuration {
     let dice = &mut Dice::new(run.seed, RNG_STREAM);
     let mut chapters = vec![
@@ -58,7 +59,7 @@ pub(crate) fn draw(mut run: Configuration) -> Configuration {
     }
     dice.shuffle(&mut chapters[2..]);
     run.network.kbit_per_s = NonZeroU64::new(dice.between(100, 1_000) * 1_000);
-    // The limits for catching up do not allow for many lost messages.
+    // Cap the message loss, because the time limits for catching up assume few lost messages.
     run.network.loss = run.network.loss.min(0.001);
     Configuration {
         nodes: 3,

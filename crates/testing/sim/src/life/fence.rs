@@ -27,7 +27,8 @@ use crate::privacy::restores::{BoxError, realm_rows, restore_cluster, test_resto
 use crate::privacy::{REALM, account_name};
 
 const JUDGE: &str = "fence";
-/// The number of accounts to purge, ban or revoke. They last until the old cluster sees the fence.
+/// The number of accounts to purge, ban or revoke: enough to keep the old cluster busy until it
+/// sees the fence.
 const TARGET_ACCOUNTS: usize = 45;
 /// The default interval for archiving the log, in seconds. The nodes shut down long before it has
 /// passed.
@@ -100,10 +101,10 @@ impl LifeContext<'_> {
     /// Returns the accounts to change, an archived checkpoint that has them, and the options for
     /// its restore.
     async fn prepare_restore(&self) -> JudgeResult<(Vec<TargetAccount>, Checkpoint, RestoreOptions)> {
-        let targets = self.create_targets().await?;
+        let targets = self.create_target_accounts().await?;
         let id = rehashed_account_id(&targets);
         let password = self.create_with_password(&id).await?;
-        self.checkpoint().await?;
+        self.record_checkpoint().await?;
         let then = self.rewind_to_checkpoint(0);
         self.rehash(&id, password).await?;
         then.await_archive().await?;
@@ -136,7 +137,7 @@ impl LifeContext<'_> {
         .await
     }
 
-    async fn create_targets(&self) -> JudgeResult<Vec<TargetAccount>> {
+    async fn create_target_accounts(&self) -> JudgeResult<Vec<TargetAccount>> {
         let (mut targets, first) = (Vec::new(), self.newest_index());
         for number in 0..TARGET_ACCOUNTS {
             let id = format!("fence-{first}-{number}");

@@ -1,4 +1,5 @@
-//! The realm mirrors another database for a while. That database begins as an export.
+//! The chapter in which the realm temporarily mirrors another database. An export of the realm
+//! serves as that database's initial rows.
 
 use holdfast_client::{ImportOptions, v1};
 
@@ -18,9 +19,9 @@ fn require(holds: bool, id: &str, otherwise: &str) -> JudgeResult {
 }
 
 impl LifeContext<'_> {
-    pub(super) async fn mirror(&self, fault: &Fault, for_ms: u64) -> JudgeResult {
+    pub(super) async fn mirror_during_fault(&self, fault: &Fault, for_ms: u64) -> JudgeResult {
         self.count_fault("mirror");
-        self.work_during(async { self.set_mirror(true).await.map(drop) })
+        self.run_clients_during(async { self.set_mirror(true).await.map(drop) })
             .await?;
         let copy = async {
             let source = self.export_rows().await?;
@@ -35,7 +36,7 @@ impl LifeContext<'_> {
         };
         futures::try_join!(Box::pin(self.inject(fault.clone(), for_ms)), Box::pin(copy))?;
         self.set_mirror(false).await?;
-        self.work_for(WORK_DURATION).await
+        self.run_clients_for(WORK_DURATION).await
     }
 
     /// A new mirroring process copies a changed row. The process that it has replaced then sends
@@ -70,7 +71,7 @@ impl LifeContext<'_> {
             deeds.push(Effect::Added(Possession::Credential(credential_id.clone())));
             credentials.push(v1::Credential {
                 credential_id,
-                ..self.passkey()
+                ..self.new_passkey()
             });
         }
         require(

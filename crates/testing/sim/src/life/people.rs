@@ -60,7 +60,7 @@ const PENDING_WEIGHTS: &[(RequestKind, usize)] = &[
 ];
 
 impl LifeContext<'_> {
-    /// Serves the people of one client until `is_over`.
+    /// Sends random requests for the people of one client, until `is_over` is set.
     pub(super) async fn run_client(&self, client: usize, is_over: &Cell<bool>) -> JudgeResult {
         let prefix = format!("c{client}-");
         while !is_over.get() {
@@ -219,7 +219,7 @@ impl LifeContext<'_> {
         Ok(put.map(|_| Effect::Added(Possession::Item(key))))
     }
 
-    pub(super) fn passkey(&self) -> v1::Credential {
+    pub(super) fn new_passkey(&self) -> v1::Credential {
         let passkey = v1::Passkey {
             raw_id: self.request_id().into_bytes().into(),
             // The shortest value that looks like a COSE key: a map with a key type.
@@ -233,7 +233,7 @@ impl LifeContext<'_> {
     }
 
     pub(super) async fn add_credential(&self, id: &str) -> JudgeResult<Option<Effect>> {
-        let new = self.passkey();
+        let new = self.new_passkey();
         let added = change!(
             self,
             add_credential,

@@ -1,4 +1,4 @@
-//! Reads people through the API, and gives them to their judge.
+//! Reads each person's accounts through the API, and compares them with the model.
 
 use futures::future::try_join_all;
 use holdfast_client::v1;

@@ -1,4 +1,5 @@
-//! The judge *receipts*: each claim of a receipt is checked where it can be seen.
+//! Checks each statement of an erasure receipt against the consumers' copies and the disks (the
+//! judge *receipts*).
 //!
 //! Three consumers keep copies of the accounts, and acknowledge every cursor that they get. Two of
 //! them miss purges. No receipt may name a consumer whose copy still has the account.

@@ -19,7 +19,7 @@ fn fail_if(has_happened: bool, id: &str, what: &str) -> JudgeResult {
 }
 
 impl LifeContext<'_> {
-    pub(super) async fn repair(&self, fault: &Fault, for_ms: u64) -> JudgeResult {
+    pub(super) async fn repair_during_fault(&self, fault: &Fault, for_ms: u64) -> JudgeResult {
         self.count_fault("repair");
         // The job's caller stays stopped, because late copies of its requests could take effect
         // otherwise.
@@ -74,7 +74,7 @@ impl LifeContext<'_> {
 
     /// Adds a passkey if the account has this etag. Returns the id of the new credential.
     pub(super) async fn add_with_etag(&self, id: &str, etag: &str) -> JudgeResult<Option<String>> {
-        let new = self.passkey();
+        let new = self.new_passkey();
         let added = change!(
             self,
             add_credential,

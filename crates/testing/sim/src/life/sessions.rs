@@ -1,4 +1,5 @@
-//! The sessions of a life's people. Two clients use them while people work.
+//! The sessions of the people in a long life. Two clients use them, concurrently with the other
+//! requests.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use crate::workload::sessions::SessionClient;
 const SESSION_CLIENTS: usize = 2;
 
 impl LifeContext<'_> {
-    /// Uses the sessions of everyone until `is_over`.
+    /// Takes random actions with the sessions of all people, until `is_over` is set.
     pub(super) async fn use_sessions(&self, is_over: &Cell<bool>) -> JudgeResult {
         let serve = async || {
             while self.configuration.workload.sessions && !is_over.get() {
@@ -89,7 +90,7 @@ impl LifeContext<'_> {
         Ok(keeps)
     }
 
-    /// Reads the newest sessions, and judges everything so far.
+    /// Reads the newest sessions again, and checks all session events so far.
     pub(super) async fn reread_sessions(&self) -> JudgeResult {
         Box::pin(self.session_client(0).reread_newest()).await;
         self.judge_sessions()

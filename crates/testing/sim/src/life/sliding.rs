@@ -95,7 +95,7 @@ impl LifeContext<'_> {
     }
 
     /// The chapter in which nothing but timeouts and evictions ends a session.
-    pub(super) async fn slide_undisturbed(&self) -> JudgeResult {
+    pub(super) async fn slide_without_faults(&self) -> JudgeResult {
         let id = format!("devices-{}", self.request_id());
         self.create_with_password(&id).await?;
         let mut service = self.session_client(self.random_below(usize::MAX) as u64);

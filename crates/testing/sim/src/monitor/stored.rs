@@ -19,8 +19,9 @@ pub(super) struct EntryId {
 }
 
 /// Whether the entry would survive a power cut of the node, as part of its log or of its state.
-pub(super) fn holds_durably(cluster: &Cluster, node: Node, entry: LogPosition) -> bool {
-    // Disks that the node has lost count too, because they counted when the entry was committed.
+pub(super) fn has_durable_entry(cluster: &Cluster, node: Node, entry: LogPosition) -> bool {
+    // Include the disks that the node has lost, because they were part of the quorum when the entry
+    // was committed.
     let holds = |disk: FaultyDisk| {
         let disk = disk.durable();
         match read_log_entries(&*disk, entry.index, entry.index).first() {
@@ -63,7 +64,7 @@ pub(super) fn durably_purged(disk: &dyn View) -> u64 {
 
 /// Whether a snapshot is replacing the state. After a restart, the node first finishes that
 /// install.
-pub(super) fn is_installing(disk: &dyn View) -> bool {
+pub(super) fn is_installing_snapshot(disk: &dyn View) -> bool {
     matches!(disk.get(Family::RaftMeta, &[0, 0, 0, 0, b'i']), Ok(Some(_)))
 }
 

@@ -12,9 +12,10 @@ use crate::config::Configuration;
 
 /// How often the judge polls for the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Elections in this time after the restart may have any winner.
+/// During this time after the restart, a node in any zone may win an election.
 const ELECTION_GRACE_PERIOD: Duration = Duration::from_secs(5);
-/// How long the judge watches at least. Nodes hand over after 15 seconds.
+/// The minimum time for which the leader's zone is watched. A leader moves to a preferred zone
+/// after 15 seconds.
 const WATCH_TIME_MIN: Duration = Duration::from_secs(22);
 /// How long leadership may take to reach the preferred zone. This includes the pause after one
 /// failed transfer.

@@ -40,15 +40,15 @@ pub(crate) fn init_sources() {
     simulated::set(ARCHIVE_SOURCE, &Vec::from_iter(1..100));
 }
 
-fn source(name: &str) -> RootKeySource {
+fn key_source(name: &str) -> RootKeySource {
     RootKeySource {
         file: Some(name.into()),
         ..RootKeySource::default()
     }
 }
 
-pub(crate) fn source_of(node: NodeId) -> RootKeySource {
-    source(if node == LAGGING_NODE {
+pub(crate) fn node_key_source(node: NodeId) -> RootKeySource {
+    key_source(if node == LAGGING_NODE {
         LAGGING_SOURCE
     } else {
         MAIN_SOURCE
@@ -57,7 +57,7 @@ pub(crate) fn source_of(node: NodeId) -> RootKeySource {
 
 /// All versions of the root key.
 pub(crate) fn all_root_keys() -> RootKeys {
-    RootKeys::new(source(ARCHIVE_SOURCE), None)
+    RootKeys::new(key_source(ARCHIVE_SOURCE), None)
 }
 
 /// The data keys of a state, for a judge.

@@ -1,5 +1,5 @@
-//! One story after the other, each about two new accounts. A request is retried until it has an
-//! answer, so only the last one of a run can have an unknown outcome.
+//! Runs scenarios (stories) in sequence, each about two new accounts. A request is retried until it
+//! has an answer, so only a run's last request can have an unknown outcome.
 
 use std::time::Duration;
 
@@ -73,8 +73,8 @@ impl Story<'_> {
         let is_undone = self.dice.percent(40);
         let merges = self.dice.percent(70);
         if merges {
-            // The reason is in the histories of both accounts, so it stays with the one that is
-            // kept.
+            // The merge's reason appears in the histories of both accounts, so it gets the marker
+            // of the account that is kept.
             let about = if is_undone { other } else { id };
             moments.push(change!(
                 self,

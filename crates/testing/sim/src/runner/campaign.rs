@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::swarm::Swarm;
 use super::{Failure, Totals};
 
-/// The runs of one commit.
+/// The accumulated results of the simulation runs of one commit.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Campaign {
     /// The commit. Runs of other commits cannot be added.

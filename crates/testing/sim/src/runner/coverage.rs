@@ -1,4 +1,5 @@
-//! Finds marks in production code, and faults, that no run has reached.
+//! Finds the `reached!`, `crash_point!` and `unlucky!` marks, and the kinds of fault, that no run
+//! has reached.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

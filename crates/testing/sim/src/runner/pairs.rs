@@ -12,8 +12,8 @@ use super::{Failure, child};
 /// If the traces differ, with the first difference, or if a run cannot be started.
 pub fn check(seed: u64) -> Result<(), Failure> {
     let here = std::env::current_dir().map_err(|why| why.to_string())?;
-    let first = run(seed, &here, "one")?;
-    let second = run(seed, &std::env::temp_dir(), "another, much longer than the first")?;
+    let first = run_seed(seed, &here, "one")?;
+    let second = run_seed(seed, &std::env::temp_dir(), "another, much longer than the first")?;
     if first.stdout == second.stdout {
         return Ok(());
     }
@@ -34,7 +34,7 @@ pub fn check(seed: u64) -> Result<(), Failure> {
     ))
 }
 
-fn run(seed: u64, directory: &Path, surroundings: &str) -> Result<Output, Failure> {
+fn run_seed(seed: u64, directory: &Path, surroundings: &str) -> Result<Output, Failure> {
     child::command(&child::RunSource::Seed(seed), &child::RunOptions::default())?
         .args(["--logs", "info"])
         .current_dir(directory)

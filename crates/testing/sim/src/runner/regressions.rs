@@ -44,7 +44,7 @@ impl StoredRun {
 /// # Errors
 /// If the directory cannot be read.
 pub fn all() -> Result<Vec<PathBuf>, Failure> {
-    let directory = directory();
+    let directory = regressions_dir();
     let mut files: Vec<PathBuf> = fs::read_dir(&directory)
         .map_err(|why| format!("cannot read {}: {why}", directory.display()))?
         .filter_map(|entry| Some(entry.ok()?.path()))
@@ -56,15 +56,15 @@ pub fn all() -> Result<Vec<PathBuf>, Failure> {
 
 /// The file of the stored run with this name.
 pub fn path_of(name: &str) -> PathBuf {
-    directory().join(format!("{name}.toml"))
+    regressions_dir().join(format!("{name}.toml"))
 }
 
 /// The name of the stored run in this file, or `None` if it is not in `regressions/`.
 pub fn name_of(path: &Path) -> Option<String> {
     let name = path.file_stem()?.to_str()?;
-    (path.parent()? == directory()).then(|| name.to_owned())
+    (path.parent()? == regressions_dir()).then(|| name.to_owned())
 }
 
-fn directory() -> PathBuf {
+fn regressions_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions")
 }

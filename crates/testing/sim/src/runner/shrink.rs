@@ -9,7 +9,7 @@ use super::regressions::StoredRun;
 use super::{Failure, child};
 use crate::config::{Configuration, Ending};
 
-/// More calls than clients make in any run.
+/// An upper bound for the number of calls that clients make in any run.
 const CALLS_MAX: u64 = 16_384;
 
 /// Shrinks a configuration. Whenever it gets smaller, the result is written to `path`; the
@@ -38,7 +38,7 @@ pub fn shrink(configuration: Configuration, path: &Path) -> Result<Configuration
             None => work.shrink_workload(smallest)?,
         };
         if smallest == before {
-            work.store(&smallest, path)?;
+            work.save_configuration(&smallest, path)?;
             // A leftover file does no harm, so a failure to delete it is ignored.
             let _ = std::fs::remove_file(&work.trial);
             println!(
@@ -153,7 +153,7 @@ impl Shrinker<'_> {
             .first_failing_judge(configuration)?
             .is_some_and(|judge| judge == self.judge);
         if fails {
-            self.store(configuration, self.path)?;
+            self.save_configuration(configuration, self.path)?;
         }
         Ok(fails)
     }
@@ -161,7 +161,7 @@ impl Shrinker<'_> {
     /// The first judge that reports a violation.
     fn first_failing_judge(&mut self, configuration: &Configuration) -> Result<Option<String>, Failure> {
         self.runs += 1;
-        self.store(configuration, &self.trial)?;
+        self.save_configuration(configuration, &self.trial)?;
         let summary = child::run(
             &child::RunSource::Stored(&self.trial),
             &child::RunOptions::default(),
@@ -173,7 +173,7 @@ impl Shrinker<'_> {
             .map(|violation| violation.judge))
     }
 
-    fn store(&self, configuration: &Configuration, path: &Path) -> Result<(), Failure> {
+    fn save_configuration(&self, configuration: &Configuration, path: &Path) -> Result<(), Failure> {
         StoredRun {
             story: "Not described yet.".to_owned(),
             configuration: configuration.clone(),

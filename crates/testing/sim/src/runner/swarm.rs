@@ -108,14 +108,14 @@ pub fn run_and_save(
             let mut shared = lock(&shared);
             shared.swarm.totals.wall_ms = milliseconds(began.elapsed());
             let running = shared.running.first().copied();
-            shared.set_next(running.unwrap_or_else(|| next.load(Ordering::SeqCst)));
+            shared.set_next_seed(running.unwrap_or_else(|| next.load(Ordering::SeqCst)));
             if let Err(why) = keep(&shared.swarm) {
                 shared.failure.get_or_insert(why);
             }
         }
     });
     let mut shared = shared.into_inner();
-    shared.set_next(next.load(Ordering::SeqCst));
+    shared.set_next_seed(next.load(Ordering::SeqCst));
     let SharedState {
         mut swarm, failure, ..
     } = shared;
@@ -139,7 +139,7 @@ struct SharedState {
 
 impl SharedState {
     /// Records that all seeds below `next` have been run.
-    fn set_next(&mut self, next: u64) {
+    fn set_next_seed(&mut self, next: u64) {
         self.swarm.next = next;
         self.swarm.done.retain(|seed| *seed > next);
     }

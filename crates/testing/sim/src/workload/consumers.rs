@@ -29,7 +29,7 @@ use crate::trace;
 const RNG_STREAM: u64 = 900;
 /// The pause after an error.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Most restarts continue after one of this many last messages.
+/// Most restarts of a consumer resume after one of its newest messages, chosen among this many.
 const RECENT_MESSAGES: usize = 5;
 
 /// A consumer. Everything that it has stored is in the recorder.

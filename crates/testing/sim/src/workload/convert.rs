@@ -101,11 +101,11 @@ pub(crate) fn token_index(token: &[u8]) -> Option<u64> {
 /// The outcome of a mutation that failed. The client has already combined its attempts: it reports
 /// "not applied" only if no attempt can have had an effect.
 pub(super) fn failed_mutation(error: &ClientError, edits: &[IdentifierEdit]) -> Outcome {
-    // This is about the current call only, even if an earlier call with the same request id had an
-    // effect. The workload reuses request ids on purpose, and the judges combine all calls with the
-    // same id.
+    // `had_no_effect` describes only the current call, even if an earlier call with the same
+    // request ID had an effect. The workload reuses request IDs on purpose, and the judges combine
+    // all calls with the same ID.
     if error.had_no_effect() {
-        Outcome::DefinitelyNot(reason(&reason_name(error), &error.metadata, edits))
+        Outcome::DefinitelyNot(parse_reason(&reason_name(error), &error.metadata, edits))
     } else {
         Outcome::Unknown
     }
@@ -133,7 +133,7 @@ fn reason_name(error: &ClientError) -> String {
 }
 
 /// Converts a reason from its name and facts.
-pub(super) fn reason(name: &str, facts: &BTreeMap<String, String>, edits: &[IdentifierEdit]) -> Reason {
+pub(super) fn parse_reason(name: &str, facts: &BTreeMap<String, String>, edits: &[IdentifierEdit]) -> Reason {
     let edit = facts
         .get("index")
         .and_then(|index| index.parse::<usize>().ok())

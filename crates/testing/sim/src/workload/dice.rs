@@ -32,8 +32,8 @@ impl Dice {
 
     /// True with this probability.
     pub(crate) fn chance(&mut self, share: f64) -> bool {
-        const STEPS: u64 = 1 << 32;
-        (self.0.below(STEPS) as f64) < share * STEPS as f64
+        const CHANCE_RESOLUTION: u64 = 1 << 32;
+        (self.0.below(CHANCE_RESOLUTION) as f64) < share * CHANCE_RESOLUTION as f64
     }
 
     /// A random item, or `None` if there are none.

@@ -18,11 +18,11 @@ const CONSUMERS: u32 = 3;
 /// The usual weight and cost of an action, from which a mix is drawn.
 struct ActionProfile {
     action: Action,
-    /// Its weight in an even mix.
+    /// The action's weight in an even mix.
     weight: u32,
-    /// Approximately how many calls it makes.
+    /// Approximately how many calls the action makes.
     calls: u64,
-    /// How long it takes without faults, in milliseconds.
+    /// How long the action takes without faults, in milliseconds.
     ms: u64,
 }
 
@@ -63,7 +63,7 @@ const ACTION_PROFILES: [ActionProfile; 21] = [
 /// Draws what clients do, and the rules of their realm.
 pub fn draw(choices: &mut SplitMix64) -> (Workload, RealmRules) {
     let clients = between(choices, 12, 20);
-    // Well above the minimum, because faults make clients wait.
+    // Aim well above the minimum call rate, because faults make clients wait.
     let calls_per_second = between(choices, 110, 260);
     let weights = draw_weights(choices);
     let workload = Workload {
@@ -112,7 +112,7 @@ fn pause_ms(weights: &BTreeMap<Action, u32>, clients: u64, calls_per_second: u64
         .max(1)
 }
 
-/// A random subset with random weights.
+/// Draws a random subset of the actions, with random weights.
 fn draw_weights(choices: &mut SplitMix64) -> BTreeMap<Action, u32> {
     let mut actions: Vec<&ActionProfile> = ACTION_PROFILES.iter().collect();
     for last in (1..actions.len()).rev() {
@@ -130,7 +130,7 @@ fn draw_weights(choices: &mut SplitMix64) -> BTreeMap<Action, u32> {
     }
     // The judges learn nothing from writes that are never read, or from reads of data that never
     // changes. So each mix contains both reads and writes.
-    for needed in [reads as fn(Action) -> bool, writes] {
+    for needed in [is_read_action as fn(Action) -> bool, is_write_action] {
         if !kept.iter().any(|usual| needed(usual.action)) {
             let missing = left_out.iter().find(|usual| needed(usual.action));
             weights.extend(missing.map(|usual| (usual.action, usual.weight)));
@@ -140,7 +140,7 @@ fn draw_weights(choices: &mut SplitMix64) -> BTreeMap<Action, u32> {
 }
 
 /// Whether the action makes linearizable reads.
-fn reads(action: Action) -> bool {
+fn is_read_action(action: Action) -> bool {
     matches!(
         action,
         Action::Get
@@ -153,7 +153,7 @@ fn reads(action: Action) -> bool {
 }
 
 /// Whether the action changes existing accounts.
-fn writes(action: Action) -> bool {
+fn is_write_action(action: Action) -> bool {
     matches!(
         action,
         Action::Update
@@ -186,8 +186,14 @@ mod tests {
         for seed in 0..500 {
             let (workload, rules) = draw(&mut SplitMix64::new(seed));
             let weights = &workload.weights;
-            assert!(weights.keys().any(|action| reads(*action)), "seed {seed}");
-            assert!(weights.keys().any(|action| writes(*action)), "seed {seed}");
+            assert!(
+                weights.keys().any(|action| is_read_action(*action)),
+                "seed {seed}"
+            );
+            assert!(
+                weights.keys().any(|action| is_write_action(*action)),
+                "seed {seed}"
+            );
             assert!(rules.request_window_ms >= 60_000, "the service refuses less");
             assert!(workload.pause_ms < 2_500, "seed {seed}: {workload:?}");
             small += u32::from(weights.len() <= 4);

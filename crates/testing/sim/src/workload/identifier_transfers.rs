@@ -20,7 +20,7 @@ impl Worker {
         let typed = TypedIdentifier::new(&identifier, &mut self.dice);
         let via = self.choose_route();
         let holder = self.caller.lookup(&typed, &Freshness::linearizable(), &via).await;
-        let to = self.likely_account().await;
+        let to = self.likely_existing_account().await;
         let Outcome::Ok {
             output: Output::Account(from),
             ..
@@ -157,7 +157,7 @@ impl Caller {
     async fn create_code(&self, id: RequestId, account: &str, typed: &TypedIdentifier) -> Option<String> {
         // The code is derived from the request id, so the change log has another id for the
         // request.
-        let call = self.record_touch(recorded_id(id), account, ChangeKind::VerificationRequested);
+        let call = self.record_revision_bump(recorded_id(id), account, ChangeKind::VerificationRequested);
         let request = v1::CreateVerificationCodeRequest {
             name: account_name(account),
             identifier: Some(typed.to_reference()),
@@ -188,7 +188,7 @@ impl Caller {
 
     /// Redeems a code.
     async fn redeem_code(&self, id: RequestId, account: &str, code: String) -> bool {
-        let call = self.record_touch(id, account, ChangeKind::IdentifiersChanged);
+        let call = self.record_revision_bump(id, account, ChangeKind::IdentifiersChanged);
         let request = v1::RedeemVerificationCodeRequest {
             name: account_name(account),
             code,
@@ -211,7 +211,7 @@ impl Caller {
 
     /// Releases an identifier that this account has given up.
     async fn release_identifier(&self, id: RequestId, account: &str, typed: &TypedIdentifier) -> bool {
-        let call = self.record_touch(id, account, ChangeKind::IdentifierReleased);
+        let call = self.record_revision_bump(id, account, ChangeKind::IdentifierReleased);
         let request = v1::ReleaseIdentifierRequest {
             name: account_name(account),
             identifier: Some(typed.to_reference()),
@@ -234,7 +234,7 @@ impl Caller {
         is_found(&self.finish_call(call, Some(account), outcome))
     }
 
-    fn record_touch(&self, id: RequestId, account: &str, kind: ChangeKind) -> CallId {
+    fn record_revision_bump(&self, id: RequestId, account: &str, kind: ChangeKind) -> CallId {
         let account = account.to_owned();
         self.recorder
             .begin_call(self.number, Some(id), Input::Touch { account, kind })

@@ -8,14 +8,14 @@ use crate::history::{Outcome, Output};
 impl Worker {
     /// Adds, removes or replaces identifiers of an account.
     pub(super) async fn change_identifiers(&mut self) -> bool {
-        let account = self.likely_account().await;
+        let account = self.likely_existing_account().await;
         let held = self
             .caller
             .pool
             .last_seen(&account)
             .map_or_else(Vec::new, |seen| seen.identifiers);
         let wanted = self.caller.pool.identifier(&mut self.dice);
-        // Usually an identifier that the account is known to have.
+        // The identifier to remove: usually one that the account is known to have.
         let given_up = match self.dice.pick(&held) {
             Some(held) if self.dice.percent(85) => held.clone(),
             _ => self.caller.pool.identifier(&mut self.dice),
@@ -48,7 +48,7 @@ impl Worker {
         } = holder
         else {
             // No account has the identifier, so it can be added.
-            let account = self.likely_account().await;
+            let account = self.likely_existing_account().await;
             return self.take_identifier(&identifier, account).await;
         };
         let id = request_id(&mut self.dice, 0);
@@ -57,7 +57,7 @@ impl Worker {
         let taker = self.any_account();
         let quarantine_ms = self.rules.quarantine_ms;
         let after_ms = match self.dice.below(4) {
-            // Too early, unless the previous owner adds it again.
+            // Within the quarantine, so only the previous owner can add the identifier again.
             0 => self.dice.between(0, quarantine_ms),
             1 => quarantine_ms + self.dice.between(0, 2_000),
             // Around the end of the quarantine.

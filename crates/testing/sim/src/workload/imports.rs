@@ -98,7 +98,8 @@ impl Worker {
             index += self.dice.between(1, 2);
             let account = self.any_account();
             let identifiers = self.identifiers_for(&account);
-            // Some purges are already due.
+            // Some restored accounts are pending deletion, and some of their purges are already
+            // due.
             let deletion = (restore && self.dice.percent(30)).then(|| {
                 let asked = now.minus(self.dice.between(5_000, 10_000));
                 (asked, asked.plus(self.dice.between(0, 20_000)))
@@ -247,7 +248,7 @@ fn item_outcome(result: &v1::ImportItemResult) -> Outcome {
         v1::ImportAction::Rejected | v1::ImportAction::Unspecified => {
             let name = result.reason().as_str_name();
             let name = name.strip_prefix("REASON_").unwrap_or(name);
-            return Outcome::DefinitelyNot(convert::reason(name, &BTreeMap::new(), &[]));
+            return Outcome::DefinitelyNot(convert::parse_reason(name, &BTreeMap::new(), &[]));
         }
     };
     Outcome::Ok {

@@ -1,9 +1,9 @@
 //! Services that keep items under accounts, in two realms with the same account ids and keys.
 //!
-//! In each realm, two clients work on one pair of accounts after the other. They use every method
-//! for items, place legal holds, merge the accounts and separate them again, and purge them in the
-//! end. `judges::items` checks the answers. `realms` declares the collections, and repeatedly
-//! creates and deletes a third realm.
+//! In each realm, two clients work on a pair of accounts, and then move on to a new pair. They use
+//! every method for items, place legal holds, merge the accounts and separate them again, and purge
+//! them in the end. `judges::items` checks the answers. `realms` declares the collections, and
+//! repeatedly creates and deletes a third realm.
 
 mod calls;
 mod realms;
@@ -32,7 +32,8 @@ use crate::history::{
 /// The number of this module's random stream, which separates its choices from those of other
 /// clients.
 const RNG_STREAM: u64 = 600;
-/// The number of steps that each client takes with one pair. Only the last ones may purge.
+/// The number of steps that each client takes with one pair of accounts. Only the last steps may
+/// purge an account.
 const STEPS_PER_PAIR: u64 = 60;
 const STEPS_WITHOUT_PURGE: u64 = 48;
 /// The pause before a retry.
@@ -68,8 +69,8 @@ pub(super) fn run(
     let cluster = Arc::clone(cluster);
     async move {
         futures::join!(
-            Box::pin(first.run_pairs(&cluster)),
-            Box::pin(second.run_pairs(&cluster)),
+            Box::pin(first.run_account_pairs(&cluster)),
+            Box::pin(second.run_account_pairs(&cluster)),
             Box::pin(third.cycle_temporary_realm(&cluster))
         );
         Vec::new()
@@ -139,7 +140,7 @@ const EXPIRY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// for writes to invalidate every cached answer.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(80);
 
-/// A client that works on a pair.
+/// A client that reads and writes the items of a pair of accounts.
 #[derive(Clone)]
 struct ItemClient {
     pair: PairClient,
@@ -153,7 +154,7 @@ struct ItemClient {
 }
 
 impl ItemClient {
-    async fn run_pairs(mut self, cluster: &Cluster) {
+    async fn run_account_pairs(mut self, cluster: &Cluster) {
         while Instant::now() < self.until {
             self.pair.number += 1;
             self.pair.client = cluster.operators_client();
@@ -348,8 +349,8 @@ impl ItemClient {
 
     fn draw_ttl_ms(&mut self, place: Place) -> Option<u64> {
         match place {
-            // A move may go on after the answer to its merge. The judge could not tell whether the
-            // survivor still had the key then.
+            // No expiry here: a merge may still be moving items after it has answered, so the judge
+            // could not tell whether the survivor still had the key at that time.
             Place(0, Collection::Moved, _) => None,
             _ if self.dice.percent(40) => Some(self.dice.between(1, 2_000)),
             Place(_, collection, _) => (collection == Collection::Brief).then_some(BRIEF_TTL_MS),
@@ -385,7 +386,8 @@ impl ItemClient {
                     .as_ref()
                     .is_some_and(|again| call.is_purged_take_retry(again))
                 {
-                    // Only the judge can tell whether there was a purge.
+                    // Record the retry's answer too, because only the judge can tell whether a
+                    // purge explains it.
                     record_call(&self.recorder, &self.pair, invoked, call.clone(), again);
                 } else if again.is_some() && again != first {
                     self.recorder.violation(format!(
@@ -417,7 +419,7 @@ impl ItemClient {
             }
             8..=10 => {
                 let place = self.draw_item(side, &UNIQUE_COLLECTIONS);
-                return Box::pin(self.look_up(place)).await;
+                return Box::pin(self.look_up_key(place)).await;
             }
             _ => return self.list(place).await,
         };
@@ -434,12 +436,12 @@ impl ItemClient {
             ttl_ms: self.draw_ttl_ms(place),
         });
         self.send_changes(&[put]).await?;
-        self.look_up(place).await;
+        self.look_up_key(place).await;
         Some(())
     }
 
     /// Looks up a key. If its item expires soon, does so again just before and just after that.
-    async fn look_up(&mut self, place: Place) {
+    async fn look_up_key(&mut self, place: Place) {
         loop {
             let (invoked, result) = (now_ns(), self.pair.lookup(place).await);
             let expire_ms = match &result {
@@ -486,7 +488,8 @@ impl ItemClient {
             let last = match &answer {
                 Some(ItemAnswer::Items(items)) if !token.is_empty() => match items.get(size - 1) {
                     Some((last, _)) => Some(*last),
-                    // The page has ended early, and only its token says where.
+                    // The page is shorter than requested, and only its opaque token says at which
+                    // key it ends.
                     None => return,
                 },
                 _ => None,

@@ -16,7 +16,7 @@ const LEGAL_CASE: &str = "case 1";
 impl Worker {
     /// Restricts an account temporarily, places a legal hold on it, or purges it immediately.
     pub(super) async fn lifecycle(&mut self) -> bool {
-        let account = self.likely_account().await;
+        let account = self.likely_existing_account().await;
         let mutation = self.lifecycle_change(account, 0);
         self.send(&mutation).await
     }

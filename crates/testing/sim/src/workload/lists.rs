@@ -18,7 +18,7 @@ impl Worker {
         let fresh = self.freshness_of_scan();
         let scan = self.caller.recorder.next_scan_id();
         let accounts = u64::from(self.workload.hot_accounts + self.workload.tail_accounts);
-        // From several small pages to a single one with all accounts.
+        // Choose a page size that gives between one page and several small pages.
         let size = self.dice.between(1 + accounts / 12, 10 + accounts) as i32;
         let mut token = String::new();
         for page in 0..PAGES_MAX {

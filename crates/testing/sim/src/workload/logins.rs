@@ -51,8 +51,8 @@ const RESTRICTION_CODES: [&str; 2] = ["fraud", LOCKOUT_CODE];
 /// clock.
 const RESTRICTION_MS: u64 = 10 * 3_600_000;
 
-/// Works on one pair after the other until the given time. Returns an empty list, because it defers
-/// no retries to the end of the run.
+/// Runs the login clients on successive pairs of accounts until the given time. Returns an empty
+/// list, because it defers no retries to the end of the run.
 pub(super) fn run(
     configuration: &Configuration,
     cluster: &Arc<Cluster>,
@@ -152,7 +152,7 @@ impl AccountPair {
     }
 }
 
-/// A client that works on a pair.
+/// A client that logs in to a pair of accounts, and changes their credentials.
 struct LoginClient {
     client: Client,
     options: CallOptions,
@@ -231,7 +231,7 @@ impl LoginClient {
                 return;
             }
             let side = self.dice.below(2) as Side;
-            // A call that fails says nothing that the judge could use.
+            // Ignore failed calls, because the judge checks only successes.
             let _ = match self.dice.below(20) {
                 0..=5 => Box::pin(self.log_in(side, step)).await,
                 6..=8 => Box::pin(self.replace_credential(side)).await,

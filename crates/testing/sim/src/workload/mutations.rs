@@ -31,15 +31,15 @@ impl Worker {
         if self.dice.percent(20) {
             return self.batch_change().await;
         }
-        let account = self.likely_account().await;
+        let account = self.likely_existing_account().await;
         let mutation = self.update_mutation(account, 0);
         self.send(&mutation).await
     }
 
     /// Reads an account and updates it with its etag, which fails if another client has changed it
     /// in between.
-    pub(super) async fn update_checked(&mut self) -> bool {
-        let account = self.likely_account().await;
+    pub(super) async fn update_with_etag(&mut self) -> bool {
+        let account = self.likely_existing_account().await;
         let via = self.choose_route();
         let seen = self.caller.get(&account, &Freshness::linearizable(), &via).await;
         let Outcome::Ok {
@@ -65,7 +65,7 @@ impl Worker {
 
     /// Requests a deletion. Sometimes undoes it at the last moment, when the purge is due.
     pub(super) async fn delete(&mut self) -> bool {
-        let account = self.likely_account().await;
+        let account = self.likely_existing_account().await;
         let mutation = self.delete_mutation(account.clone(), 0);
         let done = self.send(&mutation).await;
         let grace_ms = self.rules.deletion_grace_ms;
@@ -89,7 +89,7 @@ impl Worker {
             Some(account) => account,
             // If no deleted account is known, one is deleted first.
             None => {
-                let account = self.likely_account().await;
+                let account = self.likely_existing_account().await;
                 if self.dice.percent(60) {
                     let deletion = self.delete_mutation(account.clone(), 0);
                     self.send(&deletion).await;
@@ -110,7 +110,7 @@ impl Worker {
 
     /// A mutation of any kind, whose request id was created `age_ms` ago.
     pub(super) async fn any_mutation(&mut self, age_ms: u64) -> Mutation {
-        let account = self.likely_account().await;
+        let account = self.likely_existing_account().await;
         match self.dice.below(11) {
             0..=2 => {
                 let account = match self

@@ -20,10 +20,10 @@ const SEARCH_ATTEMPTS_MAX: usize = 24;
 
 /// The accounts, identifiers and consistency tokens that all clients share.
 #[derive(Debug, Clone)]
-pub(super) struct AccountPool(Arc<Mutex<Inner>>);
+pub(super) struct AccountPool(Arc<Mutex<PoolState>>);
 
 #[derive(Debug)]
-struct Inner {
+struct PoolState {
     /// The accounts of the pool. The hot ones come first.
     entries: Vec<PoolEntry>,
     hot: usize,
@@ -67,7 +67,7 @@ impl AccountPool {
         let hot = hot_accounts.max(1) as usize;
         let mut entries = Vec::new();
         entries.resize_with(hot + tail_accounts as usize, PoolEntry::default);
-        AccountPool(Arc::new(Mutex::new(Inner {
+        AccountPool(Arc::new(Mutex::new(PoolState {
             entries,
             hot,
             identifiers: (0..identifiers.max(1)).map(contested_identifier).collect(),
@@ -87,17 +87,17 @@ impl AccountPool {
 
     /// An account that no client has seen yet, if one is found quickly.
     pub(super) fn unseen_account(&self, dice: &mut Dice, hot_share: f64) -> Option<String> {
-        self.search(dice, hot_share, |seen| seen.is_none())
+        self.find_account(dice, hot_share, |seen| seen.is_none())
     }
 
     /// An account that was last seen in this state, if one is found quickly.
     pub(super) fn account_in_state(&self, dice: &mut Dice, hot_share: f64, state: State) -> Option<String> {
-        self.search(dice, hot_share, |seen| {
+        self.find_account(dice, hot_share, |seen| {
             seen.is_some_and(|seen| seen.state == state)
         })
     }
 
-    fn search(
+    fn find_account(
         &self,
         dice: &mut Dice,
         hot_share: f64,
@@ -179,12 +179,12 @@ impl AccountPool {
         self.lock().tallies.clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, PoolState> {
         self.0.lock()
     }
 }
 
-impl Inner {
+impl PoolState {
     fn draw_index(&self, dice: &mut Dice, hot_share: f64) -> usize {
         let tail = self.entries.len() - self.hot;
         match tail {

@@ -10,13 +10,13 @@ use crate::history::Outcome;
 impl Worker {
     /// Makes a linearizable read of an account.
     pub(super) async fn get(&mut self) -> bool {
-        let account = self.likely_account().await;
+        let account = self.likely_existing_account().await;
         let via = self.choose_route();
         is_found(&self.caller.get(&account, &Freshness::linearizable(), &via).await)
     }
 
     /// Reads an account from any node, with a short deadline.
-    pub(super) async fn quick_read(&mut self) {
+    pub(super) async fn read_with_short_deadline(&mut self) {
         let account = self.any_account();
         let via = self.any_node_route();
         let usual = self.caller.deadline;
@@ -104,7 +104,7 @@ impl Worker {
         self.caller.batch_get(&accounts, fresh, via).await
     }
 
-    /// Looks up several identifiers. The first one occurs twice.
+    /// Looks up several identifiers in one batch, which contains the first identifier twice.
     async fn batch_lookup(&mut self, fresh: &Freshness, via: &Route) -> bool {
         let count = self.dice.between(1, 8);
         let mut identifiers: Vec<TypedIdentifier> = (0..count).map(|_| self.random_identifier()).collect();

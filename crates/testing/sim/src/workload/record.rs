@@ -15,10 +15,10 @@ use crate::trace;
 
 /// Collects what clients see. All clones share one history.
 #[derive(Debug, Clone, Default)]
-pub struct Recorder(Arc<Mutex<Inner>>);
+pub struct Recorder(Arc<Mutex<RecorderState>>);
 
 #[derive(Debug, Default)]
-struct Inner {
+struct RecorderState {
     history: History,
     /// Violations found by the clients themselves, one line each.
     violations: Vec<String>,
@@ -193,7 +193,7 @@ impl Recorder {
         self.lock().late.clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, RecorderState> {
         self.0.lock()
     }
 }

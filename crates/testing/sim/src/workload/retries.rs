@@ -55,13 +55,13 @@ impl Worker {
     /// Sends a request, and retries it seconds after its answer, either while the service remembers
     /// the request id or when the id may have expired. Sometimes the id is also reused with
     /// different content, and sometimes an id from the future is sent.
-    pub(super) async fn late_duplicate(&mut self) -> bool {
-        // The window is at least a minute. An id that was created with an old timestamp expires
-        // within the run.
+    pub(super) async fn send_late_duplicate(&mut self) -> bool {
+        // The request window is at least a minute, so use a request ID with an old timestamp, which
+        // expires within the run.
         let window_ms = self.rules.request_window_ms;
         if self.dice.percent(10) {
-            // The other end of the window: the id of a client whose clock is far ahead.
-            let account = self.likely_account().await;
+            // Send a request ID from the future, as a client does whose clock is far ahead.
+            let account = self.likely_existing_account().await;
             let ahead_ms = self.dice.between(1_000, 600_000);
             let id = future_request_id(&mut self.dice, ahead_ms);
             let fingerprint = self.caller.recorder.next_fingerprint(self.caller.number);

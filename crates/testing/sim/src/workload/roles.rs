@@ -29,8 +29,9 @@ const CHANGE_DEADLINE: Duration = Duration::from_secs(3);
 /// The pause after a change that failed.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 
-/// The first rules of a run. They allow the operators and all clients to go on. `clients`: the
-/// number of clients that change accounts. They also place legal holds, so they are operators.
+/// The initial access rules, which allow all calls of the operators and the clients. `clients`: the
+/// number of clients that change accounts. They also place legal holds, so they get the operator
+/// role.
 pub(super) fn initial_rules(clients: u32) -> Vec<v1::AccessRule> {
     use v1::Role::{Application, Login, Operator, Pipeline, Reader, Support};
     let clients = (1..=clients).map(|number| rule(&caller_name(number), &[Operator]));
@@ -87,8 +88,8 @@ impl RoleWorkload {
         }
     }
 
-    /// Changes the role until the given time, and tries each one. Returns an empty list, because it
-    /// defers no retries to the end of the run.
+    /// Changes the caller's role until the given time, and tests each role with calls. Returns an
+    /// empty list, because it defers no retries to the end of the run.
     pub(super) async fn run(mut self, until: Instant) -> Vec<DeferredRetry> {
         let mut may = false;
         while Instant::now() < until {

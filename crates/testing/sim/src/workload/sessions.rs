@@ -27,7 +27,7 @@ use crate::trace;
 pub(crate) const COLLECTION: &str = "web_sessions";
 /// The lifetime of sessions, which is longer than a run and any clock jump.
 const SESSION_TTL_MS: u64 = 1_000 * 86_400_000;
-/// Clients use one of this many newest stamps and sessions of an account.
+/// Clients choose among this many of an account's newest session stamps and sessions.
 const RECENT_SESSIONS: usize = 3;
 /// The number of newest sessions that are read again after a restore, and at the end of a run.
 const REREAD_SESSIONS_MAX: usize = 100;
@@ -96,9 +96,9 @@ impl SessionClient {
         };
         match choice {
             ..=9 => Box::pin(self.look_up(id, &key)).await.map(drop),
-            10 | 11 => Box::pin(self.extend(id, key)).await,
+            10 | 11 => Box::pin(self.extend_session(id, key)).await,
             12 | 13 => Box::pin(self.put_without_stamp(id, key)).await,
-            14 | 15 => Box::pin(self.rotate(id, key)).await,
+            14 | 15 => Box::pin(self.rotate_session(id, key)).await,
             16..=18 => Box::pin(self.check_and_slide(id, COLLECTION, &key))
                 .await
                 .map(drop),
@@ -153,7 +153,7 @@ impl SessionClient {
             _ => self.transact(id, vec![session_write(&key, &stamp)]).await,
         };
         let stamp = Ticket::Stamp(stamp);
-        self.record_use(id, invoked, &stamp, &answer, &["SESSION_STAMP_OUTDATED"]);
+        self.record_ticket_use(id, invoked, &stamp, &answer, &["SESSION_STAMP_OUTDATED"]);
         answer.ok()?;
         self.record_creation(id, invoked, key.clone(), stamp);
         Some(key)
@@ -189,12 +189,12 @@ impl SessionClient {
         };
         let invoked = trace::now();
         let answer = self.client.lookup_item(request, &self.options).await;
-        self.record_use(id, invoked, &Ticket::Session(key.into()), &answer, &ENDED_REASONS);
+        self.record_ticket_use(id, invoked, &Ticket::Session(key.into()), &answer, &ENDED_REASONS);
         answer.ok().map(drop)
     }
 
     /// Extends a session. Half of the requests name only the key, not the account.
-    async fn extend(&mut self, id: &str, key: String) -> Option<()> {
+    async fn extend_session(&mut self, id: &str, key: String) -> Option<()> {
         let account = if self.dice.percent(50) { id } else { "-" };
         let request = v1::UpdateItemRequest {
             name: self.item(account, &key),
@@ -204,18 +204,18 @@ impl SessionClient {
         };
         let invoked = trace::now();
         let answer = self.client.update_item(request, &self.options).await;
-        self.record_use(id, invoked, &Ticket::Session(key), &answer, &ENDED_REASONS);
+        self.record_ticket_use(id, invoked, &Ticket::Session(key), &answer, &ENDED_REASONS);
         answer.ok().map(drop)
     }
 
     async fn put_without_stamp(&mut self, id: &str, key: String) -> Option<()> {
         let invoked = trace::now();
         let answer = self.put(id, &key, "").await;
-        self.record_use(id, invoked, &Ticket::Session(key), &answer, &ENDED_REASONS);
+        self.record_ticket_use(id, invoked, &Ticket::Session(key), &answer, &ENDED_REASONS);
         answer.ok()
     }
 
-    async fn rotate(&mut self, id: &str, old: String) -> Option<()> {
+    async fn rotate_session(&mut self, id: &str, old: String) -> Option<()> {
         let removal = v1::ItemWrite {
             change: self
                 .dice
@@ -225,7 +225,7 @@ impl SessionClient {
         };
         let (invoked, key, old) = (trace::now(), self.request_id(), Ticket::Session(old));
         let answer = self.transact(id, vec![removal, session_write(&key, "")]).await;
-        self.record_use(id, invoked, &old, &answer, &ENDED_REASONS);
+        self.record_ticket_use(id, invoked, &old, &answer, &ENDED_REASONS);
         self.record_end(id, invoked, "rotation", EndScope::Only(old.clone()), &answer);
         answer.ok().map(|()| self.record_creation(id, invoked, key, old))
     }
@@ -238,7 +238,7 @@ impl SessionClient {
         };
         let (invoked, session) = (trace::now(), Ticket::Session(key));
         let answer = self.client.delete_item(request, &self.options).await;
-        self.record_use(id, invoked, &session, &answer, &ENDED_REASONS);
+        self.record_ticket_use(id, invoked, &session, &answer, &ENDED_REASONS);
         self.record_end(id, invoked, "logout", EndScope::Only(session), &answer);
         answer.ok().map(drop)
     }
@@ -310,7 +310,7 @@ impl SessionClient {
 
     /// If a change of credentials required a valid session, records what the answer shows about
     /// that session.
-    pub(super) fn record_required<T>(
+    pub(super) fn record_required_session<T>(
         &self,
         id: &str,
         invoked: u64,
@@ -318,12 +318,13 @@ impl SessionClient {
         answer: &Result<T, ClientError>,
     ) {
         if let Some(kept) = kept.filter(|kept| kept.required) {
-            self.record_use(id, invoked, &Ticket::Session(kept.key), answer, &ENDED_REASONS);
+            self.record_ticket_use(id, invoked, &Ticket::Session(kept.key), answer, &ENDED_REASONS);
         }
     }
 
-    /// Records a call that needs a ticket. The `refusals` say that the ticket has ended.
-    fn record_use<T>(
+    /// Records a call that needs a valid ticket (a session or a session stamp). The error reasons
+    /// in `refusals` mean that the ticket has ended.
+    fn record_ticket_use<T>(
         &self,
         id: &str,
         invoked: u64,

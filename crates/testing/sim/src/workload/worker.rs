@@ -87,7 +87,7 @@ impl Worker {
             } else if !self.caller.was_answered() && self.dice.percent(75) {
                 // While the cluster does not answer, users retry reads several times before they
                 // write again.
-                self.quick_read().await;
+                self.read_with_short_deadline().await;
             } else if let Some(action) = self.choose_action() {
                 self.choose_deadline();
                 let done = Box::pin(self.run_action(action)).await;
@@ -121,7 +121,7 @@ impl Worker {
             }
             let due = began.elapsed().as_secs_f64() * f64::from(calls_per_second_min);
             if ((calls - before) as f64) < due {
-                self.quick_read().await;
+                self.read_with_short_deadline().await;
             }
         }
     }
@@ -171,7 +171,7 @@ impl Worker {
         match action {
             Action::Create => self.create().await,
             Action::Update => self.update().await,
-            Action::UpdateChecked => self.update_checked().await,
+            Action::UpdateChecked => self.update_with_etag().await,
             Action::ChangeIdentifiers => self.change_identifiers().await,
             Action::MoveIdentifier => self.move_identifier().await,
             Action::TransferIdentifier => self.transfer_identifier().await,
@@ -188,7 +188,7 @@ impl Worker {
             Action::List => self.list().await,
             Action::Import => self.import().await,
             Action::RetryStorm => self.retry_storm().await,
-            Action::LateDuplicate => self.late_duplicate().await,
+            Action::LateDuplicate => self.send_late_duplicate().await,
             Action::Export => self.export().await,
         }
     }
@@ -208,7 +208,8 @@ impl Worker {
     async fn run_follow_up(&mut self, step: FollowUp) {
         match step {
             FollowUp::Again(mutation) => {
-                // Sent to any node, because every node must know the outcome of the first request.
+                // Send the retry to any node, because every node must know the outcome of the first
+                // request.
                 let via = self.any_node_route();
                 self.caller.mutate(&mutation, &via).await;
             }
@@ -220,7 +221,7 @@ impl Worker {
     }
 
     /// An account that probably exists: if no client has seen it, it is usually created first.
-    pub(super) async fn likely_account(&mut self) -> String {
+    pub(super) async fn likely_existing_account(&mut self) -> String {
         let account = self.any_account();
         if self.caller.pool.last_seen(&account).is_none() && self.dice.percent(75) {
             let mutation = self.create_mutation(account.clone());

@@ -1,8 +1,8 @@
 //! A person's data as one HTML page, for a reader who does not know Holdfast.
 //!
-//! The page is made from the JSON entries, so a new field appears without a change here. [`FIELD_LABELS`]
-//! only gives fields better names and their order. All stored text goes through [`Escaped`]. The page
-//! has no script and loads nothing, and its policy forbids both.
+//! The page is made from the JSON entries, so a new field appears without a change here.
+//! [`FIELD_LABELS`] only gives fields better names and their order. All stored text goes through
+//! [`Escaped`]. The page has no script and loads nothing, and its policy forbids both.
 
 use std::fmt::{self, Display, Formatter, Write as _};
 use std::io::{self, Write};
@@ -101,7 +101,7 @@ const ENUM_FIELDS: [&str; 3] = ["state", "kind", "decision"];
 pub(super) struct Html;
 
 impl DocumentFormat for Html {
-    fn begin(&self, out: &mut dyn Write, head: &ExportHeader) -> io::Result<()> {
+    fn write_header(&self, out: &mut dyn Write, head: &ExportHeader) -> io::Result<()> {
         writeln!(
             out,
             "{PAGE_START}<p>This is what the account store had about the account <strong>{}</strong> at {}. All \
@@ -129,7 +129,13 @@ impl DocumentFormat for Html {
         }
     }
 
-    fn entry(&self, out: &mut dyn Write, section: Section, before: u64, entry: Value) -> io::Result<()> {
+    fn write_entry(
+        &self,
+        out: &mut dyn Write,
+        section: Section,
+        before: u64,
+        entry: Value,
+    ) -> io::Result<()> {
         let Value::Object(mut fields) = entry else {
             return Ok(());
         };
@@ -172,7 +178,7 @@ impl DocumentFormat for Html {
         }
     }
 
-    fn end(&self, out: &mut dyn Write) -> io::Result<()> {
+    fn write_end_marker(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "{PAGE_END}\n</body>\n</html>")
     }
 }

@@ -9,7 +9,7 @@ use super::{DocumentFormat, ExportHeader, Section};
 pub(super) struct Json;
 
 impl DocumentFormat for Json {
-    fn begin(&self, out: &mut dyn Write, head: &ExportHeader) -> io::Result<()> {
+    fn write_header(&self, out: &mut dyn Write, head: &ExportHeader) -> io::Result<()> {
         write!(
             out,
             "{{\"account_id\":{},\"export_time\":{},\"withheld_collections\":{}",
@@ -28,7 +28,7 @@ impl DocumentFormat for Json {
         write!(out, ",\n\"{name}\":[")
     }
 
-    fn entry(&self, out: &mut dyn Write, _: Section, before: u64, entry: Value) -> io::Result<()> {
+    fn write_entry(&self, out: &mut dyn Write, _: Section, before: u64, entry: Value) -> io::Result<()> {
         let comma = if before == 0 { "" } else { "," };
         write!(out, "{comma}\n{entry}")
     }
@@ -37,7 +37,7 @@ impl DocumentFormat for Json {
         write!(out, "]")
     }
 
-    fn end(&self, out: &mut dyn Write) -> io::Result<()> {
+    fn write_end_marker(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "}}")
     }
 }

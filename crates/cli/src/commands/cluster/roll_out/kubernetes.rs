@@ -1,4 +1,5 @@
-//! The calls to the Kubernetes API server. The chart's `rollout.yaml` grants exactly these.
+//! The calls to the Kubernetes API server. The chart's `rollout.yaml` grants permission for exactly
+//! these calls.
 
 use std::error::Error;
 use std::path::Path;
@@ -31,7 +32,7 @@ pub(super) struct Pod {
 }
 
 impl Pod {
-    /// `pod` is null if it does not exist.
+    /// Reads a pod's state from its Kubernetes JSON. `pod` is null if the pod does not exist.
     fn new(name: String, pod: &Value, revision: &Value) -> Self {
         let (metadata, status) = (&pod["metadata"], &pod["status"]);
         if pod.is_null() || !metadata["deletionTimestamp"].is_null() {
@@ -86,7 +87,7 @@ impl KubeApi {
             .user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION")))
             .no_proxy()
             .timeout(REQUEST_TIMEOUT);
-        let client = Certificate::from_pem_bundle(read_account_file("ca.crt")?.as_bytes())
+        let client = Certificate::from_pem_bundle(read_service_account_file("ca.crt")?.as_bytes())
             .and_then(|authorities| builder.tls_certs_only(authorities).build())
             .map_err(|error| {
                 Failure::usage(format!("{SERVICE_ACCOUNT_DIR}/ca.crt: {}", root_cause(&error)))
@@ -94,7 +95,7 @@ impl KubeApi {
         Ok(KubeApi {
             client,
             server: format!("https://{host}:{port}"),
-            namespace: read_account_file("namespace")?,
+            namespace: read_service_account_file("namespace")?,
             release: release.to_owned(),
             job_uid: job_uid.to_owned(),
             generations: None,
@@ -107,8 +108,10 @@ impl KubeApi {
     /// If a request fails, or if a later upgrade or rollback has superseded this job.
     pub(super) async fn pods(&mut self) -> Result<Vec<Pod>, Failure> {
         let path = format!("jobs/{}-rollout", self.release);
-        let job = self.call(Method::GET, "apis/batch/v1", &path, None).await?;
-        let sets = self.list("apis/apps/v1", "statefulsets").await?;
+        let job = self
+            .send_request(Method::GET, "apis/batch/v1", &path, None)
+            .await?;
+        let sets = self.list_objects("apis/apps/v1", "statefulsets").await?;
         let generation = |set: &Value| json!([set["metadata"]["uid"], set["metadata"]["generation"]]);
         let generations: Vec<Value> = json_array(&sets).iter().map(generation).collect();
         if json_str(&job["metadata"]["uid"]) != self.job_uid
@@ -118,12 +121,12 @@ impl KubeApi {
             let why = "the release has changed since this job began";
             return Err(Failure::new(Exit::Conflict, why));
         }
-        expected_pods(&sets, &self.list(CORE_API, "pods").await?)
+        expected_pods(&sets, &self.list_objects(CORE_API, "pods").await?)
     }
 
     /// The names of the pods that have a PersistentVolumeClaim, whether or not these pods exist.
     pub(super) async fn pods_with_claims(&self) -> Result<Vec<String>, Failure> {
-        let claims = self.list(CORE_API, "persistentvolumeclaims").await?;
+        let claims = self.list_objects(CORE_API, "persistentvolumeclaims").await?;
         let names = json_array(&claims)
             .iter()
             .map(|claim| json_str(&claim["metadata"]["name"]));
@@ -144,7 +147,7 @@ impl KubeApi {
 
     pub(super) async fn delete(&self, pod: &Pod) -> Result<(), Failure> {
         let path = format!("pods/{}", pod.name);
-        self.call(Method::DELETE, CORE_API, &path, Some(uid_precondition(pod)))
+        self.send_request(Method::DELETE, CORE_API, &path, Some(uid_precondition(pod)))
             .await
             .map(drop)
     }
@@ -157,19 +160,19 @@ impl KubeApi {
             "deleteOptions": uid_precondition(pod),
         });
         let path = format!("pods/{}/eviction{query}", pod.name);
-        self.call(Method::POST, CORE_API, &path, Some(body))
+        self.send_request(Method::POST, CORE_API, &path, Some(body))
             .await
             .map(drop)
     }
 
-    async fn list(&self, group: &str, kind: &str) -> Result<Value, Failure> {
+    async fn list_objects(&self, group: &str, kind: &str) -> Result<Value, Failure> {
         let labels = "app.kubernetes.io/name%3Dholdfast,app.kubernetes.io/instance%3D";
         let path = format!("{kind}?labelSelector={labels}{}", self.release);
-        let list = self.call(Method::GET, group, &path, None).await?;
+        let list = self.send_request(Method::GET, group, &path, None).await?;
         Ok(list["items"].clone())
     }
 
-    async fn call(
+    async fn send_request(
         &self,
         method: Method,
         group: &str,
@@ -181,7 +184,7 @@ impl KubeApi {
         let mut request = self
             .client
             .request(method, url)
-            .bearer_auth(read_account_file("token")?);
+            .bearer_auth(read_service_account_file("token")?);
         if let Some(body) = body {
             request = request
                 .header("content-type", "application/json")
@@ -244,7 +247,7 @@ fn uid_precondition(pod: &Pod) -> Value {
     json!({ "preconditions": { "uid": pod.uid } })
 }
 
-fn read_account_file(name: &str) -> Result<String, Failure> {
+fn read_service_account_file(name: &str) -> Result<String, Failure> {
     let path = Path::new(SERVICE_ACCOUNT_DIR).join(name);
     let text = std::fs::read_to_string(&path).map_err(|error| Failure::io(path.display(), &error))?;
     Ok(text.trim().to_owned())

@@ -23,7 +23,7 @@ pub(super) fn task_lines(node: &v1::NodeStatus) -> String {
     node.duties.iter().filter_map(line).collect()
 }
 
-/// A line for each log, saying how far back it reaches.
+/// One line for each of the node's logs, with how much history that log retains.
 pub(super) fn log_retention_lines(node: &v1::NodeStatus) -> String {
     let line = |log: &v1::LogReach| {
         let limit = match log.limited_by_size {

@@ -100,7 +100,7 @@ pub(super) fn newest_release(found: &[NodeReport]) -> Release {
     releases.max().unwrap_or_default()
 }
 
-/// A node with an older release than this one.
+/// The ID of a node that runs an older release than `release`, if any.
 pub(super) fn find_outdated_node(found: &[NodeReport], release: &Release) -> Option<u64> {
     let mut nodes = found.iter().filter_map(node_status);
     nodes
@@ -319,22 +319,22 @@ mod tests {
         }
     }
 
-    fn unchanged(_: &mut v1::NodeStatus, _: &mut v1::ShardStatus) {}
+    fn keep_status(_: &mut v1::NodeStatus, _: &mut v1::ShardStatus) {}
 
     #[test]
     fn the_leader_comes_last() {
-        assert_eq!(plan_upgrade(&three_nodes([1, 1, 1], unchanged)), restart_of(2));
-        assert_eq!(plan_upgrade(&three_nodes([1, 2, 1], unchanged)), restart_of(3));
-        assert_eq!(plan_upgrade(&three_nodes([1, 2, 2], unchanged)), restart_of(1));
+        assert_eq!(plan_upgrade(&three_nodes([1, 1, 1], keep_status)), restart_of(2));
+        assert_eq!(plan_upgrade(&three_nodes([1, 2, 1], keep_status)), restart_of(3));
+        assert_eq!(plan_upgrade(&three_nodes([1, 2, 2], keep_status)), restart_of(1));
         assert_eq!(
-            plan_upgrade(&three_nodes([2, 2, 2], unchanged)),
+            plan_upgrade(&three_nodes([2, 2, 2], keep_status)),
             NextRestart::Done
         );
     }
 
     #[test]
     fn no_node_is_restarted_while_another_one_is_missing() {
-        let NextRestart::Wait(why) = plan_upgrade(&three_nodes([1, 0, 1], unchanged)) else {
+        let NextRestart::Wait(why) = plan_upgrade(&three_nodes([1, 0, 1], keep_status)) else {
             panic!("node 2 is down")
         };
         assert_eq!(why, "node 2 does not respond");
@@ -379,7 +379,7 @@ mod tests {
     #[test]
     fn nodes_are_restarted_by_their_start_time_whatever_their_release() {
         let before = |seconds| RestartFilter::StartedBefore(Timestamp { seconds, nanos: 0 });
-        let nodes = three_nodes([2, 2, 1], unchanged);
+        let nodes = three_nodes([2, 2, 1], keep_status);
         assert_eq!(plan_restart(&nodes, &before(250)), restart_of(2));
         assert_eq!(plan_restart(&nodes, &before(150)), restart_of(1));
         assert_eq!(plan_restart(&nodes, &before(100)), NextRestart::Done);
@@ -390,7 +390,7 @@ mod tests {
         let release = |version| Release::new(version, 2);
         assert!(release("0.10.0") > release("0.9.1"));
         assert!(release("0.1.0") > Release::new("0.1.0", 1));
-        let nodes = three_nodes([1, 2, 1], unchanged);
+        let nodes = three_nodes([1, 2, 1], keep_status);
         assert_eq!(newest_release(&nodes), release("0.1.0"));
         assert_eq!(find_outdated_node(&nodes, &newest_release(&nodes)), Some(1));
     }

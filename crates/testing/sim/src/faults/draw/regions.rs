@@ -15,8 +15,8 @@ pub(super) const KINDS: &[FaultKind] = &[
     kind(|_, _| Fault::PromoteReplica, (100, 100), 2),
 ];
 
-/// The stories of runs with regions.
-pub(super) const STORIES: &[FaultKind] = &[
+/// The multi-step faults (stories) for runs with regions.
+pub(super) const MULTI_STEP_FAULTS: &[FaultKind] = &[
     kind(|_, _| Fault::Failover, (2_000, 4_000), 1),
     kind(draw_empty_disk, (8_000, 12_000), 1),
     kind(
@@ -45,7 +45,7 @@ pub fn draw_regions(choices: &mut SplitMix64, run: &mut Configuration) {
     if choices.below(3) == 0 {
         run.faults.retain(is_client_link_fault);
         run.network.loss = 0.0;
-        let story = &STORIES[choices.below(STORIES.len() as u64) as usize];
+        let story = &MULTI_STEP_FAULTS[choices.below(MULTI_STEP_FAULTS.len() as u64) as usize];
         run.faults
             .extend(schedule_fault(choices, story, run.nodes, run.safety_ms));
     } else {

@@ -32,7 +32,7 @@ pub(super) async fn replace_member(cluster: &Cluster, old: NodeId, new: NodeId, 
                 change.replacing.remove(&old);
                 change.lost.remove(&old);
                 drop(change);
-                cluster.retire(old);
+                cluster.retire_machine(old);
                 return;
             }
             // Another operator has already replaced the old node by a different one, so `new` is

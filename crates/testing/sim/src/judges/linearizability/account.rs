@@ -58,13 +58,13 @@ impl<'h> AccountModel<'h> {
 
     fn mutate(&self, state: &Account, input: &Input, fate: &RequestOutcome<'_>) -> Option<Account> {
         let next = model::state_after(state, input, fate)?;
-        self.match_answers(next, *fate == RequestOutcome::Unknown)
+        self.state_if_consistent(next, *fate == RequestOutcome::Unknown)
     }
 
     /// Returns the state after a change, or `None` if answers contradict it: they show another
     /// state at the same revision, or attribute the revision to another request. `unclaimed`: no
     /// answer attributes the revision to this request.
-    fn match_answers(&self, mut next: Account, unclaimed: bool) -> Option<Account> {
+    fn state_if_consistent(&self, mut next: Account, unclaimed: bool) -> Option<Account> {
         if let Account::Present(present) = &mut next {
             if unclaimed && self.claimed.contains(&present.revision) {
                 return None;
@@ -98,7 +98,9 @@ impl<'h> Model for AccountModel<'h> {
             }
             AccountCall::Sees(seen) => state.may_read_as(seen).then(|| state.clone()),
             AccountCall::Purge => model::after_purge(state),
-            AccountCall::RestrictionEnds => self.match_answers(model::after_restriction_end(state)?, true),
+            AccountCall::RestrictionEnds => {
+                self.state_if_consistent(model::after_restriction_end(state)?, true)
+            }
         }
     }
 

@@ -34,11 +34,11 @@ pub(crate) fn run_with_bug(bug: Option<Bug>, seed: u64, calls: usize) -> Run {
         end = end.max(executed).max(operation.returned.unwrap_or(0));
         if lost {
             if random.chance(50) {
-                service.run(&operation, executed, &mut random);
+                service.execute_call(&operation, executed, &mut random);
             }
         } else {
             weaken_consistency(&mut operation, &done, &mut random);
-            operation.outcome = service.run(&operation, executed, &mut random);
+            operation.outcome = service.execute_call(&operation, executed, &mut random);
         }
         done.push(operation);
     }
@@ -52,7 +52,7 @@ pub(crate) fn run_with_bug(bug: Option<Bug>, seed: u64, calls: usize) -> Run {
             input: get(account),
             outcome: Outcome::Unknown,
         };
-        operation.outcome = service.run(&operation, end + 2, &mut random);
+        operation.outcome = service.execute_call(&operation, end + 2, &mut random);
         end += 4;
         done.push(operation);
     }

@@ -23,9 +23,9 @@ struct Ownership<'h> {
 
 /// How an account's ownership of an identifier ended.
 enum OwnershipEnd {
-    /// After this position.
+    /// The ownership ended after this log position.
     After(u64),
-    /// At an unknown position, or never.
+    /// The ownership ended at an unknown log position, or never.
     Open,
     /// No request can have ended the ownership.
     Never,
@@ -35,9 +35,9 @@ impl Ownership<'_> {
     /// Whether this ownership can have ended before `other` began.
     fn may_precede(&self, other: &Ownership<'_>) -> bool {
         match self.end {
-            // This ownership ended at the next position at the earliest. The other one may have
-            // begun there: if the identifier was moved, or because one entry may have several
-            // changes.
+            // This ownership ended at `position + 1` at the earliest. The other ownership may have
+            // begun at that same position, if the identifier was moved, or because one log entry
+            // may have several changes.
             OwnershipEnd::After(position) => position < other.begun_by,
             OwnershipEnd::Open => true,
             OwnershipEnd::Never => false,

@@ -7,7 +7,7 @@ use super::{Edge, Graph};
 impl Graph {
     /// The strongly connected components with more than one member (Tarjan 1972, without
     /// recursion).
-    pub(super) fn components(&self) -> Vec<Vec<usize>> {
+    pub(super) fn strong_components(&self) -> Vec<Vec<usize>> {
         const UNSEEN: usize = usize::MAX;
         let count = self.edges.len();
         let (mut number, mut low) = (vec![UNSEEN; count], vec![0; count]);

@@ -36,8 +36,8 @@ fn device_facts<'e>(
     })
 }
 
-/// What is wrong with an event, and the event that shows it. `own` are the events of the same
-/// account.
+/// Describes an event's violation, if any, with the event that conflicts with it. `own` are the
+/// events of the same account.
 pub(super) fn check_event<'e>(
     event: &'e SessionEvent,
     (device, fact): (&str, &DeviceFact),
@@ -52,8 +52,8 @@ pub(super) fn check_event<'e>(
             start_ms,
             expire_ms,
             ..
-        } => check_found(event, (id, *start_ms, *expire_ms), &same),
-        DeviceFact::Missed(ticket) => check_missed(event, (device, ticket), &same, (own, all)),
+        } => check_found_session(event, (id, *start_ms, *expire_ms), &same),
+        DeviceFact::Missed(ticket) => check_missing_session(event, (device, ticket), &same, (own, all)),
         DeviceFact::Listed(count) => {
             (*count > SESSIONS_MAX).then_some(("an account has too many sessions", event))
         }
@@ -61,7 +61,7 @@ pub(super) fn check_event<'e>(
     }
 }
 
-fn check_found<'e>(
+fn check_found_session<'e>(
     event: &'e SessionEvent,
     (id, start_ms, expire_ms): (&str, u64, u64),
     same: &[(&'e SessionEvent, &DeviceFact)],
@@ -84,7 +84,7 @@ fn check_found<'e>(
     })
 }
 
-fn check_missed<'e>(
+fn check_missing_session<'e>(
     event: &SessionEvent,
     (device, ticket): (&str, &Ticket),
     same: &[(&'e SessionEvent, &DeviceFact)],
@@ -106,7 +106,8 @@ fn check_missed<'e>(
             matches!(fact, DeviceFact::Began(start) if start.is_none_or(|start| start >= began));
         may_be_newer && *name != device && other.invoked <= event.returned
     };
-    // The login that evicts may have been evaluated earlier than the session that it finds.
+    // Concurrent logins count too: the login that evicts a session may have been evaluated before
+    // that session was created.
     let overlaps = |(other, name, fact): &(&SessionEvent, &str, &DeviceFact)| {
         let is_own_login = |(own, fact): &(&SessionEvent, &DeviceFact)| {
             matches!(fact, DeviceFact::Began(_)) && own.invoked <= other.returned

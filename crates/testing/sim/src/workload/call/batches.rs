@@ -21,8 +21,8 @@ impl Caller {
     ) -> bool {
         let consistency = fresh.recorded;
         let invoked = |input| self.recorder.begin_call(self.number, None, input);
-        // One more operation gets all accounts that are found. It lets the judges check that they
-        // are from one view.
+        // Record one more operation with all accounts that were found, so that the judges can check
+        // that they come from one snapshot.
         let all = invoked(Input::BatchGet {
             accounts: Vec::new(),
             consistency,
@@ -126,8 +126,8 @@ impl Caller {
                             Some(account) => Output::Changed { revision, account },
                             None => Output::Touched { revision },
                         },
-                        // The token is that of the last change, so it is not the position of this
-                        // one.
+                        // The batch's consistency token is that of its last change, so the log
+                        // position of this change is unknown.
                         position: None,
                     }
                 }

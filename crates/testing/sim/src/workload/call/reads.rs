@@ -36,15 +36,15 @@ impl Caller {
         };
         let answer = match via {
             Route::Node(node) => self.get_from_node(node, call, message).await,
-            Route::Client => self.get_with_batch_mates(message).await,
+            Route::Client => self.get_with_extra_reads(message).await,
         };
         let answer = answer.map(|answer| (answer.account, answer.consistency_token));
         self.finish_read(call, Some(account), answer)
     }
 
-    /// Reads an account with the production client. A client with batches also sends a stale read
-    /// and a copy, because only then does a node get several reads that it could answer together.
-    async fn get_with_batch_mates(
+    /// Reads an account with the production client. A batching client also sends a stale read and a
+    /// duplicate, because only then does a node get several reads that it could answer together.
+    async fn get_with_extra_reads(
         &self,
         message: v1::GetAccountRequest,
     ) -> Result<v1::GetAccountResponse, ClientError> {

@@ -24,7 +24,8 @@ pub(super) const KEYS: [&str; 3] = ["a", "a/../%2F é", "b"];
 pub(super) const BRIEF_TTL_MS: u64 = 2_500;
 /// The case reference of every legal hold.
 const LEGAL_CASE: &str = "case 1";
-/// The refusals that no retry changes. The judge accepts none of the last four for items.
+/// The error reasons that a retry cannot change. The judge accepts none of the last four in an
+/// answer about items.
 const FINAL_REFUSALS: [&str; 17] = [
     "REQUEST_ID_EXPIRED",
     "ITEM_VALUE_MISMATCH",
@@ -45,7 +46,7 @@ const FINAL_REFUSALS: [&str; 17] = [
     "ROLE_MISSING",
 ];
 
-/// All items that a side can have, in order.
+/// All items that one account of a pair (or the realm) can have, in order.
 pub(super) fn items_of_side(side: Side) -> impl DoubleEndedIterator<Item = Place> {
     let mut all = match side {
         NO_ACCOUNT => vec![Collection::Unowned],
@@ -118,7 +119,8 @@ impl PairClient {
         )
     }
 
-    /// Each pair has its own keys, because some are unique in the realm.
+    /// The item key for this pair of accounts. Each pair has its own keys, because some keys must
+    /// be unique in the realm.
     fn key(&self, text: &str) -> String {
         format!("{}:{text}", self.number)
     }
@@ -191,7 +193,8 @@ impl PairClient {
         ))
     }
 
-    /// Reads a page of the items with a prefix from a key on, and advances the token.
+    /// Reads a page of the items that have a key prefix, beginning at a start key, and advances the
+    /// page token.
     pub(super) async fn list_page(
         &self,
         (side, collection, prefix): (Side, Option<Collection>, &str),
@@ -444,7 +447,7 @@ impl PairClient {
     ) -> Result<ItemAnswer, ClientError> {
         let counters = [from, 1 - from].map(|side| Place(side, Collection::Credit, 0));
         let part = |counter: Place, delta| {
-            // The first write becomes the increment.
+            // The first write is a placeholder, which is replaced by the counter's increment below.
             let own = values.iter().filter(|(place, _)| place.0 == counter.0).cloned();
             let writes = Writes {
                 conditions: Vec::new(),

@@ -79,7 +79,7 @@ pub(in crate::workload) async fn declare_collections(
         };
         client.update_realm(request, &options).await?;
     }
-    // The bytes of a caller are counted only if it has a limit.
+    // Give callers a limit, because a caller's stored bytes are counted only if it has one.
     let share = v1::Share {
         requests_per_second_max: if configuration.seed.is_multiple_of(5) {
             10
@@ -131,7 +131,8 @@ impl ItemClient {
         self.pair.number = 1;
         while Instant::now() < self.until {
             self.pair.client = cluster.operators_client();
-            // The name is taken until the purge is complete.
+            // Ignore errors, because the realm's name stays taken until the previous realm's purge
+            // is complete.
             let _ = Box::pin(self.create_and_fill()).await;
             let request = v1::DeleteRealmRequest {
                 name: TEMPORARY_REALM.into(),
@@ -191,7 +192,7 @@ impl ItemClient {
         Ok(())
     }
 
-    /// The number of items on the first page of all in the realm.
+    /// The number of items on the first page of a list of all the realm's items.
     async fn count_first_page(&self) -> Result<usize, ClientError> {
         let parent = format!("{TEMPORARY_REALM}/accounts/-/collections/-");
         let request = v1::ListItemsRequest {

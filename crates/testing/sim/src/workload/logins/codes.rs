@@ -13,7 +13,7 @@ const PURPOSES: [v1::CodePurpose; 3] = [
     v1::CodePurpose::LogIn,
     v1::CodePurpose::SetPassword,
 ];
-/// Clients redeem one of this many newest codes.
+/// Clients choose the code to redeem among this many of the newest codes.
 const RECENT_CODES: usize = 4;
 
 /// A code that was sent to the email address of an account.
@@ -100,7 +100,7 @@ impl LoginClient {
         let (invoked, account) = (trace::now(), self.pair.account(side));
         let answer = self.client.replace_credential(request, &self.options).await;
         self.sessions
-            .record_required(&account, invoked, kept_session, &answer);
+            .record_required_session(&account, invoked, kept_session, &answer);
         self.sessions
             .record_end(&account, invoked, "new password", ends, &answer);
         answer.ok()?;

@@ -13,7 +13,8 @@ use crate::trace;
 
 /// The number of values of each kind in an account's pool.
 const SECRETS_PER_KIND: u64 = 2;
-/// The number of recovery codes in a set. The next set has all but the first, at other positions.
+/// The number of recovery codes in a set. The next set repeats all codes except the first, at other
+/// positions.
 const CODES_PER_SET: u64 = 3;
 
 /// The kinds of credential that a login uses up.
@@ -64,21 +65,21 @@ impl AccountPair {
     fn kind_and_owner(&self, value: &Value) -> Option<(CredentialKind, Side)> {
         let (kind, secret) = match value {
             Value::RecoveryCodes(set) => (CredentialKind::RecoveryCodes, set.codes.first()?.hash.clone()),
-            Value::Passkey(passkey) => (CredentialKind::Passkey, text(&passkey.raw_id)),
-            Value::Totp(totp) => (CredentialKind::Totp, text(&totp.secret)),
+            Value::Passkey(passkey) => (CredentialKind::Passkey, bytes_to_text(&passkey.raw_id)),
+            Value::Totp(totp) => (CredentialKind::Totp, bytes_to_text(&totp.secret)),
             Value::PasswordHash(_) => return None,
         };
         Some((kind, Side::from(secret.contains(&self.secret_tag(1)))))
     }
 }
 
-fn text(bytes: &[u8]) -> String {
+fn bytes_to_text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
 impl LoginClient {
-    /// Adds a password and most other kinds. Without recovery codes, an account gets those of the
-    /// other one in a merge.
+    /// Adds a password and most other kinds of credential. An account without recovery codes gets
+    /// the other account's codes in a merge.
     pub(super) async fn add_first_credentials(&mut self, side: Side) -> Option<()> {
         let password = Value::PasswordHash(self.new_password());
         self.add_secret(side, password).await?;
@@ -127,7 +128,7 @@ impl LoginClient {
                     etag,
                     ..v1::PasskeyUse::default()
                 };
-                (Used::Passkey(used), text(&passkey.raw_id), count)
+                (Used::Passkey(used), bytes_to_text(&passkey.raw_id), count)
             }
             Value::Totp(totp) => {
                 let used = v1::TotpUse {
@@ -135,7 +136,7 @@ impl LoginClient {
                     time_step: self.pair.first_step + count,
                     etag,
                 };
-                (Used::Totp(used), text(&totp.secret), count)
+                (Used::Totp(used), bytes_to_text(&totp.secret), count)
             }
             Value::PasswordHash(_) => return None,
         };
@@ -183,7 +184,7 @@ impl LoginClient {
         let (invoked, account) = (trace::now(), self.pair.account(side));
         let answer = self.client.revoke_credential(request, &self.options).await;
         self.sessions
-            .record_required(&account, invoked, kept_session, &answer);
+            .record_required_session(&account, invoked, kept_session, &answer);
         self.sessions
             .record_end(&account, invoked, "revocation", ends, &answer);
         answer.ok()?;
@@ -233,7 +234,8 @@ impl LoginClient {
         };
         let (invoked, cause) = (trace::now(), "replacement");
         match self.client.replace_credential(request, &self.options).await {
-            // The credential may have had this secret already.
+            // The sessions may not have ended, because the credential may have had this secret
+            // already.
             Ok(_) => self.record_successful_end(side, invoked, cause, false),
             failed => self.record_end(side, invoked, cause, &failed)?,
         }

@@ -1,4 +1,5 @@
-//! Two more clients of a pair. They use sessions, and make the changes that end them or must not.
+//! Two more clients for each pair of accounts. They use sessions, and make both changes that must
+//! end sessions and changes that must not.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -63,7 +64,8 @@ impl LoginClient {
     async fn use_session(&mut self, side: Side, id: &str) -> Option<()> {
         let invoked = trace::now();
         let Some(key) = self.sessions.random_action(id).await else {
-            // The other clients soon cause a lockout, which would last for the rest of the run.
+            // Sometimes lift the restrictions, because the other clients soon cause a lockout that
+            // would last for the rest of the run.
             self.dice.percent(10).then_some(())?;
             return Box::pin(self.lift_restrictions(side)).await;
         };
@@ -79,9 +81,9 @@ impl LoginClient {
     async fn change_account(&mut self, side: Side, may_delete: bool) -> Option<()> {
         let kept = self.sessions.recent_session(&self.pair.account(side));
         match self.dice.below(24) {
-            0..=15 if may_delete => Box::pin(self.delete(side)).await,
-            0..=2 => Box::pin(self.ban(side)).await,
-            3..=6 => Box::pin(self.rehash(side)).await,
+            0..=15 if may_delete => Box::pin(self.delete_or_purge(side)).await,
+            0..=2 => Box::pin(self.ban_account(side)).await,
+            3..=6 => Box::pin(self.rehash_password(side)).await,
             7..=9 => Box::pin(self.change_password(side, kept)).await,
             10 => Box::pin(self.revoke_and_add(side, kept)).await,
             11 => Box::pin(self.end_sessions(side, kept)).await,
@@ -95,7 +97,7 @@ impl LoginClient {
 
     /// Bans an account. Each ban has its own code, so it is always a new restriction. Most are
     /// lifted at once, or few logins would succeed.
-    async fn ban(&mut self, side: Side) -> Option<()> {
+    async fn ban_account(&mut self, side: Side) -> Option<()> {
         let request = v1::AddRestrictionRequest {
             name: self.name(side),
             code: format!("{}{}", ban_prefix(side), self.dice.below(1 << 40)),
@@ -135,7 +137,7 @@ impl LoginClient {
         Some(())
     }
 
-    async fn rehash(&mut self, side: Side) -> Option<()> {
+    async fn rehash_password(&mut self, side: Side) -> Option<()> {
         let password = self.read_password(side).await?;
         let request = v1::ReplaceCredentialRequest {
             etag: password.etag,
@@ -223,7 +225,7 @@ impl LoginClient {
     }
 
     /// Purges the account, or deletes and undeletes it.
-    async fn delete(&mut self, side: Side) -> Option<()> {
+    async fn delete_or_purge(&mut self, side: Side) -> Option<()> {
         let (invoked, name, request_id) = (trace::now(), self.name(side), self.request_id());
         if self.dice.percent(30) {
             let request = v1::PurgeAccountRequest {

@@ -59,7 +59,8 @@ impl SessionClient {
     pub(super) async fn use_device(&mut self, id: &str) -> Option<()> {
         let keys = self.known.lock().get(id).map(|known| known.devices.clone());
         let choice = self.dice.below(20);
-        // One session more than an account may have, so that evicted sessions are checked.
+        // Choose among one more session than an account may have, so that evicted sessions are
+        // checked too.
         let recent = keys
             .as_deref()
             .map(|keys| &keys[keys.len().saturating_sub(SESSIONS_MAX + 1)..]);
@@ -79,8 +80,8 @@ impl SessionClient {
         }
     }
 
-    /// Logs in once more than the limit allows. Then keeps one session after the other in use until
-    /// it ends. On an account that others change, hardly any session lives that long.
+    /// Logs in once more than the session limit allows. Then uses each session in turn until it
+    /// ends. On an account that other clients change, hardly any session lives that long.
     pub(crate) async fn use_devices_undisturbed(&mut self, id: &str) {
         let mut keys = Vec::new();
         for _ in 0..=SESSIONS_MAX {
@@ -106,7 +107,8 @@ impl SessionClient {
     /// Logs in on a new device. Returns the session's key.
     async fn add_device(&mut self, id: &str) -> Option<String> {
         let (stamp, key) = (self.read_stamp(id).await?, self.request_id());
-        // The judge of logins would not expect a CompleteLogin.
+        // Write the session directly, because the judge of logins would not expect a CompleteLogin
+        // here.
         let write = v1::ItemWrite {
             collection: DEVICES.into(),
             is_login: true,
@@ -154,7 +156,7 @@ impl SessionClient {
         let (invoked, ticket) = (trace::now(), Ticket::Session(key.into()));
         let answer = self.lookup_item(collection, key).await;
         let (time, is_device) = ((invoked, trace::now()), collection == DEVICES);
-        self.record_use(
+        self.record_ticket_use(
             id,
             invoked,
             &ticket,
@@ -214,7 +216,7 @@ impl SessionClient {
         let invoked = trace::now();
         let answer = self.client.slide_session(request, &self.options).await;
         let ticket = Ticket::Session(name.rsplit('/').next()?.into());
-        self.record_use(id, invoked, &ticket, &answer, &[]);
+        self.record_ticket_use(id, invoked, &ticket, &answer, &[]);
         name.contains(DEVICES).then_some(())?;
         // A slide is not recorded under its request id. So one duplicate may take effect although
         // another one was refused.
@@ -235,7 +237,7 @@ impl SessionClient {
         };
         let (invoked, old) = (trace::now(), Ticket::Session(old.into()));
         let answer = self.client.rotate_session(request, &self.options).await;
-        self.record_use(id, invoked, &old, &answer, &[]);
+        self.record_ticket_use(id, invoked, &old, &answer, &[]);
         self.record_end(id, invoked, "rotation", EndScope::Only(old.clone()), &answer);
         let time = (invoked, trace::now());
         self.record_expiry(id, &key, time, millis(answer.ok()?.expire_time));
