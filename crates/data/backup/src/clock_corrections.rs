@@ -82,8 +82,8 @@ impl LogArchive {
         }
         match too_late {
             Some(index) if index > first.first => Ok(PointInTime::Index(index - 1)),
-            // The time is before the first archived entry, so only a full backup can have that
-            // state.
+            // The time is before the first archived entry, so only a full backup can have the state
+            // of that time.
             Some(_) => Ok(PointInTime::Time(time)),
             None => Err(BackupError::LogEnds {
                 location: self.location().to_owned(),

@@ -11,10 +11,10 @@
 use holdfast_consensus::BootstrapId;
 use holdfast_types::Millis;
 
-use crate::log_archive::LOG;
+use crate::log_archive::LOG_PREFIX;
 use crate::{BackupError, Place, ledger};
 
-const DIRECTORY: &str = "founding-";
+const DIRECTORY_PREFIX: &str = "founding-";
 
 impl Place {
     /// Whether the backup location has any file of the cluster with this id.
@@ -22,7 +22,7 @@ impl Place {
     /// # Errors
     /// If the backup location cannot be reached.
     pub async fn knows(&self, cluster_id: &str) -> Result<bool, BackupError> {
-        for prefix in [DIRECTORY, LOG, ledger::DIRECTORY] {
+        for prefix in [DIRECTORY_PREFIX, LOG_PREFIX, ledger::DIRECTORY] {
             let directory = format!("{prefix}{cluster_id}");
             if self.store.any_file(&directory).await?.is_some() {
                 return Ok(true);
@@ -50,7 +50,7 @@ impl Place {
 
     /// The cluster ids that are reserved in this backup location.
     pub(crate) async fn reserved_ids(&self) -> Result<Vec<String>, BackupError> {
-        self.subdirectories(DIRECTORY).await
+        self.subdirectories(DIRECTORY_PREFIX).await
     }
 
     /// The ids of the clusters that were bootstrapped after this time.
@@ -70,13 +70,13 @@ impl Place {
 
     /// The bootstraps for which this cluster id is reserved. There are two only after a race.
     pub async fn bootstraps(&self, cluster_id: &str) -> Result<Vec<BootstrapId>, BackupError> {
-        let files = self.files(&format!("{DIRECTORY}{cluster_id}")).await?;
+        let files = self.files(&format!("{DIRECTORY_PREFIX}{cluster_id}")).await?;
         Ok(files.iter().filter_map(|file| parse_name(file)).collect())
     }
 
     /// Reserves this cluster id for a bootstrap.
     pub async fn reserve_id(&self, cluster_id: &str, founding: BootstrapId) -> Result<(), BackupError> {
-        let (directory, text) = (format!("{DIRECTORY}{cluster_id}"), format!("{founding}\n"));
+        let (directory, text) = (format!("{DIRECTORY_PREFIX}{cluster_id}"), format!("{founding}\n"));
         self.store
             .write(&directory, &file_name(founding), text.into())
             .await

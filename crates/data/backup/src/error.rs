@@ -69,7 +69,7 @@ pub enum BackupError {
         /// The name of the backup.
         name: String,
     },
-    /// Another process has taken over the backup that this one was writing.
+    /// Another process has taken over the backup that this process was writing.
     #[error("another command continues the backup {0}")]
     TakenOver(String),
     /// The backup was interrupted.
@@ -177,7 +177,7 @@ pub struct Refusal {
 pub enum RefusalKind {
     /// An option, a file or the configuration is wrong.
     Input,
-    /// The state of a cluster or of a backup location does not allow it.
+    /// The state of a cluster or of a backup location does not allow the command.
     State,
     /// A backup location or a key service is unreachable.
     Outage,

@@ -81,7 +81,7 @@ impl Format {
         let mut rest = &mut plain[..];
         for (part, size) in parts.iter().zip(sizes) {
             let (this, later) = rest.split_at_mut(size as usize);
-            // zstd checks the result against the size in the frame's header.
+            // zstd checks the decompressed size against the size in the frame's header.
             zstd_safe::decompress(this, part).map_err(|code| {
                 format!(
                     "a part cannot be decompressed: {}",

@@ -2,16 +2,16 @@
 
 use bytes::{Buf, Bytes};
 
-/// Appends a part.
-pub(crate) fn push(file: &mut Vec<u8>, part: &[u8]) {
+/// Appends a part to a file's content, preceded by the part's length.
+pub(crate) fn push_part(file: &mut Vec<u8>, part: &[u8]) {
     file.extend((part.len() as u32).to_be_bytes());
     file.extend_from_slice(part);
 }
 
 /// Joins parts into the content of a file, with spare capacity for a cipher's tag.
-pub(crate) fn join(parts: &[Bytes]) -> Vec<u8> {
+pub(crate) fn join_parts(parts: &[Bytes]) -> Vec<u8> {
     let mut file = Vec::with_capacity(parts.iter().map(|part| 4 + part.len()).sum::<usize>() + 16);
-    parts.iter().for_each(|part| push(&mut file, part));
+    parts.iter().for_each(|part| push_part(&mut file, part));
     file
 }
 

@@ -31,11 +31,11 @@ pub use self::fence::{Fence, LastWrites, LiftRequest};
 use self::file::Record;
 pub use self::liveness::Liveness;
 pub use self::removal::Removal;
-use self::revision::Revised;
+use self::revision::RevisedRecord;
 pub use self::summary::{Role, Summary};
 use crate::{BackupError, Keys, Place, RefusalKind};
 
-const DIRECTORY: &str = "generations-";
+const DIRECTORY_PREFIX: &str = "generations-";
 const ORIGIN: &str = "origin";
 
 /// Which state a cluster was restored from, and for what purpose.
@@ -117,7 +117,7 @@ struct Records {
 
 impl Records {
     async fn read(place: &Place, cluster_id: &str, keys: &Keys) -> Result<Self, BackupError> {
-        let directory = &format!("{DIRECTORY}{cluster_id}");
+        let directory = &format!("{DIRECTORY_PREFIX}{cluster_id}");
         let mut member = Records {
             place: place.clone(),
             origin: Record::Absent,
@@ -152,14 +152,15 @@ impl Records {
         names: &[String],
         keys: &Keys,
     ) -> Result<Record<Provenance>, BackupError> {
-        let revised = Revised::read(&self.place, file, names, keys).await?;
+        let revised = RevisedRecord::read(&self.place, file, names, keys).await?;
         let id = revised.descent.value().map(|descent| descent.cluster_id.clone());
         self.revisions += revised.number;
         self.doubted_states.extend(id.zip(revised.doubt));
         Ok(revised.descent)
     }
 
-    /// The last attempt. Only that one counts, because a claim needs all earlier ones to be lifted.
+    /// The last attempt to replace the cluster. Only the last counts, because a new claim requires
+    /// that all earlier claims were lifted.
     fn last(&self) -> Option<&FenceAttempt> {
         self.attempts.values().next_back()
     }
@@ -188,7 +189,7 @@ impl Records {
 impl Place {
     /// Whether a restore has recorded the origin and purpose of this cluster here.
     pub(crate) async fn has_origin(&self, cluster_id: &str) -> Result<bool, BackupError> {
-        let files = self.files(&format!("{DIRECTORY}{cluster_id}")).await?;
+        let files = self.files(&format!("{DIRECTORY_PREFIX}{cluster_id}")).await?;
         Ok(files.iter().any(|name| name == ORIGIN))
     }
 
@@ -223,7 +224,7 @@ struct Succession {
 }
 
 impl Succession {
-    fn head(&self) -> &String {
+    fn newest_id(&self) -> &String {
         &self.clusters[self.clusters.len() - 1]
     }
 }
@@ -256,7 +257,7 @@ impl Generations {
             new_id,
         };
         for place in places {
-            all.add(place).await?;
+            all.add_place(place).await?;
         }
         Ok(all)
     }
@@ -266,7 +267,7 @@ impl Generations {
         &self.keys
     }
 
-    async fn add(&mut self, place: Place) -> Result<(), BackupError> {
+    async fn add_place(&mut self, place: Place) -> Result<(), BackupError> {
         if self
             .places
             .iter()
@@ -274,7 +275,7 @@ impl Generations {
         {
             return Ok(());
         }
-        for id in place.subdirectories(DIRECTORY).await? {
+        for id in place.subdirectories(DIRECTORY_PREFIX).await? {
             let member = Records::read(&place, &id, &self.keys).await?;
             let known = self.members.get(&id);
             if known.is_none_or(|known| known.completeness() < member.completeness()) {
@@ -290,7 +291,7 @@ impl Generations {
     async fn add_location(&mut self, location: &str) -> Option<String> {
         if !self.failed.contains_key(location) {
             let opened = Place::open(location).map(|place| place.configured_as(self.places.first()));
-            if let Err(error) = async { self.add(opened?).await }.await {
+            if let Err(error) = async { self.add_place(opened?).await }.await {
                 self.failed.insert(location.to_owned(), error.to_string());
             }
         }
@@ -337,8 +338,8 @@ impl Generations {
         own.or(self.descent(cluster_id)).map_or(1, |one| one.generation)
     }
 
-    /// The clusters that this one is a copy of, if it is a copy. A successor whose fence was lifted
-    /// counts as one.
+    /// The clusters that this cluster is a test copy of. A successor whose fence was lifted counts
+    /// as a copy.
     pub fn originals(&self, cluster_id: &str) -> Option<Vec<String>> {
         let is_lifted = |one: &&Records| one.lifted().any(|(id, _)| id == cluster_id);
         if self.fences().any(|one| one.cluster_id == cluster_id) {
@@ -355,20 +356,20 @@ impl Generations {
     }
 
     /// All clusters that are known to be copies.
-    fn copies(&self) -> Vec<String> {
+    fn test_copies(&self) -> Vec<String> {
         let lifted = self.members.values().flat_map(Records::lifted).map(|(id, _)| id);
         let all = self.members.keys().chain(lifted);
         all.filter(|id| self.originals(id).is_some()).cloned().collect()
     }
 
     /// Follows the chain of successors from this cluster, into other backup locations if necessary.
-    async fn follow(&mut self, cluster_id: &str) -> Result<Succession, BackupError> {
+    async fn succession(&mut self, cluster_id: &str) -> Result<Succession, BackupError> {
         let mut line = Succession {
             clusters: vec![cluster_id.to_owned()],
             gaps: Vec::new(),
         };
         loop {
-            let old = line.head().clone();
+            let old = line.newest_id().clone();
             if let Some(why) = self.members.get(&old).and_then(|one| one.last()?.doubt()) {
                 line.gaps
                     .push(format!("cluster {old} may have been replaced: {why}"));
@@ -381,7 +382,7 @@ impl Generations {
                     .push(format!("the successors of cluster {old} form a cycle"));
                 return Ok(line);
             }
-            if let Some(why) = self.locate(&next).await? {
+            if let Some(why) = self.locate_successor(&next).await? {
                 line.gaps.push(format!(
                     "cluster {} has replaced {old}, but {why}",
                     next.cluster_id
@@ -398,8 +399,9 @@ impl Generations {
         }
     }
 
-    /// Adds the backup location of a successor. Returns why its files are not found, if so.
-    async fn locate(&mut self, new: &Provenance) -> Result<Option<String>, BackupError> {
+    /// Adds the backup location of a successor. If the successor's files are not found, returns the
+    /// reason.
+    async fn locate_successor(&mut self, new: &Provenance) -> Result<Option<String>, BackupError> {
         let has_origin = |all: &Self| {
             all.members
                 .get(&new.cluster_id)
@@ -421,7 +423,7 @@ impl Generations {
 
     /// Stores the origin and purpose of a restored cluster in its own backup location.
     pub async fn write_origin(&self, place: &Place, descent: &Provenance) -> Result<(), BackupError> {
-        let directory = format!("{DIRECTORY}{}", descent.cluster_id);
+        let directory = format!("{DIRECTORY_PREFIX}{}", descent.cluster_id);
         let records = self.members.get(&descent.cluster_id);
         if !records.is_some_and(|one| one.origin.exists()) {
             let content = file::encode(&directory, ORIGIN, descent, &self.keys);
@@ -432,7 +434,7 @@ impl Generations {
 
     /// Corrects the restored state in the file of [`Generations::write_origin`], if it has changed.
     pub async fn revise_origin(&self, place: &Place, descent: &Provenance) -> Result<(), BackupError> {
-        let directory = format!("{DIRECTORY}{}", descent.cluster_id);
+        let directory = format!("{DIRECTORY_PREFIX}{}", descent.cluster_id);
         revision::record(place, (&directory, ORIGIN), descent, &self.keys).await
     }
 

@@ -49,7 +49,7 @@ pub(crate) struct EndMarker {
     last_stamp: u64,
     /// The log clock.
     pub(crate) time_ms: u64,
-    /// See [`origin`]. Release 0.3.0 did not write it.
+    /// The fingerprint of the default realm, see [`origin`]. Release 0.3.0 did not write it.
     #[serde(default)]
     origin: Option<String>,
     /// By cluster, the last entry that this one has inherited. Release 0.3.0 did not write it.
@@ -94,7 +94,7 @@ fn origin(view: &dyn View) -> Result<Option<String>, BackupError> {
 }
 
 /// The stamp of the state's ledger entry with this number. 0: there is no such entry.
-fn stamp_of(view: &dyn View, number: u64) -> Result<u64, BackupError> {
+fn entry_stamp(view: &dyn View, number: u64) -> Result<u64, BackupError> {
     let entry = ledger::entry(view, number).map_err(unreadable)?;
     Ok(entry.map_or(0, |entry| entry.stamp.0))
 }

@@ -27,7 +27,7 @@ use crate::place::Place;
 use crate::{BackupError, frames};
 
 /// The directory of a cluster's log has this name, followed by the cluster's id.
-pub(crate) const LOG: &str = "log-";
+pub(crate) const LOG_PREFIX: &str = "log-";
 /// The entries of a file are compressed in parts of this size.
 const PART_BYTES: usize = 512 << 10;
 /// The end of an archive is usually at most this many entries behind a node's log.
@@ -103,8 +103,8 @@ impl LogFile {
 }
 
 impl Header {
-    /// The facts that are authenticated with the entries.
-    fn authenticated(&self, file: &LogFile) -> String {
+    /// The associated data that the cipher authenticates together with the file's entries.
+    fn associated_data(&self, file: &LogFile) -> String {
         let digest = self.state_digest.as_deref().unwrap_or_default();
         format!("{}/{}/{digest}", file.name(), self.previous_term)
     }
@@ -148,7 +148,7 @@ pub struct LogArchive {
 impl LogArchive {
     /// The archive of this cluster, which may not exist yet.
     pub fn new(place: &Place, cluster_id: &str) -> Self {
-        Self::in_directory(place, format!("{LOG}{cluster_id}"))
+        Self::in_directory(place, format!("{LOG_PREFIX}{cluster_id}"))
     }
 
     /// An archive of other numbered entries, such as a ledger's, in the same file format.
@@ -217,7 +217,7 @@ impl LogArchive {
             blake3: String::new(),
         };
         let cipher = key.zip(header.encryption.as_ref());
-        let cipher = cipher.map(|(key, encryption)| key.cipher(encryption, header.authenticated(file)));
+        let cipher = cipher.map(|(key, encryption)| key.cipher(encryption, header.associated_data(file)));
         let seal = move || {
             let mut entries = entries;
             if let Some(cipher) = cipher {
@@ -229,7 +229,7 @@ impl LogArchive {
         header.blake3 = hex::encode(hash.as_bytes());
         let mut begin = Vec::new();
         let header = serde_json::to_vec(&header).expect("a header is valid JSON");
-        frames::push(&mut begin, &header);
+        frames::push_part(&mut begin, &header);
         let content: PutPayload = [Bytes::from(begin), Bytes::from(entries)].into_iter().collect();
         self.place
             .store
@@ -241,7 +241,7 @@ impl LogArchive {
     /// which are compressed and preceded by their lengths in turn.
     async fn pack(&self, entries: Vec<Bytes>, format: Format) -> Result<Vec<u8>, BackupError> {
         let workers = &self.place.workers;
-        let plain = workers.run(move || frames::join(&entries)).await;
+        let plain = workers.run(move || frames::join_parts(&entries)).await;
         if format == Format::Plain {
             return Ok(plain);
         }
@@ -256,7 +256,7 @@ impl LogArchive {
             .collect();
         let parts = stream::iter(parts).map(move |part| workers.run(move || format.pack(part)));
         let parts: Vec<Bytes> = parts.buffered(PARTS_AT_ONCE).boxed().collect().await;
-        Ok(frames::join(&parts))
+        Ok(frames::join_parts(&parts))
     }
 
     /// Reads a file.
@@ -279,7 +279,7 @@ impl LogArchive {
         let decryptor = keys.decryptor(
             self.describe(file),
             header.encryption.as_ref(),
-            &header.authenticated(file),
+            &header.associated_data(file),
         )?;
         let cut_off = || self.damaged(file, "an entry is cut off");
         let mut entries = frames::split(decryptor.open(0, 0, rest)?).ok_or_else(cut_off)?;
@@ -322,7 +322,7 @@ impl LogArchive {
 
     fn describe(&self, file: &LogFile) -> String {
         let whole = match &self.directory {
-            name if name.starts_with(LOG) => "archived log",
+            name if name.starts_with(LOG_PREFIX) => "archived log",
             name if name.starts_with(crate::ledger::DIRECTORY) => "ledger of erasures",
             name => name,
         };

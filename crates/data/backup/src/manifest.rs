@@ -23,7 +23,7 @@ pub struct Manifest {
     pub cluster_id: String,
     /// The node that the state was read from.
     pub node_id: u64,
-    /// The release of that node.
+    /// The Holdfast release of the node that the state was read from.
     pub release: String,
     /// How the backup's files are encrypted. `None` if they are not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     /// A manifest in the first format, which later releases must be able to read.
-    const FIRST: &str = r#"{
+    const FORMAT_1_MANIFEST: &str = r#"{
         "format": 1, "kind": "full", "name": "monday", "create_time": "2026-03-02T01:00:00Z",
         "cluster_id": "0198f0c2-0000-7000-8000-000000000001", "node_id": 2, "release": "0.1.0",
         "shards": [{
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn the_first_format_is_read_and_unknown_fields_are_ignored() {
-        let manifest: Manifest = serde_json::from_str(FIRST).unwrap();
+        let manifest: Manifest = serde_json::from_str(FORMAT_1_MANIFEST).unwrap();
         assert_eq!((manifest.bytes(), manifest.encryption.as_ref()), (9, None));
         let shard = manifest.shard().unwrap();
         assert_eq!(shard.position(), LogPosition { term: 3, index: 40 });

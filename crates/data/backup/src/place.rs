@@ -17,11 +17,11 @@ use crate::time::parse_time;
 use crate::workers::Workers;
 
 /// The file that is written last, and completes a backup.
-pub(crate) const MANIFEST: &str = "manifest.json";
+pub(crate) const MANIFEST_FILE: &str = "manifest.json";
 /// The file that reserves a name for a backup. It is created first, and only if it does not exist.
 pub(crate) const BEGUN: &str = "begun";
 /// Prefix of the names of all other files in a backup.
-pub(crate) const ROWS: &str = "rows-";
+pub(crate) const ROWS_PREFIX: &str = "rows-";
 /// The file with the [`Progress`](crate::Progress) of a backup.
 pub(crate) const PROGRESS: &str = "rows-progress";
 /// Prefix of the names of scheduled backups, which a cluster makes and deletes by itself.
@@ -132,7 +132,7 @@ impl Place {
     pub async fn list(&self) -> Result<Vec<Backup>, BackupError> {
         let listed = self.store.list_root().await?;
         let names = dir_names(&listed);
-        let has_manifest = |file: &ObjectMeta| file.location.filename() == Some(MANIFEST);
+        let has_manifest = |file: &ObjectMeta| file.location.filename() == Some(MANIFEST_FILE);
         if names.is_empty() && listed.objects.iter().any(has_manifest) {
             let what = format!(
                 "{} is itself a backup; name the folder that it is in, and then the backup",
@@ -192,12 +192,12 @@ impl Place {
     /// If there is no such backup, or it was not completed.
     pub async fn manifest(&self, name: &str) -> Result<Manifest, BackupError> {
         check_name(name)?;
-        let Some(text) = self.store.read(name, MANIFEST, None).await? else {
+        let Some(text) = self.store.read(name, MANIFEST_FILE, None).await? else {
             let (place, name) = (self.shown().to_owned(), name.to_owned());
             let found = self.store.any_file(&name).await?;
             // A file in a subdirectory does not count. It may belong to a complete backup, if
             // `name` is a folder of backups.
-            let is_begun = found.is_some_and(|file| file == BEGUN || file.starts_with(ROWS));
+            let is_begun = found.is_some_and(|file| file == BEGUN || file.starts_with(ROWS_PREFIX));
             return Err(if is_begun {
                 BackupError::Unfinished { place, name }
             } else {
@@ -230,7 +230,7 @@ impl Place {
                 // A restore verifies that it has reached the point in time, whichever backup it
                 // began with.
                 Ok(_) if until != PointInTime::Newest => continue,
-                Ok(chosen) if self.is_before(name, chosen).await? => continue,
+                Ok(chosen) if self.is_older_backup(name, chosen).await? => continue,
                 Ok(_) => format!("{problem}. It may be the newest backup, so name the one to use"),
                 Err(error) => format!("{error}, apart from one that cannot be read: {problem}"),
             };
@@ -240,12 +240,12 @@ impl Place {
     }
 
     /// Whether the backup with this name was written before another one was begun.
-    async fn is_before(&self, name: &str, other: &Manifest) -> Result<bool, BackupError> {
+    async fn is_older_backup(&self, name: &str, other: &Manifest) -> Result<bool, BackupError> {
         let times = self.last_write(name).await?.zip(parse_time(&other.create_time));
         Ok(times.is_some_and(|(written, begun)| written < begun))
     }
 
-    /// See [`Place::newest`]. `manifests` are sorted by time.
+    /// Chooses the backup for [`Place::newest`] among `manifests`, which are sorted by time.
     fn pick_newest(
         &self,
         mut manifests: Vec<Manifest>,
@@ -302,7 +302,7 @@ impl Place {
     /// incomplete.
     pub async fn delete(&self, name: &str) -> Result<(), BackupError> {
         check_name(name)?;
-        self.delete_files(name, &[MANIFEST.into()]).await?;
+        self.delete_files(name, &[MANIFEST_FILE.into()]).await?;
         self.store.delete_partial(name, Duration::ZERO).await?;
         for file in [BEGUN, PROGRESS, KEY_CHECK_FILE] {
             self.store.delete_versions(name, file).await?;
@@ -316,7 +316,7 @@ impl Place {
     /// cluster they belong to, so an interruption must not leave them without it.
     pub(crate) async fn delete_rows_first(&self, manifest: &Manifest) -> Result<(), BackupError> {
         let mut rows = self.files(&manifest.name).await?;
-        rows.retain(|file| file != MANIFEST);
+        rows.retain(|file| file != MANIFEST_FILE);
         rows.sort_unstable();
         self.delete_files(&manifest.name, &rows).await?;
         self.delete(&manifest.name).await
@@ -346,7 +346,7 @@ impl Place {
     /// Stores the manifest, which completes the backup.
     pub(crate) async fn complete(&self, manifest: &Manifest) -> Result<(), BackupError> {
         let text = serde_json::to_vec_pretty(manifest).expect("a manifest is valid JSON");
-        self.store.write(&manifest.name, MANIFEST, text.into()).await
+        self.store.write(&manifest.name, MANIFEST_FILE, text.into()).await
     }
 }
 
@@ -364,12 +364,12 @@ fn parse_manifest(name: String, text: &[u8]) -> Result<Manifest, BackupError> {
         }),
         _ => serde_json::from_slice(text).map_err(|error| BackupError::Damaged {
             name,
-            what: format!("{MANIFEST} cannot be read: {error}"),
+            what: format!("{MANIFEST_FILE} cannot be read: {error}"),
         }),
     }
 }
 
-/// The names of the directories in a list.
+/// The names of the directories in a listing of the backup location.
 fn dir_names(listed: &ListResult) -> Vec<String> {
     let names = listed.common_prefixes.iter().filter_map(|path| path.filename());
     names.map(str::to_owned).collect()

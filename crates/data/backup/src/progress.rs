@@ -85,17 +85,17 @@ impl Progress {
     pub(crate) fn encode(&self, key: Option<&Key>) -> Vec<u8> {
         let mut rest = Vec::new();
         let json = serde_json::to_vec(&(&self.manifest, &self.kept_state));
-        frames::push(&mut rest, &json.expect("a manifest is valid JSON"));
+        frames::push_part(&mut rest, &json.expect("a manifest is valid JSON"));
         rest.extend(self.bookmark.stored());
         let encryption = key.map(Encryption::new);
         if let Some((key, encryption)) = key.zip(encryption.as_ref()) {
-            let cipher = key.cipher(encryption, authenticated(self.name()));
+            let cipher = key.cipher(encryption, associated_data(self.name()));
             cipher.encrypt(0, 0, &mut rest);
         }
         let blake3 = hex::encode(blake3::hash(&rest).as_bytes());
         let header = serde_json::to_vec(&Header { encryption, blake3 });
         let mut file = Vec::new();
-        frames::push(&mut file, &header.expect("a header is valid JSON"));
+        frames::push_part(&mut file, &header.expect("a header is valid JSON"));
         file.extend(rest);
         file
     }
@@ -106,7 +106,7 @@ impl Progress {
             return None;
         }
         let keys = key.cloned().map(Keys::from).unwrap_or_default();
-        let decryptor = keys.decryptor(String::new(), header.encryption.as_ref(), &authenticated(name));
+        let decryptor = keys.decryptor(String::new(), header.encryption.as_ref(), &associated_data(name));
         let mut rest = decryptor.ok()?.open(0, 0, file).ok()?;
         let (manifest, kept_state): (Manifest, _) = serde_json::from_slice(&frames::take(&mut rest)?).ok()?;
         let fits =
@@ -119,7 +119,7 @@ impl Progress {
     }
 }
 
-fn authenticated(name: &str) -> String {
+fn associated_data(name: &str) -> String {
     format!("{name}/{PROGRESS}")
 }
 

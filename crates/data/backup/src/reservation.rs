@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::BackupError;
 use crate::manifest::random_digits;
-use crate::place::{BEGUN, MANIFEST, PROGRESS, Place, ROWS, check_name};
+use crate::place::{BEGUN, MANIFEST_FILE, PROGRESS, Place, ROWS_PREFIX, check_name};
 
 /// The name of a backup that is being written, reserved so that no other backup uses the same
 /// directory.
@@ -95,8 +95,8 @@ impl Reservation<'_> {
     /// The name of the file with this number.
     pub(crate) fn file_name(&self, number: usize) -> String {
         match self.is_taken_over {
-            true => format!("{ROWS}{number:05}-{}", &self.text[..8]),
-            false => format!("{ROWS}{number:05}"),
+            true => format!("{ROWS_PREFIX}{number:05}-{}", &self.text[..8]),
+            false => format!("{ROWS_PREFIX}{number:05}"),
         }
     }
 
@@ -118,7 +118,7 @@ impl Reservation<'_> {
         // The manifest may exist although writing it returned an error. Delete it first, so that
         // the backup no longer counts as complete.
         if self.check().await.is_ok()
-            && place.store.delete(name, &[MANIFEST.into()]).await.is_ok()
+            && place.store.delete(name, &[MANIFEST_FILE.into()]).await.is_ok()
             && let Ok(mut files) = place.files(name).await
         {
             files.retain(|file| file != BEGUN);

@@ -9,9 +9,9 @@ use crate::time::scheduled_time;
 use crate::{BackupError, LogArchive, StartRecord};
 
 /// An interrupted backup is deleted if nothing was written to it for this long: a day.
-const ABANDONED_MS: u64 = 86_400_000;
-/// The state in a backup is not older than its name says by more than this: a day.
-const STATE_AGE_MS: u64 = 86_400_000;
+const ABANDONED_AFTER_MS: u64 = 86_400_000;
+/// The state in a backup is at most this much older than the time in the backup's name: one day.
+const STATE_AGE_MS_MAX: u64 = 86_400_000;
 
 /// What [`delete_expired`] has done.
 #[derive(Debug, Default)]
@@ -51,7 +51,7 @@ pub async fn delete_expired(
             }
             Err(BackupError::Unfinished { .. }) => {
                 let last_write = place.last_write(&name).await?;
-                if last_write.is_none_or(|last_write| last_write.plus(ABANDONED_MS) <= now) {
+                if last_write.is_none_or(|last_write| last_write.plus(ABANDONED_AFTER_MS) <= now) {
                     unwanted.push(name);
                 }
             }
@@ -85,10 +85,11 @@ pub async fn delete_expired(
             deletion.problems.push(BackupError::NotDeleted(why));
         } else {
             let begun = scheduled_time(name).unwrap_or_default();
-            needed_from = needed_from.min(begun.minus(STATE_AGE_MS));
+            needed_from = needed_from.min(begun.minus(STATE_AGE_MS_MAX));
         }
     }
-    // A restore of a related cluster reads this one's bans, also those before its first backup.
+    // A restore of a related cluster reads bans from this cluster's log, even from before its first
+    // backup.
     if is_restored || place.has_origin(cluster_id).await? {
         needed_from = needed_from.min(keep_from);
         // Erasure receipts go by the age of the archived log, so the start record must not outlast

@@ -52,7 +52,7 @@ pub async fn search(
             return Ok(first);
         }
         let last = read(parts.len() - 1).await?;
-        let inner = at_most(at_least(wanted, first.1), last.0);
+        let inner = prefixes_until(prefixes_from(wanted, first.1), last.0);
         bisect(1..parts.len() - 1, inner, read).await?;
         Ok((first.0, last.1))
     })
@@ -78,7 +78,7 @@ async fn bisect(
         count += 1;
         // A slot that reaches the edge of a part continues in the neighbouring part, so no
         // bisection is needed.
-        let (before, after) = (at_most(wanted, first), at_least(wanted, last));
+        let (before, after) = (prefixes_until(wanted, first), prefixes_from(wanted, last));
         open.push((at + 1..parts.end, after, (after == [last]).then_some(at + 1)));
         open.push((
             parts.start..at,
@@ -89,11 +89,11 @@ async fn bisect(
     Ok(count)
 }
 
-fn at_least(heads: &[KeyPrefix], first: KeyPrefix) -> &[KeyPrefix] {
+fn prefixes_from(heads: &[KeyPrefix], first: KeyPrefix) -> &[KeyPrefix] {
     &heads[heads.partition_point(|one| *one < first)..]
 }
 
-fn at_most(heads: &[KeyPrefix], last: KeyPrefix) -> &[KeyPrefix] {
+fn prefixes_until(heads: &[KeyPrefix], last: KeyPrefix) -> &[KeyPrefix] {
     &heads[..heads.partition_point(|one| *one <= last)]
 }
 

@@ -135,7 +135,7 @@ impl Store {
     /// command may run as another user than the nodes do.
     pub(crate) async fn grant_access(&self, directory: &str) -> Result<(), BackupError> {
         let shared = self.opened.medium.grant_access(directory).await;
-        shared.map_err(|source| self.failed(&format!("let the nodes read {directory}"), source))
+        shared.map_err(|source| self.request_error(&format!("let the nodes read {directory}"), source))
     }
 
     /// Lists the top-level files and directories, without recursion.
@@ -298,8 +298,8 @@ impl Store {
                 let mut results = client.delete_stream(stream::iter(paths).boxed());
                 while let Some(result) = results.next().await {
                     match result {
-                        // If this is the answer to the whole request, `Place::delete_files`
-                        // notices that the files are still there.
+                        // If "not found" is the response to the whole bulk delete,
+                        // `Place::delete_files` notices that the files still exist.
                         Ok(_) | Err(Error::NotFound { .. }) => {}
                         Err(error) => return Err(error),
                     }
@@ -317,7 +317,7 @@ impl Store {
     /// such files, and no listing shows them.
     pub(crate) async fn delete_partial(&self, directory: &str, age: Duration) -> Result<(), BackupError> {
         let deleted = self.opened.medium.delete_partial(directory, age).await;
-        deleted.map_err(|source| self.failed(&format!("delete in {directory}"), source))
+        deleted.map_err(|source| self.request_error(&format!("delete in {directory}"), source))
     }
 
     /// Retries a request until it succeeds, fails permanently, or times out. `lacks` is given for a
@@ -333,18 +333,18 @@ impl Store {
     {
         let mut attempts = self.retries.begin();
         loop {
-            let mut error = match self.attempt(lacks, &request).await {
+            let mut error = match self.attempt_request(lacks, &request).await {
                 Ok(answer) => {
                     self.learned.has_answered.store(true, Ordering::Relaxed);
                     return Ok(answer);
                 }
                 Err(error) => error,
             };
-            // The address is right if it has worked before.
+            // The bucket's address is right if an earlier request has reached it.
             if error.fault == Fault::Unreachable && self.learned.has_answered.load(Ordering::Relaxed) {
                 error.fault = Fault::Transient;
             }
-            let error = self.failed(what, error);
+            let error = self.request_error(what, error);
             if !attempts.wait(&error).await {
                 return Err(error);
             }
@@ -352,7 +352,7 @@ impl Store {
     }
 
     /// Makes a request once, and again in its basic form if the service does not understand it.
-    async fn attempt<T, F>(
+    async fn attempt_request<T, F>(
         &self,
         lacks: Option<&AtomicBool>,
         request: &impl Fn(Client) -> F,
@@ -400,7 +400,7 @@ impl Store {
         self.directory(directory).join(file)
     }
 
-    fn failed(&self, what: &str, source: StoreError) -> BackupError {
+    fn request_error(&self, what: &str, source: StoreError) -> BackupError {
         BackupError::Store {
             what: format!("{}: cannot {what}", self.shown),
             source,

@@ -15,7 +15,7 @@ pub type Work = Box<dyn FnOnce() + Send>;
 pub struct Workers(Arc<dyn Fn(Work) -> BoxFuture<'static, ()> + Send + Sync>);
 
 impl Workers {
-    /// Workers that do a piece of work when the future of `run` is polled.
+    /// Workers that pass each piece of work to `run`, and await the future that it returns.
     pub fn new<F>(run: impl Fn(Work) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = ()> + Send + 'static,

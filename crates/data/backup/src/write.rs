@@ -24,11 +24,11 @@ use crate::{BackupError, frames};
 
 /// A file ends once it has an eighth of the size of those before it, within these limits. So a
 /// small backup also loses only a small part if it is interrupted.
-const FILE_BYTES: (u64, u64) = (64 << 10, 16 << 20);
+const FILE_BYTES_RANGE: (u64, u64) = (64 << 10, 16 << 20);
 /// Number of files that are stored at the same time.
 const FILES_AT_ONCE: usize = 4;
-/// The progress file lists all files, so it is rewritten only when the new files are at least one
-/// in this many.
+/// The progress file lists all files, so it is rewritten only once the number of new files reaches
+/// the total divided by this number.
 const PROGRESS_EVERY: usize = 100;
 
 /// What the node said about the state that it is sending.
@@ -79,7 +79,7 @@ struct Piece<T> {
 enum PieceEnd {
     /// More rows may follow.
     At(Bookmark),
-    /// This is the last piece, with the summary of all rows.
+    /// The last piece of the backup, with the summary of all rows.
     Whole(RowsSummary),
 }
 
@@ -139,7 +139,7 @@ impl<'r> Writer<'r> {
         }
     }
 
-    /// What is stored so far.
+    /// The progress of the backup: the files that are stored so far.
     pub fn progress(&self) -> &Progress {
         &self.progress
     }
@@ -176,7 +176,7 @@ impl<'r> Writer<'r> {
             let file = stored.next().await.expect("the last file ends the loop")?;
             match file.end {
                 PieceEnd::At(bookmark) => self.progress.bookmark = bookmark,
-                PieceEnd::Whole(summary) => return Ok(self.complete(file.content, summary).await?),
+                PieceEnd::Whole(summary) => return Ok(self.write_manifest(file.content, summary).await?),
             }
             let files = &mut self.progress.manifest.shards[0].files;
             files.push(file.content);
@@ -203,7 +203,7 @@ impl<'r> Writer<'r> {
 
     /// Stores the manifest. The last file is never part of the progress, because nothing may follow
     /// it.
-    async fn complete(&self, last: StoredFile, summary: RowsSummary) -> Result<Manifest, BackupError> {
+    async fn write_manifest(&self, last: StoredFile, summary: RowsSummary) -> Result<Manifest, BackupError> {
         let Reservation { place, name, .. } = self.reserved;
         let mut manifest = self.progress.manifest.clone();
         let shard = &mut manifest.shards[0];
@@ -273,7 +273,7 @@ fn compress_chunks<'s, E: Send + 's>(
 /// Batches chunks into files. `bytes` is the size of the files before them.
 fn batch_files<'s, E: Send + 's>(chunks: Pieces<'s, Bytes, E>, bytes: u64) -> Pieces<'s, Vec<Bytes>, E> {
     let files = stream::try_unfold((chunks, bytes), |(mut chunks, mut bytes)| async move {
-        let full = bytes + (bytes / 8).clamp(FILE_BYTES.0, FILE_BYTES.1);
+        let full = bytes + (bytes / 8).clamp(FILE_BYTES_RANGE.0, FILE_BYTES_RANGE.1);
         let mut content = Vec::new();
         while let Some(Piece { content: chunk, end }) = chunks.try_next().await? {
             bytes += chunk.len() as u64;
@@ -298,7 +298,7 @@ async fn store_file(
     let name = reserved.file_name(number);
     let nonce = (cipher.is_some() && format != Format::Plain).then(random_number);
     let seal = move || {
-        let mut content = frames::join(&chunks);
+        let mut content = frames::join_parts(&chunks);
         drop(chunks);
         if let Some(cipher) = cipher {
             cipher.encrypt(number as u32, nonce.unwrap_or(0), &mut content);

@@ -53,8 +53,9 @@ fn import_rules(config: v1::RealmConfig) -> RealmConfig {
     }
 }
 
-/// Adds the result that each record would have to the report. `existing` fetches the accounts of
-/// some items, or returns `None` if the cluster cannot provide them.
+/// Computes the result that the cluster would give each record, and adds it to the report.
+/// `existing` fetches the accounts of some items, or returns `None` if the cluster cannot provide
+/// them.
 pub fn check_all<E: From<Error>>(
     records: Records,
     wanted: Wanted,
@@ -335,7 +336,7 @@ mod tests {
     #[test]
     fn a_verified_identifier_displaces_an_unverified_one_where_the_realm_allows_it() {
         const ANN: &str = "ann@example.org";
-        const BEN: &str = "ben@example.org";
+        const BEN_EMAIL: &str = "ben@example.org";
         let created = v1::Reason::Unspecified;
         let taken = v1::Reason::IdentifierUnavailable;
         for (displace_unverified, displaced) in [(false, taken), (true, created)] {
@@ -368,9 +369,9 @@ mod tests {
                 cluster.import_item(item).reason()
             };
             assert_eq!(result(1, &[ANN], false), created);
-            assert_eq!(result(2, &[BEN], false), created);
+            assert_eq!(result(2, &[BEN_EMAIL], false), created);
             assert_eq!(result(3, &[ANN], false), taken, "neither has verified it");
-            assert_eq!(result(4, &[ANN, BEN], true), displaced, "from two accounts");
+            assert_eq!(result(4, &[ANN, BEN_EMAIL], true), displaced, "from two accounts");
             assert_eq!(
                 result(5, &[ANN], true),
                 taken,

@@ -80,7 +80,7 @@ pub(super) fn exported_revision(line: &AccountJson) -> Option<u64> {
     }
 }
 
-/// What existing accounts lose by an import.
+/// Counts the data that an import overwrites or removes in existing accounts.
 #[derive(Debug, Default)]
 pub(super) struct Losses {
     /// Number of lines that are older than the accounts that they change, and the first of them.
@@ -150,7 +150,7 @@ impl Losses {
 pub(super) struct RemovalCounts(BTreeMap<&'static str, u64>);
 
 impl RemovalCounts {
-    /// Counts what an account has before, but not after.
+    /// Counts the parts of an account that are in `before`, but not in `after`.
     pub(super) fn add(&mut self, before: &Account, after: &Account) {
         for had in &before.restrictions {
             let end = after
@@ -162,7 +162,10 @@ impl RemovalCounts {
                 *self.0.entry("restrictions_shortened").or_default() += 1;
             }
         }
-        for ((kind, had), (_, has)) in part_names(before).into_iter().zip(part_names(after)) {
+        for ((kind, had), (_, has)) in account_part_names(before)
+            .into_iter()
+            .zip(account_part_names(after))
+        {
             for _ in had.iter().filter(|one| !has.contains(one)) {
                 *self.0.entry(kind).or_default() += 1;
             }
@@ -171,7 +174,7 @@ impl RemovalCounts {
 }
 
 /// The names of an account's parts, by kind.
-fn part_names(account: &Account) -> [(&'static str, Vec<Vec<u8>>); 6] {
+fn account_part_names(account: &Account) -> [(&'static str, Vec<Vec<u8>>); 6] {
     let bytes = |name: &String| name.clone().into_bytes();
     let fields = [
         ("display_name", &account.display_name),

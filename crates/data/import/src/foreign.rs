@@ -154,7 +154,7 @@ impl Foreign {
     }
 
     /// Refuses a mapping file for a service, whose fields have fixed meanings.
-    fn refuse_service(&self) -> Result<(), Error> {
+    fn refuse_service_mapping(&self) -> Result<(), Error> {
         let Some(SourceFormat::Service(service, _)) = self.from else {
             return Ok(());
         };
@@ -167,7 +167,7 @@ impl Foreign {
 
     /// Checks that a mapping for `file` can be written to `draft`, before the whole file is read.
     pub(super) fn check_draft(&self, file: &Path, draft: &Path) -> Result<(), Error> {
-        self.refuse_service()?;
+        self.refuse_service_mapping()?;
         if is_special(file) || is_special(draft) {
             return Err(Error::invalid(
                 "--write-mapping reads and writes files, not streams",
@@ -184,7 +184,7 @@ impl Foreign {
     pub(super) fn mapping(&self, realm: Option<&v1::Realm>) -> Result<Mapping, Error> {
         let mut mapping = match &self.mapping {
             Some(file) => {
-                self.refuse_service()?;
+                self.refuse_service_mapping()?;
                 Mapping::load(file)?
             }
             None => Mapping::new(&self.maps).map_err(Error::invalid)?,

@@ -51,7 +51,7 @@ impl Input {
     /// is opened later, because its data may take a while to arrive.
     pub fn open(reading: Reading, realm: Option<v1::Realm>) -> Result<Input, Error> {
         let Reading { file, foreign, .. } = &reading;
-        let source = Source::of(file)?;
+        let source = Source::from_path(file)?;
         if let Some(draft) = &reading.write_mapping {
             foreign.check_draft(file, draft)?;
         }

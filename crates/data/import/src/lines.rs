@@ -191,7 +191,7 @@ fn convert_record(record: Record, wanted: &Wanted, are_items: bool) -> Read {
         }
         shared = wanted
             .survey
-            .resolve_shared(record.index, &mut account, &mut rest);
+            .resolve_shared_identifiers(record.index, &mut account, &mut rest);
         if let Some(shared) = shared.as_ref().filter(|shared| shared.is_ahead) {
             return Err(shared.message.clone());
         }

@@ -77,7 +77,8 @@ pub struct Pending {
     /// Names another record that has one of its identifiers, to explain a rejection for that
     /// reason.
     pub(super) shared: Option<String>,
-    /// What is lost if the record is rejected because an earlier one has its id.
+    /// The message about lost data, in case the record is rejected because an earlier record has
+    /// the same account id.
     pub(super) repeated: Option<String>,
     /// The revision that the account had when it was exported.
     pub(super) revision: Option<u64>,
@@ -505,7 +506,7 @@ impl Report {
     }
 
     /// The number of rejected lines that were neither printed nor stored, if any.
-    fn unlisted_note(&self) -> Option<String> {
+    fn unlisted_rejects_note(&self) -> Option<String> {
         let more = self
             .unlisted
             .checked_sub(PRINTED_REJECTS_MAX)
@@ -519,7 +520,7 @@ impl Report {
     /// Removes the progress bar and prints how many rejected lines were not shown.
     pub fn stop(&mut self) {
         self.progress.finish();
-        if let Some(more) = self.unlisted_note() {
+        if let Some(more) = self.unlisted_rejects_note() {
             self.progress.say(&more);
         }
     }

@@ -90,8 +90,8 @@ impl SavedProgress {
         self.places.is_empty()
     }
 
-    /// Continues after this record. Returns how many records were rejected up to it, by reason, if
-    /// known.
+    /// Resumes after the record with the index `after`. Returns how many records were rejected up
+    /// to it, by reason, if that is known.
     pub(super) fn resume(&mut self, after: u64) -> Option<BTreeMap<String, u64>> {
         let known = self.points.take();
         let point = known.into_iter().flatten().find(|point| point.index == after);

@@ -19,7 +19,7 @@ pub enum Source {
 }
 
 impl Source {
-    pub(super) fn of(path: &Path) -> Result<Self, Error> {
+    pub(super) fn from_path(path: &Path) -> Result<Self, Error> {
         if is_open_file(path) {
             return Ok(Source::Stream);
         }
@@ -147,19 +147,19 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("accounts.jsonl");
         std::fs::write(&path, "one\n").unwrap();
-        assert!(matches!(Source::of(&path), Ok(Source::File { bytes: 4 })));
-        // As `holdfast import /dev/fd/3 3< accounts.jsonl`.
+        assert!(matches!(Source::from_path(&path), Ok(Source::File { bytes: 4 })));
+        // The path of an open file, as in `holdfast import /dev/fd/3 3< accounts.jsonl`.
         let file = File::open(&path).unwrap();
         for directory in ["/dev/fd", "/proc/self/fd"] {
             let open = format!("{directory}/{}", file.as_raw_fd());
             assert!(
-                matches!(Source::of(Path::new(&open)), Ok(Source::Stream)),
+                matches!(Source::from_path(Path::new(&open)), Ok(Source::Stream)),
                 "{open}"
             );
         }
         for path in ["-", "/dev/stdin"] {
             assert!(
-                matches!(Source::of(Path::new(path)), Ok(Source::Stream)),
+                matches!(Source::from_path(Path::new(path)), Ok(Source::Stream)),
                 "{path}"
             );
         }

@@ -204,7 +204,7 @@ impl Survey {
 
     /// Handles the identifiers of a record that other records get: moves them into an attribute, or
     /// returns the conflict.
-    pub(super) fn resolve_shared(
+    pub(super) fn resolve_shared_identifiers(
         &self,
         index: u64,
         account: &mut AccountJson,

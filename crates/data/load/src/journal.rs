@@ -53,7 +53,7 @@ impl Entry {
         self.result = Some(verdict.result);
     }
 
-    pub(crate) fn growth(&self) -> Usage {
+    pub(crate) fn usage_growth(&self) -> Usage {
         Usage {
             accounts: self.accounts,
             held_accounts: self.held_accounts,

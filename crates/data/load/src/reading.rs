@@ -116,7 +116,7 @@ impl Load<'_> {
         }
         observer.begin(Stage::Reading, read.units, total);
         let work = |batch: Batch<T>| {
-            let entries = self.evaluate_all(&state, convert(batch.lines)?)?;
+            let entries = self.evaluate_lines(&state, convert(batch.lines)?)?;
             let read = Position {
                 index: entries.last().map_or(0, |last| last.index),
                 units: batch.units,
@@ -138,7 +138,7 @@ impl Load<'_> {
             });
             std::thread::scope(|scope| {
                 let syncing = scope.spawn(|| {
-                    let synced = unsynced.take().map_or(Ok(()), |round| self.sync(round));
+                    let synced = unsynced.take().map_or(Ok(()), |round| self.sync_round(round));
                     is_synced.store(true, Ordering::Relaxed);
                     synced
                 });
@@ -167,10 +167,10 @@ impl Load<'_> {
             )?;
             unsynced = Some((lengths, read.clone(), is_read));
         }
-        unsynced.map_or(Ok(()), |round| self.sync(round))
+        unsynced.map_or(Ok(()), |round| self.sync_round(round))
     }
 
-    fn sync(&self, round: (Vec<u64>, Position, bool)) -> Result<()> {
+    fn sync_round(&self, round: (Vec<u64>, Position, bool)) -> Result<()> {
         self.spill.sync()?;
         self.update_checkpoint(|checkpoint| (checkpoint.lengths, checkpoint.read, checkpoint.is_read) = round)
     }
@@ -218,7 +218,7 @@ impl Load<'_> {
         }
     }
 
-    fn evaluate_all(&self, state: &Arc<InitialState>, lines: Vec<Line>) -> Result<Vec<Entry>> {
+    fn evaluate_lines(&self, state: &Arc<InitialState>, lines: Vec<Line>) -> Result<Vec<Entry>> {
         let realm = read_realm(&**state, state.realm, None)?;
         let view = Arc::new(ClaimTrackingView {
             state: state.clone(),

@@ -26,11 +26,11 @@ pub(crate) struct Settling<'l> {
 }
 
 impl Load<'_> {
-    /// Runs the stages after `reading`. `each` must ask for the [result](Settling::result) of every
-    /// line, but may skip a line that duplicates the account of an earlier one.
+    /// Runs the stages after `reading`. `each` must ask for the [result](Settling::line_result) of
+    /// every line, but may skip a line that duplicates the account of an earlier one.
     pub(crate) fn settle(&self, mut each: impl FnMut(&mut Settling<'_>, Entry) -> Result<()>) -> Result<()> {
         let collisions = self.find_collisions()?;
-        let tables = self.sort(&collisions.deferred)?;
+        let tables = self.sort_row_files(&collisions.deferred)?;
         let (order, staging) = (self.order, self.order.engine.staging());
         order
             .observer
@@ -76,7 +76,7 @@ impl Settling<'_> {
     /// item.
     pub(crate) fn line_result(&mut self, line: Entry) -> Result<Option<v1::ImportItemResult>> {
         if line.result.is_some() && !self.collisions.deferred.has(line.index) {
-            self.usage = self.usage + line.growth();
+            self.usage = self.usage + line.usage_growth();
             return Ok(line.result);
         }
         let Some(item) = line.decode_item()? else {

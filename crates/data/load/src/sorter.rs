@@ -42,7 +42,8 @@ impl Sorter {
     }
 
     pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
-        // Also count a `Row` per pair, because the caller may keep each sorted pair as one.
+        // Also count the size of a `Row` for each pair, because the caller may keep every sorted
+        // pair in a `Row`.
         let beside = (self.entries.len() + 1) * (size_of::<SortEntry>() + size_of::<Row>());
         if self.pairs.len() + key.len() + value.len() + beside > self.bytes_max {
             self.write_run()?;

@@ -48,7 +48,7 @@ impl Load<'_> {
     }
 
     /// Returns the tables with the rows of all lines that are not deferred.
-    pub(crate) fn sort(&self, deferred: &LineBitmap) -> Result<Vec<StagedTable>> {
+    pub(crate) fn sort_row_files(&self, deferred: &LineBitmap) -> Result<Vec<StagedTable>> {
         let (order, (tables, earlier)) = (self.order, self.staged_tables()?);
         let next = tables.last().map_or(0, |last| last.number + 1);
         order.runtime.block_on(order.engine.staging().discard(next))?;

@@ -17,7 +17,7 @@ use crate::{Error, Result};
 
 pub(crate) const JOURNAL_FILE: usize = 0;
 
-/// The file numbering for this many slot ranges.
+/// How the temporary files are numbered. The field is the number of slot ranges.
 #[derive(Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct SpillLayout(usize);
 

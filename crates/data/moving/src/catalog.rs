@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use holdfast_sinks::Error;
 use tokio_postgres::{Client, Row};
 
-pub(crate) use self::unqueued::{TIMELINE, fingerprints, unlisted_tables, volatility_warnings};
+pub(crate) use self::unqueued::{TIMELINE_FINGERPRINT, fingerprints, unlisted_tables, volatility_warnings};
 use crate::Attempt;
 use crate::settings::Settings;
 
-/// `used`: the view `$1` and all that it reads. `watched`: the tables `$2` and their partitions.
-const RELATIONS: &str = "
+/// Two SQL CTEs. `used` is the view `$1` and every relation that it reads. `watched` is the tables
+/// `$2` and their partitions.
+const RELATIONS_SQL: &str = "
     WITH RECURSIVE used (class, id) AS (
         SELECT 'pg_class'::regclass::oid, $1::text::regclass::oid
         UNION SELECT refclassid, refobjid FROM used
@@ -27,15 +28,15 @@ const RELATIONS: &str = "
 
 /// A table whose changes are queued.
 pub(crate) struct Table {
-    /// With its schema, and quoted.
+    /// The table's quoted name, with its schema.
     pub(crate) name: String,
     /// The column with the user's ID, not quoted.
     pub(crate) column: String,
     pub(crate) has_index: bool,
 }
 
-/// The tables of the settings, without those that have no column for the user.
-pub(crate) async fn listed(db: &Client, settings: &Settings) -> Attempt<Vec<Table>> {
+/// The tables that the settings list, except those without a column for the user's ID.
+pub(crate) async fn listed_tables(db: &Client, settings: &Settings) -> Attempt<Vec<Table>> {
     let sql = "SELECT format('%s.%I', relnamespace::regnamespace, relname),
                       EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indkey[0] = attnum)
                FROM pg_class c JOIN pg_attribute ON attrelid = c.oid
@@ -58,7 +59,7 @@ pub(crate) async fn listed(db: &Client, settings: &Settings) -> Attempt<Vec<Tabl
     Ok(tables)
 }
 
-/// Runs a query that uses the CTEs of [`RELATIONS`]. `with_constant` includes the listed tables
+/// Runs a query that uses the CTEs of [`RELATIONS_SQL`]. `with_constant` includes the listed tables
 /// that have no triggers.
 async fn query_relations(
     db: &Client,
@@ -72,15 +73,15 @@ async fn query_relations(
         .filter(|(_, column)| with_constant || !column.is_empty());
     let tables: Vec<&String> = tables.map(|(name, _)| name).collect();
     Ok(db
-        .query(&format!("{RELATIONS} {query}"), &[&settings.view, &tables])
+        .query(&format!("{RELATIONS_SQL} {query}"), &[&settings.view, &tables])
         .await?)
 }
 
-fn texts(rows: &[Row]) -> Vec<String> {
+fn first_column_texts(rows: &[Row]) -> Vec<String> {
     rows.iter().map(|row| row.get(0)).collect()
 }
 
-/// One sentence for each table whose triggers are missing or disabled.
+/// A message for each table whose triggers are missing or disabled.
 pub(crate) async fn missing_triggers(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
     let query =
         "SELECT format('a trigger of %s is missing or disabled; run the SQL of `holdfast move setup` again',
@@ -88,7 +89,9 @@ pub(crate) async fn missing_triggers(db: &Client, settings: &Settings) -> Attemp
                  FROM watched WHERE 3 <> (
                      SELECT count(*) FROM pg_trigger WHERE tgrelid = id AND (tgname = 'holdfast_fence'
                          OR tgname IN ('holdfast_queue', 'holdfast_truncate') AND tgenabled = 'A'))";
-    Ok(texts(&query_relations(db, settings, false, query).await?))
+    Ok(first_column_texts(
+        &query_relations(db, settings, false, query).await?,
+    ))
 }
 
 /// The tables whose fence does not match `is_up`. A missing trigger counts as a disabled fence.
@@ -102,10 +105,12 @@ pub(crate) async fn tables_with_wrong_fence(
          WHERE coalesce(tgenabled, 'D') <> '{}' ORDER BY 1",
         if is_up { 'A' } else { 'D' }
     );
-    Ok(texts(&query_relations(db, settings, false, &query).await?))
+    Ok(first_column_texts(
+        &query_relations(db, settings, false, &query).await?,
+    ))
 }
 
-/// One sentence for each table whose trigger reads a column that is gone.
+/// A message for each table whose trigger reads a column that no longer exists.
 pub(crate) async fn broken_triggers(db: &Client) -> Attempt<Vec<String>> {
     let query = "
         SELECT format('each write to %s fails, because the column that its trigger reads was renamed or dropped',
@@ -113,7 +118,7 @@ pub(crate) async fn broken_triggers(db: &Client) -> Attempt<Vec<String>> {
         FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid
         WHERE tgname = 'holdfast_queue' AND tgparentid = 0 AND NOT EXISTS (
             SELECT FROM pg_attribute WHERE attrelid = tgrelid AND strpos(prosrc, format('(OLD.%I::text)', attname)) > 0)";
-    Ok(texts(&db.query(query, &[]).await?))
+    Ok(first_column_texts(&db.query(query, &[]).await?))
 }
 
 /// Names the oldest other transaction that writes to the tables, or has locked rows of them.
@@ -124,11 +129,11 @@ pub(crate) async fn oldest_writer(db: &Client, settings: &Settings) -> Attempt<S
         WHERE relation IN (TABLE watched) AND database = datid AND datname = current_database() AND granted
         AND mode NOT IN ('AccessShareLock', 'ShareUpdateExclusiveLock') AND pid <> pg_backend_pid()
         ORDER BY age(backend_xid) DESC NULLS LAST, xact_start LIMIT 1";
-    let oldest = texts(&query_relations(db, settings, false, query).await?).pop();
+    let oldest = first_column_texts(&query_relations(db, settings, false, query).await?).pop();
     Ok(oldest.unwrap_or_else(|| "it has ended since".to_owned()))
 }
 
-/// One sentence for each table whose trigger was made for another column.
+/// A message for each table whose trigger was created for another ID column than the settings name.
 pub(crate) async fn triggers_on_wrong_column(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
     let (tables, columns): (Vec<&String>, Vec<&String>) = settings.tables.iter().unzip();
     let query = "
@@ -136,10 +141,10 @@ pub(crate) async fn triggers_on_wrong_column(db: &Client, settings: &Settings) -
         FROM unnest($1::text[], $2::text[]) s (tab, col)
         JOIN pg_trigger ON tgrelid = to_regclass(tab) AND tgname = 'holdfast_queue' JOIN pg_proc p ON p.oid = tgfoid
         WHERE col <> '' AND strpos(prosrc, format('(OLD.%I::text)', col)) = 0";
-    Ok(texts(&db.query(query, &[&tables, &columns]).await?))
+    Ok(first_column_texts(&db.query(query, &[&tables, &columns]).await?))
 }
 
-/// One sentence for each listed column that a trigger sees as NULL.
+/// A message for each listed ID column that is virtual, so that a trigger reads it as NULL.
 pub(crate) async fn virtual_columns(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
     let (tables, columns): (Vec<&String>, Vec<&String>) = settings.tables.iter().unzip();
     let query = "
@@ -150,7 +155,7 @@ pub(crate) async fn virtual_columns(db: &Client, settings: &Settings) -> Attempt
         SELECT format('%s.%I is a virtual column, which triggers cannot read, so changes of that table would be '
                       'lost; declare it STORED', id::regclass, col)
         FROM listed JOIN pg_attribute ON attrelid = id AND attname = col AND attgenerated = 'v'";
-    Ok(texts(&db.query(query, &[&tables, &columns]).await?))
+    Ok(first_column_texts(&db.query(query, &[&tables, &columns]).await?))
 }
 
 /// A column of a table, with quoted names. A partition's column counts as that of its listed
@@ -159,9 +164,9 @@ pub(crate) async fn virtual_columns(db: &Client, settings: &Settings) -> Attempt
 pub(crate) struct TableColumn {
     pub(crate) table: String,
     pub(crate) name: String,
-    /// Whether the settings name it as the user's ID.
+    /// Whether the settings name this column as the user's ID.
     pub(crate) is_listed: bool,
-    /// See [`kind`].
+    /// The kind of the column's type, see [`type_kind_sql`].
     pub(crate) kind: String,
 }
 
@@ -169,9 +174,9 @@ pub(crate) struct TableColumn {
 /// table's OID and its number.
 pub(crate) struct Schema {
     pub(crate) view: u32,
-    /// The stored queries of the view and of those that it reads.
+    /// The stored query trees of the view and of the views that it reads, each with the view's OID.
     pub(crate) queries: Vec<(u32, String)>,
-    /// The operators `=`, with the [`kind`] of what they compare.
+    /// The equality operators by OID, each with the [kind of type](type_kind_sql) that it compares.
     pub(crate) equalities: BTreeMap<u32, String>,
     /// Whether the view's ID is text, so that only its exact spelling finds a user.
     pub(crate) has_text_id: bool,
@@ -183,7 +188,7 @@ pub(crate) struct Schema {
 }
 
 /// SQL for the kind of the type with this OID: `text`, `integer`, or the name of any other.
-fn kind(oid: &str) -> String {
+fn type_kind_sql(oid: &str) -> String {
     format!(
         "(SELECT CASE WHEN base = ANY ('{{text,varchar,bpchar,name}}'::regtype[]) THEN 'text'
                       WHEN base = ANY ('{{int2,int4,int8}}'::regtype[]) THEN 'integer' ELSE base::text END
@@ -192,9 +197,9 @@ fn kind(oid: &str) -> String {
     )
 }
 
-/// `id_number`: the number of the view's column with the ID.
+/// Reads the [`Schema`] from the catalog. `id_number` is the number of the view's ID column.
 pub(crate) async fn schema(db: &Client, settings: &Settings, id_number: u32) -> Attempt<Schema> {
-    let kind_of_column = kind("atttypid");
+    let kind_of_column = type_kind_sql("atttypid");
     let query = format!(
         "SELECT attrelid, {kind_of_column} = 'text',
                 ARRAY(SELECT oid FROM pg_collation WHERE NOT collisdeterministic AND oid <> attcollation)
@@ -203,14 +208,14 @@ pub(crate) async fn schema(db: &Client, settings: &Settings, id_number: u32) -> 
     let first = db.query_one(&query, &[&settings.view, &id_number]).await?;
     let query = format!(
         "SELECT o.oid, {} FROM pg_operator o WHERE oprname = '=' AND oprleft <> 0",
-        kind("oprleft")
+        type_kind_sql("oprleft")
     );
     let equalities = db.query(&query, &[]).await?;
     let query = "SELECT ev_class, ev_action::text FROM read JOIN pg_rewrite ON ev_class = read.oid
                  WHERE relkind = 'v' AND ev_type = '1'";
     let queries = query_relations(db, settings, false, query).await?;
     let query = format!(
-        "{RELATIONS}, listed (id, root, col, depth) AS (
+        "{RELATIONS_SQL}, listed (id, root, col, depth) AS (
              SELECT to_regclass(tab)::oid, to_regclass(tab)::oid, col, 0 FROM unnest($2::text[], $3::text[]) s (tab, col)
              UNION ALL SELECT inhrelid, root, col, depth + 1 FROM listed JOIN pg_inherits ON inhparent = id
          )
@@ -245,18 +250,20 @@ pub(crate) async fn schema(db: &Client, settings: &Settings, id_number: u32) -> 
     })
 }
 
-/// One sentence for each other table that refers to the users.
-pub(crate) async fn foreign_keys(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+/// A warning for each unlisted table with a foreign key to the users.
+pub(crate) async fn foreign_key_warnings(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
     let query =
         "SELECT DISTINCT format('%s has a foreign key to %s, where new users arrive late after the switch',
                                         conrelid::regclass, confrelid::regclass)
                  FROM pg_constraint
                  WHERE conparentid = 0 AND confrelid IN (TABLE watched) AND conrelid NOT IN (TABLE watched)";
-    Ok(texts(&query_relations(db, settings, false, query).await?))
+    Ok(first_column_texts(
+        &query_relations(db, settings, false, query).await?,
+    ))
 }
 
-/// One sentence for each listed table with columns that the view does not read.
-pub(crate) async fn unread_columns(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+/// A warning for each listed table with columns that the view does not read.
+pub(crate) async fn unread_column_warnings(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
     let query = "
         SELECT format('after the switch, the fence also refuses writes to these columns of %s, which the view '
                       'does not read: %s', attrelid::regclass, string_agg(quote_ident(attname), ', ' ORDER BY attnum))
@@ -266,11 +273,14 @@ pub(crate) async fn unread_columns(db: &Client, settings: &Settings) -> Attempt<
             JOIN pg_depend ON classid = 'pg_rewrite'::regclass AND objid = r.oid
             WHERE refclassid = 'pg_class'::regclass AND refobjid = attrelid AND refobjsubid = attnum)
         GROUP BY attrelid ORDER BY 1";
-    Ok(texts(&query_relations(db, settings, false, query).await?))
+    Ok(first_column_texts(
+        &query_relations(db, settings, false, query).await?,
+    ))
 }
 
-/// Sentences about standbys that are disconnected, or whose progress this user may not see.
-pub(crate) async fn unknown_standbys(db: &Client) -> Attempt<Vec<String>> {
+/// Warnings about standbys that are disconnected, or whose progress this PostgreSQL user may not
+/// see.
+pub(crate) async fn standby_warnings(db: &Client) -> Attempt<Vec<String>> {
     let query =
         "SELECT DISTINCT format('the progress of the standbys is hidden; GRANT pg_read_all_stats TO %I',
                                         session_user)
@@ -278,7 +288,7 @@ pub(crate) async fn unknown_standbys(db: &Client) -> Attempt<Vec<String>> {
                  UNION ALL
                  SELECT format('the standby of the slot %s would miss the fence; connect it, or drop the slot', slot_name)
                  FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active";
-    Ok(texts(&db.query(query, &[]).await?))
+    Ok(first_column_texts(&db.query(query, &[]).await?))
 }
 
 /// Whether all connected physical standbys have flushed the WAL up to this position.

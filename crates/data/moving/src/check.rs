@@ -26,22 +26,23 @@ use crate::{
     Attempt, Move, Progress, catalog, encoding, message_with_hint, problems, realm, timeline, without_retry,
 };
 
-/// Estimates for a realistic account. `docs/performance.md` has measurements.
+/// The disk space of a typical account, an estimate like the rate below. `docs/performance.md` has
+/// measurements.
 const ACCOUNT_BYTES: u64 = 704;
 const USERS_PER_SECOND: u32 = 3_500;
 
 const LONG_COPY_SECONDS: u64 = 3_600;
 
 /// Findings beyond this many kinds are counted together.
-const KINDS_MAX: usize = 200;
+const FINDING_KINDS_MAX: usize = 200;
 const EXAMPLES_MAX: usize = 5;
 
-/// What a move would find.
+/// The result of `move check`: the problems that a move would have.
 #[derive(Debug, Default, Serialize)]
 pub struct Checked {
     /// The mapping file, if this check has written it. An operator should review it.
     pub new_mapping: Option<PathBuf>,
-    /// The users in the view.
+    /// The number of users in the view.
     pub users: u64,
     /// How many passwords have each form of hash.
     pub hash_forms: BTreeMap<&'static str, u64>,
@@ -49,9 +50,9 @@ pub struct Checked {
     pub findings: BTreeMap<String, Finding>,
     /// What would stop the move, and what to do.
     pub obstacles: Vec<String>,
-    /// What may slow it down or surprise.
+    /// Warnings about what may slow the move down, or surprise the operator.
     pub warnings: Vec<String>,
-    /// A rough estimate of the copy's time.
+    /// A rough estimate of how long the initial copy takes.
     pub copy_seconds: u64,
     /// A rough estimate of the space on each node.
     pub bytes_per_node: u64,
@@ -60,9 +61,9 @@ pub struct Checked {
 /// One kind of problem.
 #[derive(Debug, Default, Serialize)]
 pub struct Finding {
-    /// How often it occurs.
+    /// How many times the problem occurs.
     pub count: u64,
-    /// The IDs of the first users.
+    /// The IDs of the first few users with the problem.
     pub examples: Vec<String>,
 }
 
@@ -89,19 +90,19 @@ impl Move {
                 checked.new_mapping = Some(settings.mapping.clone());
             }
             let session = self.unchecked_session(&db).await?;
-            let mut ids = IdCheck::of(&db, settings, session.view.id_at).await?;
+            let mut ids = IdCheck::analyze_view(&db, settings, session.view.id_at).await?;
             checked.warnings.append(&mut ids.warnings);
             checked.obstacles = catalog::unlisted_tables(&db, settings).await?;
             checked
                 .obstacles
                 .extend(catalog::triggers_on_wrong_column(&db, settings).await?);
-            checked.obstacles.extend(catalog::unknown_standbys(&db).await?);
+            checked.obstacles.extend(catalog::standby_warnings(&db).await?);
             checked.obstacles.extend(catalog::broken_triggers(&db).await?);
             let needs = [
-                timeline::require_functions(&db).await,
+                timeline::require_wal_functions(&db).await,
                 ids.require_no_fault(),
                 realm::require_deletion_grace(&self.get_realm().await?),
-                session.require_ids().await,
+                session.require_plain_ids().await,
                 PutBack::prepare(&db, settings).await.map(drop),
                 self.end_of_feed().await.map(drop),
             ];
@@ -123,7 +124,8 @@ impl Move {
                 .users_per_second_max
                 .map_or(u32::MAX, Into::into)
                 .min(USERS_PER_SECOND);
-            // The copy does all that this check has done, and also writes.
+            // The initial copy takes longer than this check, because it does the same work and also
+            // writes.
             checked.copy_seconds = checked.users.div_ceil(rate.into()).max(measured_seconds);
             if checked.copy_seconds > LONG_COPY_SECONDS {
                 let hint = "the copy takes over an hour; `holdfast move load` fills a new cluster faster";
@@ -137,7 +139,7 @@ impl Move {
 
     /// The warnings that follow from PostgreSQL's system catalog.
     async fn warnings(&self, db: &Client) -> Attempt<Vec<String>> {
-        let tables = catalog::listed(db, &self.settings).await?.into_iter();
+        let tables = catalog::listed_tables(db, &self.settings).await?.into_iter();
         let mut all: Vec<String> = tables
             .filter(|table| !table.has_index)
             .map(|table| {
@@ -147,8 +149,8 @@ impl Move {
                 )
             })
             .collect();
-        all.extend(catalog::foreign_keys(db, &self.settings).await?);
-        all.extend(catalog::unread_columns(db, &self.settings).await?);
+        all.extend(catalog::foreign_key_warnings(db, &self.settings).await?);
+        all.extend(catalog::unread_column_warnings(db, &self.settings).await?);
         all.extend(catalog::volatility_warnings(db, &self.settings).await?);
         all.extend(encoding::limited_encoding(db).await?.map(|name| {
             format!(
@@ -172,7 +174,7 @@ impl Move {
                 let first = db
                     .query(&format!("{} LIMIT {}", columns.select(), view::PAGE), &[])
                     .await;
-                first.map_err(crate::redacted)?
+                first.map_err(crate::redact_error)?
             }
         };
         for row in &rows {
@@ -197,25 +199,25 @@ impl Session<'_> {
         let on_disk = |error| Error::io("a temporary file", &error).hint("TMPDIR names another directory");
         let mut collisions = Collisions::new().map_err(on_disk)?;
         let mut remarks = BTreeMap::<_, Finding>::new();
-        let estimate = view.estimate(db).await?;
+        let estimate = view.estimate_users(db).await?;
         let mut pages = self.compared_pages();
         while let Some((page, mut results)) = pages.try_next().await? {
             results.retain(|_, result| problems::kind_of(result) == problems::UNREADABLE);
             for problem in problems::from_results(&page, &results) {
                 let mut what = format!("{}: {}", problem.kind, problem.detail);
-                if checked.findings.len() >= KINDS_MAX && !checked.findings.contains_key(&what) {
+                if checked.findings.len() >= FINDING_KINDS_MAX && !checked.findings.contains_key(&what) {
                     what = format!("{}: for other reasons", problem.kind);
                 }
                 checked.findings.entry(what).or_default().add(problem.user_id);
             }
             for (id, user) in page.iter().filter(|(id, _)| !results.contains_key(*id)) {
                 if let User::Present(user) = user {
-                    for claim in claims(user) {
+                    for claim in unique_keys(user) {
                         collisions.add(&claim, id).map_err(on_disk)?;
                     }
                     for remark in &user.remarks {
                         let what = format!("{}: {}", remark.field, remark.description);
-                        let is_counted = remarks.len() < KINDS_MAX || remarks.contains_key(&what);
+                        let is_counted = remarks.len() < FINDING_KINDS_MAX || remarks.contains_key(&what);
                         let what = if is_counted {
                             what
                         } else {
@@ -223,7 +225,7 @@ impl Session<'_> {
                         };
                         remarks.entry(what).or_default().add(id.clone());
                     }
-                    for form in credentials(user).filter_map(hash_form) {
+                    for form in credentials(user).filter_map(password_hash_format) {
                         *checked.hash_forms.entry(form).or_default() += 1;
                     }
                 }
@@ -249,7 +251,7 @@ impl Session<'_> {
         let users = self.view.users(self.db, &ids.collect()).await?;
         for (one, other) in pairs.iter().filter_map(|pair| pair.split_once(' ')) {
             if let (User::Present(first), User::Present(second)) = (&users[one], &users[other])
-                && !claims(first).is_disjoint(&claims(second))
+                && !unique_keys(first).is_disjoint(&unique_keys(second))
             {
                 let what = "collision: two users have the same identifier or passkey".to_owned();
                 checked
@@ -269,7 +271,7 @@ fn credentials(user: &Converted) -> impl Iterator<Item = &Value> {
 }
 
 /// The identifiers and passkeys of a user, which must be unique in the realm.
-fn claims(user: &Converted) -> BTreeSet<Vec<u8>> {
+fn unique_keys(user: &Converted) -> BTreeSet<Vec<u8>> {
     let passkeys = credentials(user).filter_map(|value| match value {
         Value::Passkey(passkey) => Some(passkey_claim(&passkey.raw_id).claim_bytes()),
         _ => None,
@@ -277,7 +279,7 @@ fn claims(user: &Converted) -> BTreeSet<Vec<u8>> {
     passkeys.chain(user.claims.clone()).collect()
 }
 
-fn hash_form(credential: &Value) -> Option<&'static str> {
+fn password_hash_format(credential: &Value) -> Option<&'static str> {
     let Value::PasswordHash(password) = credential else {
         return None;
     };

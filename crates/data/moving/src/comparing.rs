@@ -13,7 +13,8 @@ use crate::importer::{Importer, Results};
 use crate::session::Session;
 use crate::view::Users;
 
-/// Half of the streams that a node allows by default. `run` needs two more.
+/// The most import streams used at once: half of what a node allows by default. `run` needs two
+/// more.
 const STREAMS_MAX: usize = 8;
 
 impl Session<'_> {
@@ -30,14 +31,14 @@ impl Session<'_> {
             let Some(after) = after else {
                 return Attempt::Ok(None);
             };
-            let (rows, last) = view.paced_rows(db, after.as_deref()).await?;
+            let (rows, last) = view.throttled_rows(db, after.as_deref()).await?;
             Ok(Some((rows, last.map(Some))))
         });
         let idle = Rc::new(RefCell::new(Vec::new()));
         let compared = pages.map_ok(move |rows| {
             let idle = idle.clone();
             Box::pin(async move {
-                let users = view.converted(rows).await?;
+                let users = view.convert_rows(rows).await?;
                 let mut comparer = idle
                     .borrow_mut()
                     .pop()

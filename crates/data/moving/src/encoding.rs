@@ -23,10 +23,10 @@ pub(crate) async fn limited_encoding(db: &Client) -> Attempt<Option<String>> {
 impl Encoding {
     /// Replaces the characters that the encoding lacks with `?`. Probing them causes errors, so the
     /// connection must not be in a transaction.
-    pub(crate) async fn fit(&mut self, db: &Client, text: &str) -> Attempt<String> {
+    pub(crate) async fn replace_unsupported(&mut self, db: &Client, text: &str) -> Attempt<String> {
         let mut fitting = String::with_capacity(text.len());
         for one in text.chars() {
-            fitting.push(if one.is_ascii() || self.has(db, one).await? {
+            fitting.push(if one.is_ascii() || self.supports_char(db, one).await? {
                 one
             } else {
                 '?'
@@ -35,7 +35,7 @@ impl Encoding {
         Ok(fitting)
     }
 
-    async fn has(&mut self, db: &Client, one: char) -> Attempt<bool> {
+    async fn supports_char(&mut self, db: &Client, one: char) -> Attempt<bool> {
         if let Some(known) = self.0.get(&one) {
             return Ok(*known);
         }
@@ -48,7 +48,7 @@ impl Encoding {
     }
 }
 
-/// `jsonb` refuses a NUL in any encoding.
+/// Replaces the NUL characters in a JSON text, because `jsonb` refuses them in any encoding.
 pub(crate) fn without_nul(json: &str) -> String {
     let parts = json.split(r"\\").map(|part| part.replace(r"\u0000", "\u{fffd}"));
     parts.collect::<Vec<_>>().join(r"\\")

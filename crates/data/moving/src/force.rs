@@ -36,11 +36,11 @@ impl Move {
             let found = match self.target().await {
                 Ok(found) => {
                     if state.target.as_ref().is_some_and(|target| *target != found) {
-                        require_lost(&state, lost, &format!("the endpoints lead to {found}"))?;
+                        require_declared_lost(&state, lost, &format!("the endpoints lead to {found}"))?;
                     }
                     Some(found)
                 }
-                Err(Trouble::Passing(why)) => require_lost(&state, lost, &why).map(|()| None)?,
+                Err(Trouble::Passing(why)) => require_declared_lost(&state, lost, &why).map(|()| None)?,
                 Err(lasting) => return Err(lasting),
             };
             db.batch_execute("UPDATE holdfast_move.state SET verified_with = NULL")
@@ -50,9 +50,9 @@ impl Move {
                 make_queue_compare_only(&db).await?;
             }
             if let Some(found) = found {
-                Box::pin(self.close(&db, &state, &found)).await?;
+                Box::pin(self.close_realm(&db, &state, &found)).await?;
             }
-            timeline::admit(&db).await?;
+            timeline::allow_writes(&db).await?;
             self.enter(&db, state, Phase::Forced).await?;
             Ok(Forced {
                 complete_time: State::read(&db).await?.complete_time,
@@ -62,7 +62,7 @@ impl Move {
     }
 
     /// Closes the realm `found`. In a restored cluster, it is open if it was open in the backup.
-    async fn close(&self, db: &Client, state: &State, found: &str) -> Attempt<()> {
+    async fn close_realm(&self, db: &Client, state: &State, found: &str) -> Attempt<()> {
         if state.target.is_none() {
             self.require_no_other_realm(state).await?;
         }
@@ -82,9 +82,10 @@ impl Move {
         self.require_not_finished(state, &realm).await?;
         let is_open = realm.mirror.as_ref().is_none_or(|mirror| mirror.switched);
         if realm::is_mirror_of(&realm, state) {
-            // This comes first, because a retry could not tell that the closed realm had been open.
+            // Store the target before closing the realm, because a retry could not tell that the
+            // closed realm had been open.
             if is_open {
-                realm::retarget(db, found).await?;
+                realm::set_restored_target(db, found).await?;
             }
             // A promoted standby may have missed the copy too. A new copy would undo all later
             // changes.
@@ -119,8 +120,8 @@ async fn make_queue_compare_only(db: &Client) -> Attempt<()> {
         .await?)
 }
 
-/// Fails unless `lost` names the move's cluster. Before the first `run`, any ID does.
-fn require_lost(state: &State, lost: Option<&str>, why: &str) -> Attempt<()> {
+/// Fails unless `lost` is the ID of the move's cluster. Before the first `run`, any ID is accepted.
+fn require_declared_lost(state: &State, lost: Option<&str>, why: &str) -> Attempt<()> {
     let cluster = state.target.as_ref().and_then(|target| target.rsplit(' ').next());
     if lost.is_some() && (cluster.is_none() || lost == cluster) {
         return Ok(());

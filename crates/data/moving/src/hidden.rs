@@ -14,7 +14,7 @@ use crate::view::{User, Users};
 use crate::{Attempt, message_with_hint, refusal};
 
 /// How many pages of a table are read at once.
-const PAGES: i32 = 64;
+const PAGES_PER_READ: i32 = 64;
 
 fn function_error(name: &str, error: tokio_postgres::Error) -> Trouble {
     match error.code() {
@@ -27,9 +27,9 @@ fn function_error(name: &str, error: tokio_postgres::Error) -> Trouble {
 }
 
 /// The IDs of those users that have a row which the view hides.
-pub(crate) async fn among(db: &Client, users: &Users) -> Attempt<BTreeSet<String>> {
+pub(crate) async fn hidden_ids(db: &Client, users: &Users) -> Attempt<BTreeSet<String>> {
     let ids: Vec<&String> = users.keys().filter(|id| !users[*id].has_row()).collect();
-    if ids.is_empty() || Setup::of(db).await? == Setup::Release4 {
+    if ids.is_empty() || Setup::detect(db).await? == Setup::Release4 {
         return Ok(BTreeSet::new());
     }
     let sql = "SELECT id FROM holdfast_move.with_rows($1) id WHERE id = ANY ($1)";
@@ -40,7 +40,7 @@ pub(crate) async fn among(db: &Client, users: &Users) -> Attempt<BTreeSet<String
 
 /// Makes the hidden users look like soft-deleted ones.
 pub(crate) async fn treat_as_soft_deleted(db: &Client, users: &mut Users) -> Attempt<()> {
-    for id in among(db, users).await? {
+    for id in hidden_ids(db, users).await? {
         users.insert(id, User::Absent { has_row: true });
     }
     Ok(())
@@ -59,7 +59,7 @@ impl PageRange {
         let sql = "SELECT tgrelid,
                           generate_series(0, pg_relation_size(tgrelid) / current_setting('block_size')::int - 1, $1::int)
                    FROM pg_trigger WHERE tgname = 'holdfast_queue'";
-        let rows = db.query(sql, &[&PAGES]).await?;
+        let rows = db.query(sql, &[&PAGES_PER_READ]).await?;
         let parts = rows.iter().map(|row| PageRange {
             table: row.get(0),
             first_page: row.get(1),
@@ -67,10 +67,12 @@ impl PageRange {
         Ok(parts.collect())
     }
 
-    /// The IDs in its rows.
+    /// The user IDs in the rows of this page range.
     pub(crate) async fn ids(&self, db: &Client) -> Attempt<BTreeSet<String>> {
         let sql = "SELECT holdfast_move.ids_in($1::oid, $2, $3)";
-        let rows = db.query(sql, &[&self.table, &self.first_page, &PAGES]).await;
+        let rows = db
+            .query(sql, &[&self.table, &self.first_page, &PAGES_PER_READ])
+            .await;
         let rows = rows.map_err(|error| function_error("ids_in", error))?;
         Ok(rows.iter().map(|row| row.get(0)).collect())
     }

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_sinks::Error;
 use tokio_postgres::Client;
 
-use self::origins::{Column, ColumnReference, Compared, Found, Queries, Source};
+use self::origins::{Column, ColumnReference, Comparison, FromSource, Queries, QueryFacts};
 use self::tree::Tree;
 use crate::catalog::{self, Schema, TableColumn};
 use crate::settings::Settings;
@@ -27,15 +27,16 @@ use crate::{Attempt, refusal};
 /// The messages that result from checking the columns in `[tables]`.
 #[derive(Default)]
 pub(crate) struct IdCheck {
-    /// Changes would be lost.
+    /// Errors: with these settings, the triggers would miss changes.
     pub(crate) faults: Vec<String>,
-    /// There is no evidence either way.
+    /// Warnings about listed columns that can be neither proved nor disproved to hold the ID.
     pub(crate) warnings: Vec<String>,
 }
 
 impl IdCheck {
-    /// Judges the settings, if the view's column at `id_at` is the ID.
-    pub(crate) async fn of(db: &Client, settings: &Settings, id_at: usize) -> Attempt<Self> {
+    /// Checks the ID columns in the settings against the view, whose ID is in the column at
+    /// `id_at`.
+    pub(crate) async fn analyze_view(db: &Client, settings: &Settings, id_at: usize) -> Attempt<Self> {
         let schema = catalog::schema(db, settings, id_at as u32 + 1).await?;
         let views = schema
             .queries
@@ -44,7 +45,7 @@ impl IdCheck {
         let views: Option<BTreeMap<_, _>> = views.collect();
         let views = views.ok_or_else(|| Error::invalid("the stored query of the view cannot be read"))?;
         let mut queries = Queries::new(&views, &schema.equalities);
-        let Some(origins) = queries.of_view(schema.view, id_at as u32 + 1) else {
+        let Some(origins) = queries.view_origins(schema.view, id_at as u32 + 1) else {
             let fault = "the view computes its ID, or has a LIMIT, DISTINCT ON or window across users, so the \
                          triggers would queue other IDs; select the column that [tables] names";
             return Ok(IdCheck {
@@ -52,7 +53,7 @@ impl IdCheck {
                 ..IdCheck::default()
             });
         };
-        let evidence = Evidence::new(&schema, &origins, &queries.search());
+        let evidence = IdEvidence::new(&schema, &origins, &queries.collect_facts());
         let mut id_check = IdCheck {
             faults: catalog::virtual_columns(db, settings).await?,
             ..IdCheck::default()
@@ -60,7 +61,7 @@ impl IdCheck {
         let listed: BTreeSet<&TableColumn> = schema.columns.values().filter(|one| one.is_listed).collect();
         for column in listed {
             let (table, name) = (&column.table, &column.name);
-            match evidence.objection(column) {
+            match evidence.mismatch_reason(column) {
                 Some(why) => id_check.faults.push(format!(
                     "[tables] names {name} for {table}, but {why}, so changes of that table would be lost"
                 )),
@@ -87,7 +88,7 @@ impl IdCheck {
 }
 
 /// What the view and the foreign keys say about the columns of the tables.
-struct Evidence<'s> {
+struct IdEvidence<'s> {
     /// The columns that the view selects as the ID.
     selected: BTreeSet<&'s TableColumn>,
     /// `selected`, and all columns that the view compares with them.
@@ -103,8 +104,8 @@ struct Evidence<'s> {
     links: Vec<(&'s TableColumn, &'s TableColumn)>,
 }
 
-impl<'s> Evidence<'s> {
-    fn new(schema: &'s Schema, origins: &BTreeSet<ColumnReference>, found: &Found<'_>) -> Self {
+impl<'s> IdEvidence<'s> {
+    fn new(schema: &'s Schema, origins: &BTreeSet<ColumnReference>, found: &QueryFacts<'_>) -> Self {
         let named = |(one, other): &(Column, Column)| schema.columns.get(one).zip(schema.columns.get(other));
         let of_reads =
             |(one, other): (ColumnReference, ColumnReference)| named(&one.column.zip(other.column)?);
@@ -113,7 +114,7 @@ impl<'s> Evidence<'s> {
         let mut links: Vec<_> = found
             .compared
             .iter()
-            .flat_map(Compared::pairs)
+            .flat_map(Comparison::pairs)
             .filter_map(of_reads)
             .collect();
         let compared = transitive_closure(selected.clone(), &links);
@@ -130,14 +131,14 @@ impl<'s> Evidence<'s> {
                 .filter_map(of_reads)
                 .filter(move |pair| !is_loose && keeps_spelling(&schema.equalities[&one.operator], *pair))
         });
-        // A foreign key compares in the way of the column that it refers to.
+        // A foreign key compares values by the type and collation of the column that it references.
         let exact_keys = keys
             .iter()
             .copied()
             .filter(|pair| keeps_spelling(&pair.1.kind, *pair));
         let exact_links: Vec<_> = exact_comparisons.chain(exact_keys).collect();
-        let (read, free) = read_and_free(schema, origins, found);
-        Evidence {
+        let (read, free) = read_and_unconstrained(schema, origins, found);
+        IdEvidence {
             referring: transitive_closure(selected.clone(), &links),
             exact: transitive_closure(selected.clone(), &exact_links),
             selected,
@@ -149,7 +150,7 @@ impl<'s> Evidence<'s> {
     }
 
     /// Why a listed column does not have the view's ID.
-    fn objection(&self, column: &'s TableColumn) -> Option<String> {
+    fn mismatch_reason(&self, column: &'s TableColumn) -> Option<String> {
         let (table, name) = (&column.table, &column.name);
         let in_table = |all: &BTreeSet<&TableColumn>| -> Vec<String> {
             let own = all.iter().filter(|one| one.table == *table);
@@ -187,20 +188,24 @@ impl<'s> Evidence<'s> {
 }
 
 /// The column references that equal the ID in every row that contributes to the result.
-fn bound(origins: &BTreeSet<ColumnReference>, found: &Found<'_>) -> BTreeSet<ColumnReference> {
+fn columns_equal_to_id(
+    origins: &BTreeSet<ColumnReference>,
+    found: &QueryFacts<'_>,
+) -> BTreeSet<ColumnReference> {
     let mut steps = Vec::new();
-    for Compared { sides, restricts, .. } in &found.compared {
+    for Comparison { sides, restricts, .. } in &found.compared {
         steps.extend(restricts[0].then_some((&sides[1], &sides[0])));
         steps.extend(restricts[1].then_some((&sides[0], &sides[1])));
     }
-    // Of two columns of one row, only one need have the value.
+    // If a side may be either of two columns of the same row, the comparison proves nothing about a
+    // single column.
     steps.retain(|(_, to)| {
         to.iter()
             .zip(to.iter().skip(1))
             .all(|(one, next)| one.item != next.item)
     });
     let mut bound = origins.clone();
-    // A side with several columns has the ID only if each of them has.
+    // A side of a comparison with several possible columns equals the ID only if all of them do.
     let has_id = |bound: &BTreeSet<ColumnReference>, side: &BTreeSet<ColumnReference>| {
         let mut columns = side.iter().filter(|one| one.column.is_some()).peekable();
         columns.peek().is_some() && columns.all(|one| bound.contains(one))
@@ -214,22 +219,22 @@ fn bound(origins: &BTreeSet<ColumnReference>, found: &Found<'_>) -> BTreeSet<Col
     bound
 }
 
-/// See [`Evidence::read`] and [`Evidence::free`].
-fn read_and_free<'s>(
+/// Computes the column sets [`IdEvidence::read`] and [`IdEvidence::free`].
+fn read_and_unconstrained<'s>(
     schema: &'s Schema,
     origins: &BTreeSet<ColumnReference>,
-    found: &Found<'_>,
+    found: &QueryFacts<'_>,
 ) -> (BTreeSet<&'s TableColumn>, BTreeSet<&'s TableColumn>) {
-    let bound = bound(origins, found);
+    let bound = columns_equal_to_id(origins, found);
     // A view or a CTE has one set of `FROM` items, however often it is referenced. So each
     // reference must constrain the same output columns to the ID.
     let outputs = |item: &usize| {
         let own = bound.iter().filter(|one| one.item == *item);
         own.map(|one| one.output).collect::<BTreeSet<_>>()
     };
-    let is_inner = |source: &Source<'_>| match source {
-        Source::Relation(oid) => schema.queries.iter().any(|(view, _)| view == oid),
-        Source::With(..) => true,
+    let is_inner = |source: &FromSource<'_>| match source {
+        FromSource::Relation(oid) => schema.queries.iter().any(|(view, _)| view == oid),
+        FromSource::With(..) => true,
     };
     let inner = found.items.iter().filter(|(_, source)| is_inner(source));
     let hides_recursion = inner.clone().any(|(item, _)| found.in_recursion.contains(item));
@@ -240,7 +245,7 @@ fn read_and_free<'s>(
 
     let (mut read, mut free) = (BTreeSet::new(), BTreeSet::new());
     for (&column, named) in schema.columns.iter().filter(|(_, named)| named.is_listed) {
-        let (source, column) = (Source::Relation(column.0), Some(column));
+        let (source, column) = (FromSource::Relation(column.0), Some(column));
         for (&item, _) in found.items.iter().filter(|(_, other)| **other == source) {
             read.insert(named);
             let is_recursive = hides_recursion || found.in_recursion.contains(&item);

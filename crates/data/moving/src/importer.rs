@@ -16,11 +16,11 @@ use crate::view::{PAGE, User};
 use crate::{Attempt, Move};
 
 /// A stream is replaced at this age, before a node would end it for being idle.
-const AGE_MAX: Duration = Duration::from_secs(300);
+const STREAM_AGE_MAX: Duration = Duration::from_secs(300);
 
 pub(crate) struct Importer<'m> {
     migration: &'m Move,
-    /// `None`: only compare.
+    /// The mirror generation to write with. `None`: the users are only compared.
     generation: Option<u64>,
     import: Import,
     items: mpsc::UnboundedSender<v1::ImportItem>,
@@ -32,7 +32,7 @@ pub(crate) struct Importer<'m> {
 pub(crate) type Results = BTreeMap<String, v1::ImportItemResult>;
 
 impl<'m> Importer<'m> {
-    /// Connects when the first user is sent.
+    /// An importer that connects when the first user is sent.
     pub(crate) fn new(migration: &'m Move, generation: Option<u64>) -> Self {
         let mut options = ImportOptions::new(&migration.realm, new_request_id(), v1::ImportMode::Compare);
         options.window = PAGE as usize;
@@ -60,7 +60,7 @@ impl<'m> Importer<'m> {
         &mut self,
         users: impl IntoIterator<Item = (&String, &User)>,
     ) -> Attempt<Results> {
-        if self.opened.elapsed() > AGE_MAX {
+        if self.opened.elapsed() > STREAM_AGE_MAX {
             *self = Importer::new(self.migration, self.generation);
         }
         let users: Vec<_> = users.into_iter().collect();
@@ -90,7 +90,8 @@ impl<'m> Importer<'m> {
             match self.import.next().await {
                 Some(Ok(ImportEvent::Result(result))) => return Ok(result),
                 Some(Ok(ImportEvent::Resumed { .. })) => {}
-                // The outcome of a stream is unknown, so any error would look worth a retry.
+                // Mark a missing role as not applied. A stream's errors have an unknown outcome, so
+                // they would otherwise be retried.
                 Some(Err(mut error)) if error.reason == "ROLE_MISSING" => {
                     error.outcome = holdfast_client::Outcome::NotApplied;
                     return Err(error.into());

@@ -79,7 +79,7 @@ pub use self::verify::Verified;
 pub use self::view::Rows;
 
 /// The polling interval for the source's state and queue.
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The result of work that may succeed if it is tried again.
 type Attempt<T> = Result<T, Trouble>;
@@ -92,7 +92,7 @@ pub struct Move {
     settings: Settings,
     server: PostgresServer,
     client: Client,
-    /// `realms/{realm}`.
+    /// The realm's resource name, `realms/{realm}`.
     realm: String,
     call: CallOptions,
     notify: Notify,
@@ -150,7 +150,7 @@ fn data_error_state(error: &tokio_postgres::Error) -> Option<&str> {
 
 /// Converts an error of the view or of `put_back`. PostgreSQL's message is dropped if it may quote
 /// a value, which could be a secret.
-fn redacted(error: tokio_postgres::Error) -> Trouble {
+fn redact_error(error: tokio_postgres::Error) -> Trouble {
     match data_error_state(&error) {
         Some(state) => Error::invalid(format!(
             "a user's value causes the error {state}, which PostgreSQL's log explains"

@@ -17,7 +17,7 @@ use crate::view::{Rows, User, View};
 use crate::{Attempt, Move, catalog, queue, realm, refusal, timeline, without_retry};
 
 /// Comes before the load's ID in the column `reading`.
-const LOAD: &str = "load ";
+const LOAD_ID_PREFIX: &str = "load ";
 
 /// Reads the view for a cluster that does not run yet.
 pub struct Loader<'m> {
@@ -27,7 +27,7 @@ pub struct Loader<'m> {
     target: String,
     /// The name that the realm's mirror must have.
     pub source: String,
-    /// About how many users there are.
+    /// The estimated number of users.
     pub estimate: u64,
     /// Fingerprints that must be unchanged when an interrupted load resumes.
     pub facts: BTreeMap<String, String>,
@@ -42,17 +42,17 @@ impl Move {
             let source = State::read(&db).await?.source_name();
             Lock::Run.take(&db).await?;
             let rules = realm.config.clone().unwrap_or_default();
-            let unchecked = self.session_by_rules(&db, &rules);
-            let session = self.checked(&db, unchecked).await?;
-            session.require_ids().await?;
+            let unchecked = self.session_with_rules(&db, &rules);
+            let session = self.checked_session(&db, unchecked).await?;
+            session.require_plain_ids().await?;
             let view = session.view;
             let mut facts = catalog::fingerprints(&db, &self.settings).await?;
             facts.retain(|name, _| name == "the view");
             facts.insert("the mapping".to_owned(), view.conversion_id.clone());
             Ok(Loader {
                 migration: self,
-                estimate: view.estimate(&db).await?,
-                target: self.target_in(cluster),
+                estimate: view.estimate_users(&db).await?,
+                target: self.target_id_in(cluster),
                 db,
                 view,
                 source,
@@ -64,7 +64,8 @@ impl Move {
 }
 
 impl Loader<'_> {
-    /// The state. Fails unless the source has the newest data, and queues all its changes.
+    /// Reads the move's state. Fails unless the source has the newest data, and queues all its
+    /// changes.
     async fn state(&self) -> Attempt<State> {
         let state = State::read(&self.db).await?;
         if state.phase.has_fence() {
@@ -93,7 +94,8 @@ impl Loader<'_> {
         Ok(state)
     }
 
-    /// Makes the new cluster the move's target. Leaving another one needs the realm in `confirm`.
+    /// Makes the new cluster the move's target. If the move has another target already, `confirm`
+    /// must be the realm's ID.
     pub async fn begin(&self, id: &str, confirm: &str) -> Result<(), Error> {
         self.migration.check_confirmation(confirm)?;
         without_retry(Box::pin(async {
@@ -101,10 +103,11 @@ impl Loader<'_> {
             let is_unfinished = !state.is_copied
                 && state
                     .conversion_id
-                    .is_some_and(|conversion_id| conversion_id.starts_with(LOAD));
+                    .is_some_and(|conversion_id| conversion_id.starts_with(LOAD_ID_PREFIX));
             match state.target {
                 Some(target) if target == self.target && is_unfinished => {}
-                // A verification of either cluster would count for both.
+                // Refuse a second cluster with the same ID, because a verification of either would
+                // count for both.
                 Some(target) if target == self.target => {
                     return Err(refusal(
                         format!("{target} has been filled already"),
@@ -123,7 +126,7 @@ impl Loader<'_> {
                        copied = 0, copied_through = NULL, copied_per_second = NULL, is_copied = false,
                        verified_with = NULL, verify_time = NULL, complete_time = NULL, note = NULL";
             self.db
-                .execute(sql, &[&self.target, &format!("{LOAD}{id}")])
+                .execute(sql, &[&self.target, &format!("{LOAD_ID_PREFIX}{id}")])
                 .await?;
             Ok(())
         }))
@@ -135,7 +138,7 @@ impl Loader<'_> {
         without_retry(Box::pin(async {
             let state = self.state().await?;
             if state.target.as_ref() == Some(&self.target)
-                && state.conversion_id == Some(format!("{LOAD}{id}"))
+                && state.conversion_id == Some(format!("{LOAD_ID_PREFIX}{id}"))
             {
                 return Ok(());
             }
@@ -149,7 +152,7 @@ impl Loader<'_> {
 
     /// The next page of rows, and its last ID if more rows follow.
     pub async fn page(&self, after: Option<&str>) -> Result<(Rows, Option<String>), Error> {
-        without_retry(Box::pin(self.view.paced_rows(&self.db, after))).await
+        without_retry(Box::pin(self.view.throttled_rows(&self.db, after))).await
     }
 
     /// The item of each user, and whether the row has a problem that the item does not show.
@@ -164,12 +167,12 @@ impl Loader<'_> {
             })
     }
 
-    /// Leaves these users to `run`, which stores their problems.
+    /// Queues these users, so that `run` imports them again and stores their problems.
     pub async fn queue(&self, ids: &[String]) -> Result<(), Error> {
         without_retry(Box::pin(queue::add(&self.db, ids, false))).await
     }
 
-    /// Tells `run` that it need not copy.
+    /// Marks the initial copy as complete, so that `run` skips it.
     pub async fn end(&self, id: &str, users: u64) -> Result<(), Error> {
         self.require_own(id).await?;
         without_retry(Box::pin(async {

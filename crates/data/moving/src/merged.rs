@@ -14,11 +14,11 @@ use crate::Attempt;
 use crate::problems::{Cause, Facts, Problem, UNREADABLE};
 use crate::session::Session;
 
-const MERGED: &str = "its account is merged into another, which `switch` and `back` cannot accept; undo the \
+const MERGED_DETAIL: &str = "its account is merged into another, which `switch` and `back` cannot accept; undo the \
      merge, or give the survivor the row's bans and delete the row";
 
-/// Withdraws the acceptance of these problems. An import cannot write a merged account, so undoing
-/// the merge later would not restore the row's bans.
+/// Withdraws the acceptance of the problems of merged accounts. An import cannot write a merged
+/// account, so undoing the merge later would not restore the row's bans.
 pub(crate) async fn withdraw_acceptance(db: &Client) -> Attempt<()> {
     let is_merged = Facts::of(db).await?.has(Cause::Merged);
     let sql = format!("UPDATE holdfast_move.problems SET accepted = false WHERE {is_merged}");
@@ -39,7 +39,7 @@ impl Session<'_> {
         let ids: Vec<String> = unreadable.map(|one| one.user_id.clone()).collect();
         let merged = self.merged_among(&ids).await?;
         for problem in found.iter_mut().filter(|one| merged.contains(&one.user_id)) {
-            (problem.detail, problem.cause) = (MERGED.to_owned(), Some(Cause::Merged));
+            (problem.detail, problem.cause) = (MERGED_DETAIL.to_owned(), Some(Cause::Merged));
         }
         Ok(())
     }
@@ -68,13 +68,13 @@ impl Session<'_> {
             ids.extend(rows.iter().map(|row| row.get(0)));
         }
         for id in ids {
-            changes.extend(Box::pin(self.erased_with_survivor(&id)).await?);
+            changes.extend(Box::pin(self.merge_into_purged(&id)).await?);
         }
         Ok(())
     }
 
-    /// The merge of this account, if its last survivor is purged.
-    async fn erased_with_survivor(&self, id: &str) -> Attempt<Option<v1::AccountChange>> {
+    /// The change that merged this account, if the last survivor of its merge chain is purged.
+    async fn merge_into_purged(&self, id: &str) -> Attempt<Option<v1::AccountChange>> {
         let line = self
             .merge_chain(format!("{}/accounts/{id}", self.migration.realm))
             .await?;
@@ -102,7 +102,8 @@ impl Session<'_> {
                 .await
             {
                 Err(error) if error.reason == "ACCOUNT_PURGED" => line.ends_purged = true,
-                // A restored cluster may lack it. The problem stays.
+                // A restored cluster may lack the survivor's account. The row's problem then stays
+                // open.
                 Err(error) if error.reason == "ACCOUNT_NOT_FOUND" => {}
                 found => {
                     let account = found?.account.unwrap_or_default();

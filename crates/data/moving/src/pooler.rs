@@ -11,24 +11,25 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 
 use crate::Attempt;
 
-/// In a busy pool, a client may get the same session again by chance.
-const ROUNDS: usize = 5;
-/// How long a second connection may take.
+/// How often the session is probed. In a busy pool, a client may get the same session again by
+/// chance.
+const PROBE_ROUNDS: usize = 5;
+/// The timeout for opening the second connection of the probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Fails if `db` changes its session, or if another connection gets that session, too.
-pub(crate) async fn require_session(db: &Client, server: &PostgresServer) -> Attempt<()> {
-    let own = process(db).await?;
+pub(crate) async fn require_own_session(db: &Client, server: &PostgresServer) -> Attempt<()> {
+    let own = backend_pid(db).await?;
     // A limit may allow no second connection. A pooler that shares sessions would have a free one.
     let mut other = tokio::time::timeout(PROBE_TIMEOUT, server.connect())
         .await
         .ok()
         .and_then(Result::ok);
-    for _ in 0..ROUNDS {
-        // Twice, because two sessions may be handed out in turn.
-        let mut is_shared = process(db).await? != own || process(db).await? != own;
+    for _ in 0..PROBE_ROUNDS {
+        // Query twice, because a pooler may hand out two sessions in turn.
+        let mut is_shared = backend_pid(db).await? != own || backend_pid(db).await? != own;
         if let Some(client) = other.take()
-            && let Ok(Ok(found)) = tokio::time::timeout(PROBE_TIMEOUT, process(&client)).await
+            && let Ok(Ok(found)) = tokio::time::timeout(PROBE_TIMEOUT, backend_pid(&client)).await
         {
             is_shared |= found == own;
             other = Some(client);
@@ -42,8 +43,8 @@ pub(crate) async fn require_session(db: &Client, server: &PostgresServer) -> Att
     Ok(())
 }
 
-/// The ID of the server's process.
-async fn process(db: &Client) -> Attempt<Option<String>> {
+/// The process ID of the PostgreSQL backend that serves this connection.
+async fn backend_pid(db: &Client) -> Attempt<Option<String>> {
     let messages = db.simple_query("SELECT pg_backend_pid()").await?;
     Ok(messages.iter().find_map(|message| match message {
         SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),

@@ -20,8 +20,9 @@ use crate::importer::Results;
 use crate::released::{self, Setup};
 use crate::view::{User, Users};
 
-/// An extra path of a row with values that could not be converted. No setting accepts it.
-const UNCONVERTED: &str = "unconverted";
+/// The pseudo field path that marks a row with values that could not be converted. The setting
+/// `accept` cannot name it.
+const UNCONVERTED_PATH: &str = "unconverted";
 
 pub(crate) const COLLISION: &str = "collision";
 pub(crate) const UNREADABLE: &str = "unreadable";
@@ -36,23 +37,23 @@ const VANISHED: &str = "vanished";
 pub(crate) const NO_RETRY: &str = "'infinity'::timestamptz";
 
 /// The warning for a row that was never copied, and whose account may have changed since.
-const MAY_BE_NEWER: &str = "the row may lack later changes of the account, such as a ban, so re-apply them to the row \
-     or use `holdfast move settle` after a switch";
+const STALE_ROW_WARNING: &str = "the row may lack later changes of the account, such as a ban, so re-apply them to \
+     the row or use `holdfast move settle` after a switch";
 
 /// Why an account is not equal to its row.
 #[derive(Debug, Clone, Serialize)]
 pub struct Problem {
-    /// The ID in the source.
+    /// The user's ID in the source database.
     pub user_id: String,
     /// `collision`, `unreadable`, `incomplete`, `differs`, `stray`, `purged` or `vanished`.
     pub kind: String,
     /// The fields, and what is wrong with them. It has no secret.
     pub detail: String,
-    /// What to do about it.
+    /// What the operator should do about the problem.
     pub advice: String,
     #[serde(skip)]
     pub(crate) cause: Option<Cause>,
-    /// The fields or parts that differ, with commas.
+    /// The comma-separated paths of the fields that differ.
     #[serde(skip)]
     pub(crate) paths: Option<String>,
 }
@@ -94,16 +95,19 @@ pub(crate) fn from_results(users: &Users, results: &Results) -> Vec<Problem> {
             (User::Present(user), Some(result)) if kind_of(result) == DIFFERS => Problem {
                 paths: Some(match user.losses.is_empty() {
                     true => differing_paths(result),
-                    false => format!("{}, {UNCONVERTED}", differing_paths(result)),
+                    false => format!("{}, {UNCONVERTED_PATH}", differing_paths(result)),
                 }),
-                ..new(DIFFERS, with_losses(Some(differing_paths(result)), user))
+                ..new(DIFFERS, detail_with_losses(Some(differing_paths(result)), user))
             },
             (User::Present(user), Some(result)) => Problem {
                 cause: (result.reason() == v1::Reason::CredentialExists).then_some(Cause::PasskeyTaken),
-                ..new(kind_of(result), with_losses(Some(result.message.clone()), user))
+                ..new(
+                    kind_of(result),
+                    detail_with_losses(Some(result.message.clone()), user),
+                )
             },
             (User::Present(user), None) if !user.losses.is_empty() => {
-                new(INCOMPLETE, with_losses(None, user))
+                new(INCOMPLETE, detail_with_losses(None, user))
             }
             (_, None) => return None,
         })
@@ -111,9 +115,9 @@ pub(crate) fn from_results(users: &Users, results: &Results) -> Vec<Problem> {
     users.iter().filter_map(problem).collect()
 }
 
-/// A detail that also names the values that were not converted. A user has only one problem, and
-/// accepting it must not hide them.
-pub(crate) fn with_losses(rejection: Option<String>, user: &Converted) -> String {
+/// The problem's detail: the rejection, and the values that were not converted. A user has only one
+/// problem, so accepting it must not hide those values.
+pub(crate) fn detail_with_losses(rejection: Option<String>, user: &Converted) -> String {
     let losses = user
         .losses
         .iter()
@@ -182,7 +186,7 @@ pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_w
     if users.is_empty() {
         return Ok(());
     }
-    let (facts, has_columns) = match Setup::of(db).await? {
+    let (facts, has_columns) = match Setup::detect(db).await? {
         Setup::Current => (Facts::stored(), true),
         _ => (released::facts(), false),
     };
@@ -219,7 +223,11 @@ pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_w
         ids.push(&one.user_id);
         kinds.push(&one.kind);
         // A message may repeat a NUL from JSON, which PostgreSQL's text cannot hold.
-        details.push(encoding.fit(db, &one.detail.replace('\0', " ")).await?);
+        details.push(
+            encoding
+                .replace_unsupported(db, &one.detail.replace('\0', " "))
+                .await?,
+        );
     }
     db.execute(
         &sql,
@@ -269,7 +277,7 @@ pub(crate) async fn store_strays(db: &Client, ids: &[String]) -> Attempt<()> {
 /// Stores that `run` has refused to delete these accounts, because `count` users had vanished.
 /// Returns the detail.
 pub(crate) async fn store_vanished(db: &Client, ids: &[&String], count: usize) -> Attempt<String> {
-    let [column, value, update] = match Setup::of(db).await? {
+    let [column, value, update] = match Setup::detect(db).await? {
         Setup::Current => [
             ", vanished".to_owned(),
             format!(", {count}"),
@@ -329,7 +337,7 @@ pub(crate) async fn accept(db: &Client, ids: &[String]) -> Attempt<Vec<String>> 
         Facts::of(db).await?.is_uncopied()
     );
     let warning = |row: &Row| match (row.get::<_, &str>(0), row.get(1)) {
-        (id, true) => format!("warning: --accept names {id:?}: {MAY_BE_NEWER}"),
+        (id, true) => format!("warning: --accept names {id:?}: {STALE_ROW_WARNING}"),
         (id, false) => format!("warning: --accept names {id:?}, who has no problem"),
     };
     Ok(db.query(&sql, &[&ids]).await?.iter().map(warning).collect())

@@ -43,7 +43,7 @@ impl Reason {
     }
 }
 
-/// An entry of the list.
+/// An entry in the list of protected rows.
 #[derive(Clone, Copy)]
 pub(crate) struct Protection {
     pub(crate) reason: Reason,
@@ -53,7 +53,7 @@ pub(crate) struct Protection {
 
 pub(crate) type Protected = BTreeMap<String, Protection>;
 
-/// The list's entries for these users.
+/// The entries of these users in the list of protected rows.
 pub(crate) async fn among(db: &Client, ids: &[String]) -> Attempt<Protected> {
     let sql =
         "SELECT user_id, reason, settled_revision FROM holdfast_move.protected WHERE user_id = ANY ($1)";
@@ -68,8 +68,13 @@ pub(crate) async fn among(db: &Client, ids: &[String]) -> Attempt<Protected> {
     Ok(rows.iter().map(|row| (row.get(0), listed(row))).collect())
 }
 
-/// Lists some users with these reasons, and removes the `others`.
-pub(crate) async fn change(db: &Client, listed: &BTreeMap<String, Reason>, others: &[String]) -> Attempt<()> {
+/// Adds the users in `listed` to the list of protected rows, each with its reason, and removes the
+/// `others`.
+pub(crate) async fn update_entries(
+    db: &Client,
+    listed: &BTreeMap<String, Reason>,
+    others: &[String],
+) -> Attempt<()> {
     let sql = "WITH removed AS (DELETE FROM holdfast_move.protected WHERE user_id = ANY ($3) AND user_id <> ALL ($1))
                INSERT INTO holdfast_move.protected (user_id, reason) SELECT * FROM unnest($1::text[], $2::text[])
                ON CONFLICT (user_id) DO UPDATE SET reason = excluded.reason";
@@ -80,7 +85,7 @@ pub(crate) async fn change(db: &Client, listed: &BTreeMap<String, Reason>, other
 /// Updates the list with the problems `found` by an import or a comparison of these users. Hidden
 /// users must already be [treated as soft-deleted](hidden::treat_as_soft_deleted).
 pub(crate) async fn update(db: &Client, users: &Users, found: &[Problem], is_switched: bool) -> Attempt<()> {
-    if users.is_empty() || Setup::of(db).await? != Setup::Current {
+    if users.is_empty() || Setup::detect(db).await? != Setup::Current {
         return Ok(());
     }
     let found: BTreeMap<&String, &Problem> = found.iter().map(|one| (&one.user_id, one)).collect();
@@ -100,26 +105,26 @@ pub(crate) async fn update(db: &Client, users: &Users, found: &[Problem], is_swi
             removed.push(id.clone());
         }
     }
-    change(db, &added, &removed).await
+    update_entries(db, &added, &removed).await
 }
 
 impl Session<'_> {
     /// Protects the soft-deleted and unreadable rows of a page, unless the epoch has changed.
     pub(crate) async fn protect_page(&self, db: &Client, page: &Users, epoch: i64) -> Attempt<()> {
         let ids = page.keys().filter(|id| !matches!(page[*id], User::Present(_)));
-        self.protect(db, ids.cloned().collect(), epoch).await
+        self.protect_rows(db, ids.cloned().collect(), epoch).await
     }
 
     /// Protects all rows that the view hides, unless the epoch has changed.
     pub(crate) async fn protect_hidden(&self, epoch: i64) -> Attempt<()> {
         for part in PageRange::all(self.db).await? {
             let without_rows = self.view.without_rows(self.db, part.ids(self.db).await?).await?;
-            self.protect(self.db, without_rows, epoch).await?;
+            self.protect_rows(self.db, without_rows, epoch).await?;
         }
         Ok(())
     }
 
-    async fn protect(&self, db: &Client, ids: BTreeSet<String>, epoch: i64) -> Attempt<()> {
+    async fn protect_rows(&self, db: &Client, ids: BTreeSet<String>, epoch: i64) -> Attempt<()> {
         if ids.is_empty() {
             return Ok(());
         }
@@ -147,19 +152,19 @@ impl Session<'_> {
         (migration.notify)("looking for rows that were never copied; replication waits until then");
         let mut next = Some(None);
         while let Some(after) = next {
-            let (rows, last) = view.paced_rows(db, after.as_deref()).await?;
-            let page = view.converted(rows).await?;
+            let (rows, last) = view.throttled_rows(db, after.as_deref()).await?;
+            let page = view.convert_rows(rows).await?;
             self.protect_page(db, &page, state.epoch).await?;
             next = last.map(Some);
         }
         self.protect_hidden(state.epoch).await?;
-        released::correct_list(db).await?;
-        declare_complete(db, state).await
+        released::correct_protected_list(db).await?;
+        mark_list_complete(db, state).await
     }
 }
 
 /// Marks the list as complete, unless the epoch has changed. Lifting the fence clears the mark.
-pub(crate) async fn declare_complete(db: &Client, state: &State) -> Attempt<()> {
+pub(crate) async fn mark_list_complete(db: &Client, state: &State) -> Attempt<()> {
     let sql = "UPDATE holdfast_move.state SET is_listed = true WHERE epoch = $1";
     Ok(db.execute(sql, &[&state.epoch]).await.map(drop)?)
 }

@@ -11,7 +11,8 @@ use crate::session::Session;
 use crate::{Attempt, hidden, queue};
 
 impl Session<'_> {
-    /// Stores the problem [`PURGED`] for each such row, and removes it from all other users.
+    /// Stores the problem [`PURGED`] for each row whose account is purged, and removes that problem
+    /// from all other users.
     pub(crate) async fn find_purged(&self) -> Attempt<()> {
         let Session {
             db, view, migration, ..
@@ -20,7 +21,7 @@ impl Session<'_> {
         while let Some(token) = next {
             let (states, later) = self.account_ids(&[Deleted, Merged], token).await?;
             let users = view.users(db, &states.keys().cloned().collect()).await?;
-            let hidden = hidden::among(db, &users).await?;
+            let hidden = hidden::hidden_ids(db, &users).await?;
             for (id, state) in states {
                 let is_soft_deleted = users[&id].is_soft_deleted() || hidden.contains(&id);
                 let name = format!("{}/accounts/{id}", migration.realm);
@@ -50,7 +51,8 @@ impl Session<'_> {
                                   WHERE kind = $1 AND user_id <> ALL ($2) RETURNING user_id)
                    INSERT INTO holdfast_move.queue (user_id, compare_only) SELECT user_id, true FROM ended";
         db.execute(sql, &[&PURGED, &found]).await?;
-        // A row may have been deleted since it was read.
+        // Queue the users for another comparison, because a row may have been deleted since it was
+        // read.
         queue::add(db, &found, true).await
     }
 }

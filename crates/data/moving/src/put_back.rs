@@ -15,7 +15,7 @@ use crate::encoding::{Encoding, without_nul};
 use crate::session::Session;
 use crate::settings::Settings;
 use crate::view::User;
-use crate::{Attempt, catalog, message_with_hint, redacted, refusal, restrictions};
+use crate::{Attempt, catalog, message_with_hint, redact_error, refusal, restrictions};
 
 /// Begins a transaction that bypasses the fence.
 pub(crate) const BEGIN: &str = "BEGIN; SET LOCAL holdfast_move.putting_back = 'on'";
@@ -28,10 +28,10 @@ pub(crate) struct PutBack {
     encoding: Encoding,
 }
 
-/// One call of the function.
+/// The arguments for one call of the SQL function `put_back`.
 pub(crate) struct Arguments {
     id: String,
-    /// As JSON.
+    /// The account as JSON.
     account: String,
     fields: Vec<String>,
     /// The hash as the row stores it, if the password has not changed.
@@ -90,7 +90,10 @@ impl PutBack {
             let json = json.map_err(|why| Error::invalid(format!("the account {id}: {why}")))?;
             all.push(Arguments {
                 id,
-                account: self.encoding.fit(session.db, &without_nul(&json)).await?,
+                account: self
+                    .encoding
+                    .replace_unsupported(session.db, &without_nul(&json))
+                    .await?,
                 fields: change.fields,
                 original_hash,
             });
@@ -99,10 +102,12 @@ impl PutBack {
     }
 
     /// Calls the function for each change, in order and pipelined.
-    pub(crate) async fn call(&self, db: &Client, all: &[Arguments]) -> Result<(), Failed> {
+    pub(crate) async fn call(&self, db: &Client, all: &[Arguments]) -> Result<(), FailedCall> {
         let calls = all.iter().map(async |one| {
             let called = db.execute(&self.statement, &[&one.account, &one.fields]).await;
-            called.map(drop).map_err(|error| Failed(one.id.clone(), error))
+            called
+                .map(drop)
+                .map_err(|error| FailedCall(one.id.clone(), error))
         });
         calls.collect::<FuturesOrdered<_>>().try_collect().await
     }
@@ -141,13 +146,13 @@ fn keep_original_hash(secrets: &mut v1::AccountSecrets, row: &Converted) -> Opti
     Some(original)
 }
 
-/// The account for which the function has failed, and its error.
-pub(crate) struct Failed(String, tokio_postgres::Error);
+/// The ID of the account for which `put_back` has failed, and PostgreSQL's error.
+pub(crate) struct FailedCall(String, tokio_postgres::Error);
 
-impl From<Failed> for Trouble {
+impl From<FailedCall> for Trouble {
     /// The error is transient, because the operator can replace the function while `run` retries.
-    fn from(Failed(id, error): Failed) -> Self {
-        let why = message_with_hint(&redacted(error));
+    fn from(FailedCall(id, error): FailedCall) -> Self {
+        let why = message_with_hint(&redact_error(error));
         Trouble::Passing(format!("put_back fails for the account {id}: {why}"))
     }
 }
@@ -220,7 +225,7 @@ impl Session<'_> {
             }
             match tried {
                 Ok(()) => {}
-                Err(Failed(id, error)) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
+                Err(FailedCall(id, error)) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
                     let writer = catalog::oldest_writer(db, &migration.settings).await?;
                     let why = format!("a long transaction holds the rows of the user {id} ({writer})");
                     return Err(Trouble::Passing(why));

@@ -1,4 +1,4 @@
-//! The IDs of the users that must be read again.
+//! The queue in the source: the IDs of the users that must be read again.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use crate::Attempt;
 use crate::problems::NO_RETRY;
 use crate::view::PAGE;
 
-/// The oldest entries.
+/// A batch of the oldest entries in the queue.
 #[derive(Default)]
 pub(crate) struct Entries {
     numbers: Vec<i64>,
@@ -39,12 +39,13 @@ impl Entries {
         Ok(entries)
     }
 
-    /// Whether more entries may wait.
+    /// Whether the batch is full, so that the queue may have more entries.
     pub(crate) fn is_full(&self) -> bool {
         self.numbers.len() == PAGE as usize
     }
 
-    /// Deletes exactly these entries. One with a lower number may have been committed since.
+    /// Deletes exactly these entries from the queue, not a range: an entry with a lower number may
+    /// have been committed since they were read.
     pub(crate) async fn delete(&self, db: &Client) -> Attempt<()> {
         if !self.numbers.is_empty() {
             db.execute(
@@ -65,15 +66,15 @@ pub(crate) async fn add(db: &Client, ids: &[String], compare_only: bool) -> Atte
     Ok(())
 }
 
-/// Adds all users that have a problem.
+/// Queues all users that have a problem.
 pub(crate) async fn add_problems(db: &Client, compare_only: bool) -> Attempt<()> {
     let sql = "INSERT INTO holdfast_move.queue (user_id, compare_only) SELECT user_id, $1 FROM holdfast_move.problems";
     db.execute(sql, &[&compare_only]).await?;
     Ok(())
 }
 
-/// The numbers of the oldest and the newest entry.
-pub(crate) async fn ends(db: &Client) -> Attempt<(Option<i64>, Option<i64>)> {
+/// The sequence numbers of the oldest and the newest entry in the queue.
+pub(crate) async fn entry_number_range(db: &Client) -> Attempt<(Option<i64>, Option<i64>)> {
     let row = db
         .query_one("SELECT min(entry), max(entry) FROM holdfast_move.queue", &[])
         .await?;

@@ -13,16 +13,16 @@ use crate::state::State;
 use crate::{Attempt, Move, refusal, timeline};
 
 /// The consumer's name under which the source appears in erasure receipts.
-const CONSUMER: &str = "moved-from-postgres";
+const CONSUMER_NAME: &str = "moved-from-postgres";
 
 /// The shortest `deletion_grace` allowed. A user whom the view hides by mistake is purged
 /// irreversibly after that time.
 const GRACE_SECONDS_MIN: i64 = 24 * 3_600;
 
 /// The most accounts that `BatchGetAccounts` returns.
-const BATCH_MAX: usize = 100;
+const BATCH_ACCOUNTS_MAX: usize = 100;
 
-pub(crate) const MISSED_RETURN: &str = "the source may have missed a switch and the return";
+pub(crate) const MISSED_RETURN_MESSAGE: &str = "the source may have missed a switch and the return";
 
 pub(crate) fn is_switched(realm: &v1::Realm) -> bool {
     realm.mirror.as_ref().is_some_and(|mirror| mirror.switched)
@@ -50,9 +50,9 @@ pub(crate) fn require_deletion_grace(realm: &v1::Realm) -> Attempt<()> {
     ))
 }
 
-/// Makes a restored cluster whose realm was open the target. Each side may have changes that the
-/// other lacks, so nothing is copied, and `verify` reports the differences.
-pub(crate) async fn retarget(db: &Client, found: &str) -> Attempt<()> {
+/// Makes a restored cluster the move's target, if its realm was open for writes. Each side may have
+/// changes that the other lacks, so nothing is copied, and `verify` reports the differences.
+pub(crate) async fn set_restored_target(db: &Client, found: &str) -> Attempt<()> {
     let sql = "UPDATE holdfast_move.state SET target = $1, feed_cursor = NULL, verified_with = NULL
                WHERE target <> $1";
     db.execute(sql, &[&found]).await?;
@@ -60,7 +60,7 @@ pub(crate) async fn retarget(db: &Client, found: &str) -> Attempt<()> {
 }
 
 impl Session<'_> {
-    /// The accounts of those of these users that have one, by their IDs in the source.
+    /// The existing accounts of these users, keyed by the users' IDs in the source.
     pub(crate) async fn accounts(&self, ids: &[String]) -> Attempt<BTreeMap<String, v1::Account>> {
         let Session { migration, view, .. } = self;
         let valid = ids.iter().filter(|id| AccountId::new(id.as_str()).is_ok());
@@ -68,7 +68,7 @@ impl Session<'_> {
             .map(|id| format!("{}/accounts/{id}", migration.realm))
             .collect();
         let mut all = BTreeMap::new();
-        for batch in names.chunks(BATCH_MAX) {
+        for batch in names.chunks(BATCH_ACCOUNTS_MAX) {
             let request = v1::BatchGetAccountsRequest {
                 parent: migration.realm.clone(),
                 names: batch.to_vec(),
@@ -108,10 +108,10 @@ impl Move {
         // ports.
         let pinned = self.client.clone().of_cluster(&cluster);
         pinned.map_err(|why| refusal(why.to_string(), "check --endpoints and --admin-endpoints"))?;
-        Ok(self.target_in(&cluster))
+        Ok(self.target_id_in(&cluster))
     }
 
-    pub(crate) fn target_in(&self, cluster: &str) -> String {
+    pub(crate) fn target_id_in(&self, cluster: &str) -> String {
         format!("{} of the cluster {cluster}", self.realm)
     }
 
@@ -212,7 +212,7 @@ impl Move {
             consistency: None,
         };
         let listed = self.client.list_consumers(request, &self.call).await?;
-        Ok(listed.consumers.iter().any(|one| one.id == CONSUMER))
+        Ok(listed.consumers.iter().any(|one| one.id == CONSUMER_NAME))
     }
 
     /// Opens or closes the realm, and returns the new generation.
@@ -254,7 +254,7 @@ impl Move {
                     .await?;
                 }
                 if !switched {
-                    timeline::admit(db).await?;
+                    timeline::allow_writes(db).await?;
                 }
                 Ok(generation)
             }
@@ -286,7 +286,7 @@ impl Move {
             start,
             include_accounts: true,
             include_secrets: true,
-            consumer: CONSUMER.to_owned(),
+            consumer: CONSUMER_NAME.to_owned(),
             ..v1::WatchAccountsRequest::default()
         };
         Ok(self.client.watch_accounts(request, &self.call).await?)
@@ -297,8 +297,8 @@ impl Move {
         Ok(self.watch(None).await?.next().await?)
     }
 
-    pub(crate) async fn register(&self) -> Attempt<Acknowledger> {
-        let (realm, name) = (self.realm.clone(), CONSUMER.to_owned());
+    pub(crate) async fn register_consumer(&self) -> Attempt<Acknowledger> {
+        let (realm, name) = (self.realm.clone(), CONSUMER_NAME.to_owned());
         Ok(
             Acknowledger::register(&self.client, realm, name, &self.call, self.notify)
                 .await?

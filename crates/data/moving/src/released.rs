@@ -17,21 +17,23 @@ use crate::view::User;
 use crate::withheld::{SOURCE_DELETED, has_restriction};
 use crate::{Attempt, hidden};
 
-pub(crate) const WARNING: &str = "warning: the setup is that of an earlier release, which protects deleted rows only \
-     while they are soft-deleted; run the SQL of `holdfast move setup` again, and verify";
+pub(crate) const OLD_SETUP_WARNING: &str = "warning: the setup is that of an earlier release, which protects deleted \
+     rows only while they are soft-deleted; run the SQL of `holdfast move setup` again, and verify";
 
 /// The release whose setup SQL was run in the source.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Setup {
-    /// It cannot find hidden rows, and every soft delete counts as made by the application.
+    /// Release 0.4.0. Its setup cannot find hidden rows, and every soft delete counts as made by
+    /// the application.
     Release4,
-    /// Its table `inactive` lists the users whose rows `put_back` may have soft-deleted.
+    /// Release 0.5.0. Its table `inactive` lists the users whose rows `put_back` may have
+    /// soft-deleted.
     Release5,
     Current,
 }
 
 impl Setup {
-    pub(crate) async fn of(db: &Client) -> Attempt<Self> {
+    pub(crate) async fn detect(db: &Client) -> Attempt<Self> {
         let sql = "SELECT to_regclass('holdfast_move.protected') IS NOT NULL,
                           to_regclass('holdfast_move.inactive') IS NOT NULL";
         let row = db.query_one(sql, &[]).await?;
@@ -75,7 +77,7 @@ pub(crate) async fn migrate_problems(db: &Client) -> Attempt<()> {
 }
 
 /// Corrects a newly filled list of protected rows with what the earlier setup had stored.
-pub(crate) async fn correct_list(db: &Client) -> Attempt<()> {
+pub(crate) async fn correct_protected_list(db: &Client) -> Attempt<()> {
     let sql = format!(
         "-- A person may have cleared the mark of a row whose account is still deleted.
          INSERT INTO holdfast_move.protected (user_id)
@@ -94,7 +96,7 @@ pub(crate) async fn correct_list(db: &Client) -> Attempt<()> {
 }
 
 /// Whether the account was missing, deleted or merged before this change.
-fn was_gone(change: &v1::AccountChange) -> bool {
+fn was_absent_before(change: &v1::AccountChange) -> bool {
     match change.kind() {
         Created | Undeleted | MergeUndone => true,
         DeletionRequested => false,
@@ -108,7 +110,7 @@ impl Session<'_> {
         let Session { db, view, .. } = self;
         let ids: Vec<String> = changes.iter().map(|change| self.user_of(change)).collect();
         let users = Box::pin(view.users(db, &ids.iter().cloned().collect())).await?;
-        let hidden = hidden::among(db, &users).await?;
+        let hidden = hidden::hidden_ids(db, &users).await?;
         let mut marked = BTreeSet::new();
         for (change, id) in changes.iter().zip(&ids) {
             // A deleted account must reach its row, because a standby may have missed the deletion.
@@ -119,11 +121,11 @@ impl Session<'_> {
                 User::Present(_) | User::Unreadable(..) => is_revived,
                 User::Absent { has_row: true } => true,
                 // The view may hide a living user for another reason, which this change may end.
-                User::Absent { .. } => hidden.contains(id) && (is_revived || was_gone(change)),
+                User::Absent { .. } => hidden.contains(id) && (is_revived || was_absent_before(change)),
             };
             marked.extend(is_soft_deleted.then(|| id.clone()));
         }
-        if !marked.is_empty() && Setup::of(db).await? == Setup::Release5 {
+        if !marked.is_empty() && Setup::detect(db).await? == Setup::Release5 {
             let sql = "SELECT user_id FROM holdfast_move.inactive WHERE user_id = ANY ($1)";
             for row in db.query(sql, &[&ids]).await? {
                 marked.remove::<str>(row.get(0));
@@ -134,7 +136,7 @@ impl Session<'_> {
     }
 }
 
-/// What some changes add to the table `inactive`, and what they remove.
+/// The users that a batch of changes adds to the table `inactive`, and those that it removes.
 #[derive(Default)]
 pub(crate) struct InactiveUpdate {
     inactive: Vec<String>,
@@ -142,11 +144,12 @@ pub(crate) struct InactiveUpdate {
 }
 
 impl InactiveUpdate {
-    pub(crate) fn of(session: &Session<'_>, changes: &[v1::AccountChange]) -> Self {
+    pub(crate) fn from_changes(session: &Session<'_>, changes: &[v1::AccountChange]) -> Self {
         let mut inactive_update = InactiveUpdate::default();
         for change in changes {
             match change.account.as_ref().map(v1::Account::state) {
-                // The user stays listed, because only a later change may undelete the row.
+                // An active user stays in the table `inactive`, because only a later change may
+                // undelete the row.
                 None | Some(Active) => {}
                 Some(Deleted) => inactive_update.purged.push(session.user_of(change)),
                 Some(_) => inactive_update.inactive.push(session.user_of(change)),
@@ -155,7 +158,8 @@ impl InactiveUpdate {
         inactive_update
     }
 
-    /// Must run in the transaction that puts the changes back.
+    /// Updates the table `inactive`. Must run in the transaction that passes the changes to
+    /// `put_back`.
     pub(crate) async fn store(&self, db: &Client) -> Attempt<()> {
         let sql = "INSERT INTO holdfast_move.inactive SELECT unnest($1::text[]) ON CONFLICT DO NOTHING";
         db.execute(sql, &[&self.inactive]).await?;

@@ -17,11 +17,11 @@ use tokio::time::Instant;
 use tokio_postgres::Client;
 
 pub(crate) use self::backward::has_reached;
-use self::forward::Deletions;
+use self::forward::RecentDeletions;
 use crate::importer::Importer;
 use crate::queue::Entries;
 use crate::released::{self, Setup};
-use crate::session::{Lock, PROTECTS_ROWS, Session};
+use crate::session::{Lock, PROTECTION_SUFFIX, Session};
 use crate::state::{self, Phase, State};
 use crate::view::User;
 use crate::{
@@ -53,10 +53,10 @@ impl PeriodicChecks {
 
     /// Repairs the fence. Returns whether the mapping and the realm's rules are unchanged. Fails if
     /// the view or the connection has become unsuitable.
-    async fn passes(&mut self, session: &Session<'_>, state: &State) -> Attempt<bool> {
+    async fn run_checks(&mut self, session: &Session<'_>, state: &State) -> Attempt<bool> {
         let Session { db, migration, .. } = session;
         if Instant::now() >= self.next_of_pooler {
-            Box::pin(pooler::require_session(db, &migration.server)).await?;
+            Box::pin(pooler::require_own_session(db, &migration.server)).await?;
             self.next_of_pooler = Instant::now() + POOLER_CHECK_INTERVAL;
         }
         migration.repair_fence(db, state).await?;
@@ -81,13 +81,13 @@ impl Move {
         };
         let mut db = without_retry(Box::pin(connect())).await?;
         without_retry(Box::pin(State::read(&db))).await?;
-        if without_retry(Box::pin(Setup::of(&db))).await? != Setup::Current {
-            (self.notify)(released::WARNING);
+        if without_retry(Box::pin(Setup::detect(&db))).await? != Setup::Current {
+            (self.notify)(released::OLD_SETUP_WARNING);
         }
-        let (mut outage, mut deletions) = (Outage::new(self.notify), Deletions::default());
+        let (mut outage, mut deletions) = (Outage::new(self.notify), RecentDeletions::default());
         loop {
             let began = Instant::now();
-            let done = Box::pin(self.do_phase(&db, &mut confirm, &mut deletions)).await;
+            let done = Box::pin(self.run_phase(&db, &mut confirm, &mut deletions)).await;
             if done.is_ok() || began.elapsed() > Duration::from_secs(60) {
                 outage.over();
             }
@@ -98,7 +98,7 @@ impl Move {
             if let Trouble::Lasting(error) = trouble {
                 // A pooler in transaction mode causes misleading errors, so check for one first.
                 if let Err(Trouble::Lasting(cause)) =
-                    Box::pin(pooler::require_session(&db, &self.server)).await
+                    Box::pin(pooler::require_own_session(&db, &self.server)).await
                 {
                     return Err(cause);
                 }
@@ -119,7 +119,8 @@ impl Move {
         }
     }
 
-    /// The usual hints only say to connect to the restored cluster. A move needs more.
+    /// Adds what a move needs to the error's hint, which only says to connect to the restored
+    /// cluster.
     fn with_restore_hint(&self, error: Error) -> Error {
         match &error.kind {
             ErrorKind::Cluster(cause)
@@ -140,17 +141,22 @@ impl Move {
 
     /// Does the work of the current phase. Returns when the phase, the mapping or the realm
     /// changes.
-    async fn do_phase(&self, db: &Client, confirm: &mut &str, deletions: &mut Deletions) -> Attempt<()> {
+    async fn run_phase(
+        &self,
+        db: &Client,
+        confirm: &mut &str,
+        deletions: &mut RecentDeletions,
+    ) -> Attempt<()> {
         let mut state = State::read(db).await?;
         Box::pin(self.require_no_missed_cluster(db, &state)).await?;
         if !confirm.is_empty() {
-            Box::pin(self.accept_restored(db, &state, confirm)).await?;
+            Box::pin(self.accept_restored_cluster(db, &state, confirm)).await?;
             state = State::read(db).await?;
         }
         if matches!(state.phase, Phase::Mirroring | Phase::Forced)
             && (state.target.is_none() || !confirm.is_empty())
         {
-            self.adopt(db, &state, confirm).await?;
+            self.adopt_realm(db, &state, confirm).await?;
             state = State::read(db).await?;
         }
         *confirm = "";
@@ -167,13 +173,13 @@ impl Move {
             Phase::Mirroring | Phase::Fenced | Phase::Forced
                 if Box::pin(self.may_have_missed_return(db, &state, &realm)).await? =>
             {
-                self.restore_fence(db, state, realm::MISSED_RETURN).await
+                self.restore_fence(db, state, realm::MISSED_RETURN_MESSAGE).await
             }
             Phase::Mirroring | Phase::Fenced => {
                 let generation = self.set_mirror(db, &state, realm, false, "").await?;
                 (self.notify)("Holdfast follows the source");
                 self.repair_fence(db, &state).await?;
-                Box::pin(self.session(db).await?.forward(generation, deletions)).await
+                Box::pin(self.session(db).await?.replicate_to_realm(generation, deletions)).await
             }
             Phase::Opening => {
                 self.set_mirror(db, &state, realm, true, "").await?;
@@ -185,7 +191,7 @@ impl Move {
                 // The schema migration that has removed the fence may also break the view and end
                 // this command. So the fence is repaired first.
                 self.repair_fence(db, &state).await?;
-                Box::pin(self.session(db).await?.backward(&state)).await
+                Box::pin(self.session(db).await?.replicate_to_source(&state)).await
             }
             Phase::Closing if state.is_overdue => {
                 let why = state.timeout_reason();
@@ -194,7 +200,7 @@ impl Move {
             Phase::Closing => {
                 let session = self.session(db).await?;
                 self.set_mirror(db, &state, realm, false, "").await?;
-                Box::pin(session.backward(&state)).await
+                Box::pin(session.replicate_to_source(&state)).await
             }
             // A promoted standby may have missed a later switch. Only an operator knows which side
             // is newer.
@@ -249,7 +255,7 @@ impl Move {
     }
 
     /// Accepts a restored cluster as the target, if both sides agree on which one takes the writes.
-    async fn accept_restored(&self, db: &Client, state: &State, confirm: &str) -> Attempt<()> {
+    async fn accept_restored_cluster(&self, db: &Client, state: &State, confirm: &str) -> Attempt<()> {
         let (found, realm) = (self.target().await?, self.get_realm().await?);
         if state.target.as_ref().is_none_or(|known| *known == found) {
             return Ok(());
@@ -262,7 +268,7 @@ impl Move {
         }
         let is_open = realm::is_mirror_of(&realm, state) && realm::is_switched(&realm);
         match (state.phase, is_open) {
-            (Phase::Switched, true) => realm::retarget(db, &found).await,
+            (Phase::Switched, true) => realm::set_restored_target(db, &found).await,
             (Phase::Mirroring | Phase::Forced, false) => Ok(()),
             _ => Err(crate::refusal(
                 format!("the source and {found} are in different phases of the move"),
@@ -272,7 +278,7 @@ impl Move {
     }
 
     /// Makes the realm the mirror of this move, unless it already is. The copy then starts again.
-    async fn adopt(&self, db: &Client, state: &State, confirm: &str) -> Attempt<()> {
+    async fn adopt_realm(&self, db: &Client, state: &State, confirm: &str) -> Attempt<()> {
         let (target, realm) = (self.target().await?, self.get_realm().await?);
         let is_own = realm::is_mirror_of(&realm, state);
         if is_own && state.target.as_ref() == Some(&target) {
@@ -296,7 +302,7 @@ impl Move {
             ));
         }
         realm::require_deletion_grace(&realm)?;
-        self.session(db).await?.require_ids().await?;
+        self.session(db).await?.require_plain_ids().await?;
         let forget = "UPDATE holdfast_move.state
                       SET copied = 0, copied_through = NULL, is_copied = false, verified_with = NULL";
         db.batch_execute(forget).await?;
@@ -313,7 +319,7 @@ impl Session<'_> {
     /// The oldest entries of the queue. An ID that fits neither the view's ID type nor an account
     /// becomes a `stray` problem. That blocks the next step, but not the replication of other
     /// users.
-    async fn entries(&self) -> Attempt<Entries> {
+    async fn read_queue(&self) -> Attempt<Entries> {
         let Session { db, view, .. } = self;
         let mut entries = Entries::read(db).await?;
         let unfit: Vec<&String> = entries
@@ -339,7 +345,7 @@ impl Session<'_> {
     }
 
     /// Compares these users with their accounts, and stores the problems.
-    async fn compare(
+    async fn compare_users(
         &self,
         comparer: &mut Importer<'_>,
         ids: &BTreeSet<String>,
@@ -352,7 +358,7 @@ impl Session<'_> {
         // During a return, no later comparison would follow, so every difference counts.
         let lagging = match (state.phase, &state.cursor, &state.complete_time) {
             (Phase::Switched, Some(_), Some(time)) => {
-                Box::pin(self.ignore_pending(&mut users, &mut results, time)).await?
+                Box::pin(self.ignore_lag_differences(&mut users, &mut results, time)).await?
             }
             _ => BTreeSet::new(),
         };
@@ -381,7 +387,7 @@ impl Session<'_> {
         let earlier = State::read(self.db).await?.conversion_id;
         // A `run` of an earlier release has stored its problems without the column `cause`.
         if self.setup == Setup::Current
-            && earlier.is_some_and(|conversion_id| !conversion_id.ends_with(PROTECTS_ROWS))
+            && earlier.is_some_and(|conversion_id| !conversion_id.ends_with(PROTECTION_SUFFIX))
         {
             released::migrate_problems(self.db).await?;
         }

@@ -27,7 +27,7 @@ const SESSION_SETTINGS: &str = "
     WHERE current_setting('synchronous_commit') IN ('off', 'local')";
 
 /// The first key of the advisory locks.
-const LOCKS: i32 = i32::from_be_bytes(*b"hfmv");
+const LOCK_NAMESPACE: i32 = i32::from_be_bytes(*b"hfmv");
 
 /// The advisory locks: one for `run` and `load`, and one for the commands that change the phase.
 #[derive(Clone, Copy)]
@@ -47,7 +47,7 @@ pub(crate) struct Session<'m> {
 impl Move {
     pub(crate) async fn connect(&self) -> Attempt<Client> {
         let db = self.server.connect().await?;
-        Box::pin(pooler::require_session(&db, &self.server)).await?;
+        Box::pin(pooler::require_own_session(&db, &self.server)).await?;
         let is_old = "SELECT current_setting('server_version_num')::int < 140000";
         if db.query_one(is_old, &[]).await?.get(0) {
             return Err(Error::invalid("a move needs PostgreSQL 14 or later").into());
@@ -58,11 +58,11 @@ impl Move {
 
     /// Refuses if the triggers queue other IDs than the view has.
     pub(crate) async fn session<'m>(&'m self, db: &'m Client) -> Attempt<Session<'m>> {
-        Box::pin(self.checked(db, self.unchecked_session(db))).await
+        Box::pin(self.checked_session(db, self.unchecked_session(db))).await
     }
 
-    /// The session, unless the triggers queue other IDs than its view has.
-    pub(crate) async fn checked<'m>(
+    /// Returns the session, or fails if the triggers queue other IDs than the view has.
+    pub(crate) async fn checked_session<'m>(
         &self,
         db: &Client,
         session: impl Future<Output = Attempt<Session<'m>>>,
@@ -74,7 +74,7 @@ impl Move {
             return Err(refusal(broken.join("; "), hint));
         }
         let session = session.await?;
-        let id_check = Box::pin(IdCheck::of(db, &self.settings, session.view.id_at)).await?;
+        let id_check = Box::pin(IdCheck::analyze_view(db, &self.settings, session.view.id_at)).await?;
         id_check.require_no_fault()?;
         let wrong = catalog::triggers_on_wrong_column(db, &self.settings).await?;
         if !wrong.is_empty() {
@@ -86,11 +86,11 @@ impl Move {
 
     pub(crate) async fn unchecked_session<'m>(&'m self, db: &'m Client) -> Attempt<Session<'m>> {
         let rules = self.get_realm().await?.config.unwrap_or_default();
-        self.session_by_rules(db, &rules).await
+        self.session_with_rules(db, &rules).await
     }
 
     /// Like [`unchecked_session`](Self::unchecked_session), with given rules instead of a cluster.
-    pub(crate) async fn session_by_rules<'m>(
+    pub(crate) async fn session_with_rules<'m>(
         &'m self,
         db: &'m Client,
         rules: &v1::RealmConfig,
@@ -99,21 +99,21 @@ impl Move {
             migration: self,
             db,
             view: View::open(db, &self.settings, rules).await?,
-            setup: Setup::of(db).await?,
+            setup: Setup::detect(db).await?,
         })
     }
 }
 
 /// The suffix of the [conversion ID](Session::conversion_id) of a command that maintains the list
 /// of protected rows.
-pub(crate) const PROTECTS_ROWS: &str = " listing";
+pub(crate) const PROTECTION_SUFFIX: &str = " listing";
 
 impl Session<'_> {
     /// Identifies how this command converts rows. A verification counts only if `run` has the same
     /// ID.
     pub(crate) fn conversion_id(&self) -> String {
         let lists = if self.setup == Setup::Current {
-            PROTECTS_ROWS
+            PROTECTION_SUFFIX
         } else {
             ""
         };
@@ -125,7 +125,10 @@ impl Lock {
     /// Holds the lock until the connection ends. Waits a moment for a command that was just killed.
     pub(crate) async fn take(self, db: &Client) -> Attempt<()> {
         match db
-            .execute("SELECT pg_advisory_lock($1, $2)", &[&LOCKS, &(self as i32)])
+            .execute(
+                "SELECT pg_advisory_lock($1, $2)",
+                &[&LOCK_NAMESPACE, &(self as i32)],
+            )
             .await
         {
             Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => Err(match self {
@@ -148,16 +151,19 @@ pub(crate) async fn is_running(db: &Client) -> Attempt<bool> {
     let sql = "SELECT EXISTS (SELECT FROM pg_locks JOIN pg_database d ON d.oid = database
                WHERE locktype = 'advisory' AND granted AND datname = current_database()
                AND classid = $1::int AND objid = $2::int)";
-    Ok(db.query_one(sql, &[&LOCKS, &(Lock::Run as i32)]).await?.get(0))
+    Ok(db
+        .query_one(sql, &[&LOCK_NAMESPACE, &(Lock::Run as i32)])
+        .await?
+        .get(0))
 }
 
 /// Waits a few seconds for `run`, which may be starting or connecting again.
-pub(crate) async fn require_run(db: &Client) -> Attempt<()> {
+pub(crate) async fn require_run_connected(db: &Client) -> Attempt<()> {
     for _ in 0..200 {
         if is_running(db).await? {
             return Ok(());
         }
-        tokio::time::sleep(crate::POLL).await;
+        tokio::time::sleep(crate::POLL_INTERVAL).await;
     }
     Err(refusal(
         "`holdfast move run` is not running",

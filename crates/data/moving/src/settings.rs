@@ -9,9 +9,9 @@ use serde::Deserialize;
 
 use crate::restrictions;
 
-/// What `accept` may name, besides attributes. Any other difference may be a lost account,
-/// password, ban, withdrawal or deletion.
-const ACCEPTABLE: &str = "activity create_time display_name labels locale time_zone \
+/// The field paths that the setting `accept` may name, besides attributes. Any other difference may
+/// be a lost account, password, ban, withdrawal or deletion.
+const ACCEPTABLE_PATHS: &str = "activity create_time display_name labels locale time_zone \
     consents.history consents.missing consents.origin consents.source consents.text_version consents.time \
     credentials.display_name credentials.passkey credentials.recovery_codes credentials.times credentials.totp \
     identifiers.create_time identifiers.login_enabled identifiers.secondary identifiers.spelling \
@@ -19,10 +19,10 @@ const ACCEPTABLE: &str = "activity create_time display_name labels locale time_z
 
 /// Whether the setting `accept` may name this path.
 pub(crate) fn is_acceptable(path: &str) -> bool {
-    path.starts_with("attributes.") || ACCEPTABLE.split(' ').any(|one| one == path)
+    path.starts_with("attributes.") || ACCEPTABLE_PATHS.split(' ').any(|one| one == path)
 }
 
-/// `docs/reference/moves.md` describes the fields.
+/// The content of `move.toml`. `docs/reference/moves.md` describes the fields.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Settings {
@@ -48,7 +48,8 @@ impl Settings {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        // The whole error would show the line, which may have a password.
+        // Do not show the whole TOML error, because it quotes the line, which may contain a
+        // password.
         let mut settings: Self = toml::from_str(text).map_err(|error| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
             let line = 1 + before.filter(|byte| *byte == b'\n').count();
@@ -59,7 +60,7 @@ impl Settings {
         }
         if let Some(field) = settings.accept.iter().find(|field| !is_acceptable(field)) {
             return Err(format!(
-                "accept: `{field}` cannot be accepted for all users; these can: attributes.NAME {ACCEPTABLE}"
+                "accept: `{field}` cannot be accepted for all users; these can: attributes.NAME {ACCEPTABLE_PATHS}"
             ));
         }
         // Most sources have one flag for all bans. A return reports each code that it replaces.

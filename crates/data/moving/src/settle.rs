@@ -18,9 +18,9 @@ use crate::importer::Importer;
 use crate::problems::{self, OpenProblems, Problem};
 use crate::protected::Reason;
 use crate::released::Setup;
-use crate::session::{Session, require_run};
+use crate::session::{Session, require_run_connected};
 use crate::state::{Phase, State};
-use crate::status::POSITION_LOST;
+use crate::status::POSITION_LOST_MESSAGE;
 use crate::view::User;
 use crate::withheld::{SOURCE_DELETED, SOURCE_UNREADABLE, has_restriction};
 use crate::{Attempt, Move, protected, queue, refusal, without_retry};
@@ -42,7 +42,7 @@ impl Move {
             let (db, state) = self.begin_step(&[]).await?;
             let session = self.session(&db).await?;
             self.require_target(&state).await?;
-            require_run(&db).await?;
+            require_run_connected(&db).await?;
             let ids = [session.view.source_id(id)];
             let (mut row, reason) = Box::pin(session.row_to_settle(&ids[0], &state)).await?;
             let name = format!("{}/accounts/{}", self.realm, ids[0]);
@@ -84,10 +84,11 @@ impl Move {
                 };
                 Box::pin(self.client.remove_restriction(request, &self.call)).await?;
             }
-            Box::pin(session.catch_up()).await?;
-            // If both were equal, nothing was put back, and nothing was compared.
+            Box::pin(session.await_replication()).await?;
+            // Queue a comparison. If row and account were already equal, no change has triggered
+            // one.
             queue::add(&db, &ids, true).await?;
-            Box::pin(session.catch_up()).await?;
+            Box::pin(session.await_replication()).await?;
             Ok(OpenProblems::of_user(&db, &self.settings.accept, &ids[0])
                 .await?
                 .first
@@ -259,11 +260,11 @@ impl Session<'_> {
             return Err(refusal("Holdfast does not take the writes", hint));
         }
         if state.cursor.is_none() {
-            return Err(refusal(POSITION_LOST, "nothing was changed"));
+            return Err(refusal(POSITION_LOST_MESSAGE, "nothing was changed"));
         }
         // `run` would restrict the account again for an undelete that it has not seen yet.
         self.require_same_conversion().await?;
-        self.catch_up().await?;
+        self.await_replication().await?;
         let Some(listed) = protected::among(db, std::slice::from_ref(id)).await?.remove(id) else {
             let hint = "`holdfast move status` lists the problems that remain";
             return Err(refusal(
@@ -286,7 +287,7 @@ impl Session<'_> {
         let why = match (&users[id], rejected) {
             (_, Some(problem)) => problem.detail,
             (User::Present(row), _) if row.losses.is_empty() => return Ok((row.item.clone(), listed.reason)),
-            (User::Present(row), _) => problems::with_losses(None, row),
+            (User::Present(row), _) => problems::detail_with_losses(None, row),
             _ => "it is hidden or marked as deleted".to_owned(),
         };
         Err(refusal(

@@ -15,7 +15,7 @@ impl Move {
     pub async fn setup(&self) -> Result<String, Error> {
         without_retry(Box::pin(async {
             let db = self.connect().await?;
-            let listed = catalog::listed(&db, &self.settings).await?;
+            let listed = catalog::listed_tables(&db, &self.settings).await?;
             let names: Vec<&String> = listed.iter().map(|table| &table.name).collect();
             let lock = "SELECT format(E'CALL holdfast_move.lock_all(%L, %L, 60);\\n', $1::text[], 'SHARE ROW EXCLUSIVE')";
             let mut tables: String = db.query_one(lock, &[&names]).await?.get(0);
@@ -25,13 +25,14 @@ impl Move {
             }
             match self.id_column(&db).await {
                 Ok(id_at) => {
-                    let id_check = IdCheck::of(&db, &self.settings, id_at).await?;
+                    let id_check = IdCheck::analyze_view(&db, &self.settings, id_at).await?;
                     id_check.require_no_fault()?;
                     for doubt in &id_check.warnings {
                         (self.notify)(&format!("warning: {doubt}"));
                     }
                 }
-                // The triggers may come before the view. No user is copied without this check.
+                // The setup may run before the view exists. `run` repeats this check before it
+                // copies any user.
                 Err(trouble) => (self.notify)(&format!(
                     "warning: only `run` will compare [tables] with the view's ID: {}",
                     message_with_hint(&trouble)

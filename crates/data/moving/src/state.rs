@@ -32,7 +32,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// The name in the source and in reports.
+    /// The phase's name, as stored in the source and shown in reports.
     pub fn name(self) -> String {
         format!("{self:?}").to_lowercase()
     }
@@ -42,7 +42,7 @@ impl Phase {
     }
 }
 
-/// `setup.sql` describes the columns.
+/// The row of `holdfast_move.state`. `setup.sql` describes the columns.
 #[derive(Deserialize)]
 pub(crate) struct State {
     pub(crate) move_id: String,
@@ -60,11 +60,12 @@ pub(crate) struct State {
     pub(crate) conversion_changes: u64,
     pub(crate) verify_time: Option<String>,
     pub(crate) verified_with: Option<String>,
-    /// `None`: the table lacks the column.
+    /// The last replicated change, which reveals a rewound cluster. `None`: the table lacks the
+    /// column.
     pub(crate) witness: Option<String>,
-    /// `None`: the table lacks the column.
+    /// The mirror's last known generation. `None`: the table lacks the column.
     pub(crate) generation: Option<u64>,
-    /// `None`: the table lacks the column.
+    /// Whether the list of protected rows is complete. `None`: the table lacks the column.
     pub(crate) is_listed: Option<bool>,
     /// The source has all of Holdfast's changes before this time. `None` during a snapshot.
     pub(crate) complete_time: Option<String>,
@@ -95,7 +96,7 @@ impl State {
         })
     }
 
-    /// `Mirror.source` of this move.
+    /// The value of `Mirror.source` that marks a realm as the mirror of this move.
     pub(crate) fn source_name(&self) -> String {
         format!("postgres-{}", self.move_id)
     }
@@ -158,7 +159,7 @@ impl State {
 /// Stores the last error, which `status` shows.
 pub(crate) async fn note(db: &Client, text: &str) -> Attempt<()> {
     let sql = "UPDATE holdfast_move.state SET note = $1 WHERE note IS DISTINCT FROM $1";
-    db.execute(sql, &[&Encoding::default().fit(db, text).await?])
+    db.execute(sql, &[&Encoding::default().replace_unsupported(db, text).await?])
         .await?;
     Ok(())
 }

@@ -11,9 +11,9 @@ use crate::session::{Session, is_running};
 use crate::state::{Phase, State};
 use crate::{Attempt, Move, catalog, message_with_hint, realm, timeline, without_retry};
 
-pub(crate) const POSITION_LOST: &str = "the source has lost its position in Holdfast's change feed; `holdfast move verify` \
-     names the users that differ, and with --repair it overwrites their rows; if the rows are newer, as after a \
-     start of Holdfast from an older disk, keep them with `holdfast move back --force`";
+pub(crate) const POSITION_LOST_MESSAGE: &str = "the source has lost its position in Holdfast's change feed; `holdfast \
+     move verify` names the users that differ, and with --repair it overwrites their rows; if the rows are newer, \
+     as after a start of Holdfast from an older disk, keep them with `holdfast move back --force`";
 
 /// The state of a move.
 #[derive(Debug, Serialize)]
@@ -26,15 +26,15 @@ pub struct Status {
     pub has_wrong_fence: bool,
     /// Whether `run` is connected to the source.
     pub running: bool,
-    /// Users that the copy has passed.
+    /// The number of users that the initial copy has processed.
     pub copied: u64,
-    /// All users. An estimate until the copy is complete.
+    /// The total number of users. An estimate until the copy is complete.
     pub users: u64,
     /// Whether the copy is complete.
     pub copy_complete: bool,
     /// How long the copy still needs, if that is known.
     pub seconds_left: Option<u64>,
-    /// Entries in the queue.
+    /// The number of entries in the queue.
     pub queued: u64,
     /// The age of the oldest entry in the queue.
     pub lag_seconds: f64,
@@ -42,9 +42,9 @@ pub struct Status {
     pub complete_time: Option<String>,
     /// When the last verification ended.
     pub verify_time: Option<String>,
-    /// Problems that are not accepted.
+    /// The number of problems that are not accepted.
     pub open_problems: u64,
-    /// Problems that are accepted.
+    /// The number of accepted problems.
     pub accepted_problems: u64,
     /// The first open problems.
     pub problems: Vec<Problem>,
@@ -64,7 +64,7 @@ impl Move {
             let obstacles = async {
                 let session = self.session(&db).await?;
                 if !state.is_copied {
-                    users = users.max(session.view.estimate(&db).await?);
+                    users = users.max(session.view.estimate_users(&db).await?);
                 }
                 self.require_target(&state).await?;
                 match state.target {
@@ -80,7 +80,7 @@ impl Move {
             });
             obstacles.splice(..0, fence_fault.clone());
             let awaits_run = timeline::refuses_writes(&db).await?;
-            obstacles.extend(awaits_run.then(|| timeline::REFUSES.to_owned()));
+            obstacles.extend(awaits_run.then(|| timeline::WRITES_REFUSED_MESSAGE.to_owned()));
             let is_accepted = Facts::of(&db).await?.is_accepted();
             let sql = format!("SELECT count(*), coalesce(extract(epoch FROM clock_timestamp() - min(queue_time)), 0)::float8,
                               (SELECT count(*) FROM holdfast_move.problems WHERE {is_accepted})
@@ -135,7 +135,8 @@ impl Session<'_> {
     pub(crate) async fn why_unverified(&self, state: &State) -> Attempt<Option<String>> {
         // After the switch, a failover is harmless: a standby that lacks rows also has the earlier
         // cursor.
-        let harmless = matches!(state.phase, Phase::Switched | Phase::Closing).then_some(catalog::TIMELINE);
+        let harmless =
+            matches!(state.phase, Phase::Switched | Phase::Closing).then_some(catalog::TIMELINE_FINGERPRINT);
         Ok(why_unverified(
             state.verified_with.as_deref(),
             &self.fingerprints().await?,
@@ -155,9 +156,9 @@ impl Session<'_> {
                 (Phase::Mirroring | Phase::Forced, true) => {
                     "both sides take writes; start `holdfast move run` at once"
                 }
-                (Phase::Switched, true) if state.cursor.is_none() => POSITION_LOST,
+                (Phase::Switched, true) if state.cursor.is_none() => POSITION_LOST_MESSAGE,
                 (Phase::Switched, false) => {
-                    all.extend(state.cursor.is_none().then(|| POSITION_LOST.to_owned()));
+                    all.extend(state.cursor.is_none().then(|| POSITION_LOST_MESSAGE.to_owned()));
                     "neither side takes writes; run `holdfast move switch` or `holdfast move back`"
                 }
                 (Phase::Opening | Phase::Closing, _) => return Ok(all),
@@ -169,7 +170,7 @@ impl Session<'_> {
                 }
                 _ if !state.is_copied => "the copy is not complete; let `holdfast move run` go on",
                 _ => {
-                    all.extend(catalog::unknown_standbys(self.db).await?);
+                    all.extend(catalog::standby_warnings(self.db).await?);
                     all.extend(self.why_unverified(state).await?);
                     return Ok(all);
                 }

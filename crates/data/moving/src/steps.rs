@@ -8,16 +8,17 @@ use holdfast_sinks::{Error, Trouble};
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
-use crate::session::{Lock, require_run};
+use crate::session::{Lock, require_run_connected};
 use crate::state::{Phase, State, fence_lock_timeout};
-use crate::status::POSITION_LOST;
+use crate::status::POSITION_LOST_MESSAGE;
 use crate::{
-    Attempt, Move, POLL, catalog, merged, problems, realm, refusal, restrictions, timeline, without_retry,
+    Attempt, Move, POLL_INTERVAL, catalog, merged, problems, realm, refusal, restrictions, timeline,
+    without_retry,
 };
 
-const VERIFIES_FIRST: &str = "the verification is no longer valid, so all users are compared first";
-const MAY_BE_NEWER: &str = "the realm may have changes that the source lacks";
-const VERIFY_FIRST: &str = "start `holdfast move run`, and verify";
+const REVERIFY_NOTICE: &str = "the verification is no longer valid, so all users are compared first";
+const NEWER_REALM_MESSAGE: &str = "the realm may have changes that the source lacks";
+const VERIFY_HINT: &str = "start `holdfast move run`, and verify";
 
 impl Move {
     /// Makes Holdfast take the writes. Accepts the problems of the users in `accept`. Returns how
@@ -26,10 +27,11 @@ impl Move {
     pub async fn switch(&self, accept: &[String]) -> Result<Option<Duration>, Error> {
         without_retry(Box::pin(async {
             let (db, state) = self.begin_step(accept).await?;
-            // This comes first, because it names the cause if `run` has refused the view.
+            // Open the session first, because its error names the cause if `run` has refused the
+            // view.
             let session = self.session(&db).await?;
             self.require_target(&state).await?;
-            require_run(&db).await?;
+            require_run_connected(&db).await?;
             let realm = self.own_realm(&state).await?;
             let phase = match state.phase {
                 Phase::Mirroring => {
@@ -50,13 +52,13 @@ impl Move {
                     return Err(refusal("a return is under way", "wait for its end"));
                 }
                 phase => {
-                    let pause = self.wait_for(&db, Phase::Switched, None).await?;
+                    let pause = self.wait_for_phase(&db, Phase::Switched, None).await?;
                     return Ok((phase != Phase::Switched).then_some(pause));
                 }
             };
             let epoch = state.epoch + 1;
             let fencing = self.enter(&db, state, phase).await?;
-            let pause = self.wait_for(&db, Phase::Switched, Some(epoch)).await?;
+            let pause = self.wait_for_phase(&db, Phase::Switched, Some(epoch)).await?;
             Ok(Some(fencing + pause))
         }))
         .await
@@ -75,7 +77,7 @@ impl Move {
                     }
                     lasting => lasting,
                 })?;
-            require_run(&db).await?;
+            require_run_connected(&db).await?;
             let is_switched = realm::is_switched(&self.own_realm(&state).await?);
             let pauses = state.phase != Phase::Mirroring;
             match state.phase {
@@ -85,7 +87,7 @@ impl Move {
                 Phase::Switched if state.cursor.is_some() => {
                     let session = self.session(&db).await?;
                     if session.why_unverified(&state).await?.is_some() {
-                        (self.notify)(VERIFIES_FIRST);
+                        (self.notify)(REVERIFY_NOTICE);
                         Box::pin(self.verify(false, &|_, _| ())).await?;
                     }
                     merged::withdraw_acceptance(&db).await?;
@@ -99,10 +101,10 @@ impl Move {
                 Phase::Closing | Phase::Forced => {}
                 Phase::Mirroring if !is_switched => {}
                 Phase::Switched | Phase::Mirroring => {
-                    return Err(refusal(POSITION_LOST, "nothing was changed"));
+                    return Err(refusal(POSITION_LOST_MESSAGE, "nothing was changed"));
                 }
             }
-            let pause = self.wait_for(&db, Phase::Mirroring, None).await?;
+            let pause = self.wait_for_phase(&db, Phase::Mirroring, None).await?;
             Ok(pauses.then_some(pause))
         }))
         .await
@@ -128,9 +130,9 @@ impl Move {
             }
             match (state.phase, abandon) {
                 (Phase::Mirroring, true) if !is_switched => {
-                    Box::pin(self.require_nothing_newer(&db, &state)).await?;
+                    Box::pin(self.require_source_current(&db, &state)).await?;
                 }
-                (Phase::Forced, true) => return Err(refusal(MAY_BE_NEWER, VERIFY_FIRST)),
+                (Phase::Forced, true) => return Err(refusal(NEWER_REALM_MESSAGE, VERIFY_HINT)),
                 // An earlier attempt has ended the mirror.
                 (Phase::Switched, false) if realm.mirror.is_none() => {}
                 (Phase::Switched, false) if is_switched => {
@@ -138,7 +140,7 @@ impl Move {
                     if let Some(fault) = self.fence_fault(&db, &state).await? {
                         return Err(refusal(fault, "the move is not over"));
                     }
-                    Box::pin(self.drain(&db, &state)).await?;
+                    Box::pin(self.drain_feed(&db, &state)).await?;
                     let request = v1::SetMirrorRequest {
                         name: realm.name,
                         etag: realm.etag,
@@ -166,9 +168,9 @@ impl Move {
     }
 
     /// Fails if the realm may have a change that the source lacks, as after a forced return.
-    async fn require_nothing_newer(&self, db: &Client, state: &State) -> Attempt<()> {
+    async fn require_source_current(&self, db: &Client, state: &State) -> Attempt<()> {
         if state.target.is_some() && state.verified_with.is_none() && self.was_switched().await? {
-            return Err(refusal(MAY_BE_NEWER, VERIFY_FIRST));
+            return Err(refusal(NEWER_REALM_MESSAGE, VERIFY_HINT));
         }
         if state.target.is_some() {
             Box::pin(self.unchecked_session(db).await?.find_purged()).await?;
@@ -178,17 +180,18 @@ impl Move {
 
     /// Replicates all changes so far to the source, because one may be an erasure. Fails if a
     /// problem stays open.
-    async fn drain(&self, db: &Client, state: &State) -> Attempt<()> {
+    async fn drain_feed(&self, db: &Client, state: &State) -> Attempt<()> {
         // The observer needs its own connection, so that it sees only committed work.
         let other = self.connect().await?;
         let (worker, observer) = (self.session(db).await?, self.session(&other).await?);
         // The observer may finish before the worker has made this check itself.
         worker.require_no_rewind(state).await?;
-        // The rows are given up, so it does no harm if one has a longer ban.
+        // The source's rows are being retired, so accept a ban that lasts longer in a row than in
+        // its account.
         let accept = [&self.settings.accept[..], &[restrictions::EXPIRE_TIME.to_owned()]].concat();
         let open = tokio::select! {
             biased;
-            ended = Box::pin(worker.backward(state)) => {
+            ended = Box::pin(worker.replicate_to_source(state)) => {
                 ended?;
                 return Err(Trouble::Passing("the move has changed meanwhile".to_owned()));
             }
@@ -196,7 +199,7 @@ impl Move {
         };
         db.batch_execute("ROLLBACK").await?;
         if State::read(db).await?.cursor.is_none() {
-            return Err(refusal(POSITION_LOST, "nothing was changed"));
+            return Err(refusal(POSITION_LOST_MESSAGE, "nothing was changed"));
         }
         open.require_none()?;
         // A write that bypassed the triggers, such as a ban, would be lost with the old tables.
@@ -238,7 +241,7 @@ impl Move {
                 }
                 Err(trouble) => return Err(trouble),
             }
-            tokio::time::sleep(10 * POLL).await;
+            tokio::time::sleep(10 * POLL_INTERVAL).await;
         }
     }
 
@@ -246,7 +249,7 @@ impl Move {
     ///
     /// It lifts a timed-out fence only if this command has enabled it, in the epoch `own`. Any
     /// other fence may be that of a promoted standby which has missed the rest of a switch.
-    async fn wait_for(&self, db: &Client, goal: Phase, own: Option<i64>) -> Attempt<Duration> {
+    async fn wait_for_phase(&self, db: &Client, goal: Phase, own: Option<i64>) -> Attempt<Duration> {
         let began = Instant::now();
         loop {
             let state = State::read(db).await?;
@@ -278,7 +281,7 @@ impl Move {
                 }
                 _ => {}
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

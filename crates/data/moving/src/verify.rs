@@ -15,21 +15,21 @@ use tokio::time::Instant;
 use crate::problems::{self, OpenProblems, Problem};
 use crate::released::Setup;
 use crate::run::has_reached;
-use crate::session::{Session, require_run};
+use crate::session::{Session, require_run_connected};
 use crate::state::{Phase, State};
-use crate::{Attempt, Move, POLL, Progress, queue, refusal, status, without_retry};
+use crate::{Attempt, Move, POLL_INTERVAL, Progress, queue, refusal, status, without_retry};
 
 /// How long `run` may take to notice a new mapping.
-const NOTICE_SECONDS: u64 = 10;
+const MAPPING_RELOAD_SECONDS: u64 = 10;
 
 /// The result of a verification.
 #[derive(Debug, Serialize)]
 pub struct Verified {
-    /// The users in the view.
+    /// The number of users in the view.
     pub users: u64,
-    /// The users that differed at first, and were compared again or repaired.
+    /// The number of users that differed at first, and were compared again or repaired.
     pub doubted: u64,
-    /// Problems that are not accepted.
+    /// The number of problems that are not accepted.
     pub open_problems: u64,
     /// The first open problems.
     pub problems: Vec<Problem>,
@@ -42,7 +42,7 @@ impl Move {
         without_retry(Box::pin(async {
             let db = self.connect().await?;
             let session = self.session(&db).await?;
-            let state = session.copied(progress).await?;
+            let state = session.wait_for_copy(progress).await?;
             self.require_target(&state).await?;
             self.own_realm(&state).await?;
             session.require_same_conversion().await?;
@@ -54,7 +54,7 @@ impl Move {
                                 WHERE phase = 'switched'";
                 db.batch_execute(snapshot).await?;
             }
-            session.catch_up().await?;
+            session.await_replication().await?;
             let State { epoch, phase, .. } = State::read(&db).await?;
             let listing_epoch = (session.setup == Setup::Current && phase == Phase::Mirroring).then_some(epoch);
             queue::add_problems(&db, !repair).await?;
@@ -90,14 +90,14 @@ impl Move {
     }
 }
 
-/// A wait for `run`.
-struct Waiting<'s> {
+/// The state of a polling loop that waits for `run` to replicate changes.
+struct ReplicationWait<'s> {
     session: &'s Session<'s>,
     began: Instant,
     shown: Option<String>,
 }
 
-impl Waiting<'_> {
+impl ReplicationWait<'_> {
     /// Sleeps for one polling interval, and fails if `run` has exited. After five seconds, it
     /// prints the last error of `run`.
     async fn pause(&mut self) -> Attempt<()> {
@@ -109,23 +109,23 @@ impl Waiting<'_> {
             (migration.notify)(&format!("waiting for `run`, whose last error was: {note}"));
             self.shown = Some(note);
         }
-        tokio::time::sleep(POLL).await;
-        require_run(db).await
+        tokio::time::sleep(POLL_INTERVAL).await;
+        require_run_connected(db).await
     }
 }
 
 impl Session<'_> {
     /// Waits until the copy is complete, and no step is under way.
-    async fn copied(&self, progress: Progress<'_>) -> Attempt<State> {
-        let users = self.view.estimate(self.db).await?;
+    async fn wait_for_copy(&self, progress: Progress<'_>) -> Attempt<State> {
+        let users = self.view.estimate_users(self.db).await?;
         loop {
             let state = State::read(self.db).await?;
-            require_run(self.db).await?;
+            require_run_connected(self.db).await?;
             if state.phase == Phase::Switched || state.phase == Phase::Mirroring && state.is_copied {
                 return Ok(state);
             }
             progress(state.copied, users);
-            tokio::time::sleep(4 * POLL).await;
+            tokio::time::sleep(4 * POLL_INTERVAL).await;
         }
     }
 
@@ -133,20 +133,20 @@ impl Session<'_> {
     pub(crate) async fn require_same_conversion(&self) -> Attempt<()> {
         let began = Instant::now();
         while State::read(self.db).await?.conversion_id != Some(self.conversion_id()) {
-            if began.elapsed().as_secs() >= NOTICE_SECONDS {
+            if began.elapsed().as_secs() >= MAPPING_RELOAD_SECONDS {
                 return Err(refusal(
                     "`holdfast move run` uses another mapping, or is of another release",
                     "give both commands the same file and program, and try again",
                 ));
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
     /// Waits until `run` has replicated all changes made so far, in either direction.
-    pub(crate) async fn catch_up(&self) -> Attempt<()> {
-        let mut waiting = Waiting {
+    pub(crate) async fn await_replication(&self) -> Attempt<()> {
+        let mut waiting = ReplicationWait {
             session: self,
             began: Instant::now(),
             shown: None,
@@ -169,8 +169,8 @@ impl Session<'_> {
                 waiting.pause().await?;
             }
         }
-        let (_, newest) = queue::ends(self.db).await?;
-        while queue::ends(self.db)
+        let (_, newest) = queue::entry_number_range(self.db).await?;
+        while queue::entry_number_range(self.db)
             .await?
             .0
             .is_some_and(|oldest| Some(oldest) <= newest)
@@ -183,8 +183,8 @@ impl Session<'_> {
     /// The open problems that remain after replication has caught up.
     pub(crate) async fn persistent_problems(&self, accept: &[String]) -> Attempt<OpenProblems> {
         Box::pin(self.find_purged()).await?;
-        Box::pin(OpenProblems::lasting(self.db, accept, async || {
-            self.catch_up().await
+        Box::pin(OpenProblems::persistent(self.db, accept, async || {
+            self.await_replication().await
         }))
         .await
     }
@@ -198,8 +198,8 @@ impl Session<'_> {
         progress: Progress<'_>,
     ) -> Attempt<(u64, u64)> {
         let Session { db, view, .. } = self;
-        self.require_ids().await?;
-        let estimate = view.estimate(db).await?;
+        self.require_plain_ids().await?;
+        let estimate = view.estimate_users(db).await?;
         let (mut users, mut doubted) = (0, 0);
         let queue_db = self.migration.connect().await?;
         let mut pages = self.compared_pages();
@@ -259,7 +259,7 @@ impl Session<'_> {
     }
 
     /// Refuses a view whose IDs are NULL or computed, because the triggers could not queue them.
-    pub(crate) async fn require_ids(&self) -> Attempt<()> {
+    pub(crate) async fn require_plain_ids(&self) -> Attempt<()> {
         let (view, id) = (&self.view.name, &self.view.id);
         let nameless = format!("SELECT EXISTS (SELECT FROM {view} WHERE {id} IS NULL)");
         if self.db.query_one(&nameless, &[]).await?.get(0) {

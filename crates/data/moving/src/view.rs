@@ -13,15 +13,16 @@ use tokio_postgres::{Client, Row};
 
 use crate::problems::Cause;
 use crate::settings::Settings;
-use crate::{Attempt, data_error_state, redacted};
+use crate::{Attempt, data_error_state, redact_error};
 
 /// How many users are read at once. The command holds a few such pages.
 pub(crate) const PAGE: u32 = 2_000;
 
-/// If the view fails for all of this many first users, the view is at fault, and not their data.
+/// The size of the sample that tests the view. If the view fails for every user in it, the view is
+/// at fault, and not the users' data.
 const SAMPLE_USERS: u32 = 20;
 
-/// The rows that could be read, and the SQLSTATE of each other user.
+/// The rows that could be read, and the SQLSTATE of the error for each user that could not.
 #[derive(Default)]
 pub struct Rows {
     pub(crate) read: Vec<Row>,
@@ -94,7 +95,7 @@ pub(crate) struct View {
     /// Identifies the mapping and the realm's rules. It changes if a row would be converted
     /// differently.
     pub(crate) conversion_id: String,
-    /// Quoted, like `id`.
+    /// The view's name. It is quoted for SQL, as `id` is.
     pub(crate) name: String,
     pub(crate) id: String,
     id_type: Type,
@@ -116,7 +117,7 @@ pub(crate) fn mapping_error(error: holdfast_formats::Error) -> Error {
 /// Converts the error of a query that selects only IDs. A data error then comes from a condition.
 fn id_query_error(error: tokio_postgres::Error) -> Trouble {
     let is_of_value = data_error_state(&error).is_some();
-    match redacted(error) {
+    match redact_error(error) {
         Trouble::Lasting(error) if is_of_value => error
             .hint("it arises in the view's WHERE or a join, which names no user; make the condition a column")
             .into(),
@@ -130,7 +131,7 @@ pub(crate) fn cells(row: &Row) -> Vec<Option<&str>> {
 
 /// The columns that the view has now.
 pub(crate) struct Columns {
-    /// Quoted.
+    /// The view's name, quoted for SQL.
     view: String,
     pub(crate) names: Vec<String>,
     types: Vec<Type>,
@@ -227,11 +228,11 @@ impl View {
         let (rows, last) = self.page_rows(db, after).await?;
         Ok(Page {
             last,
-            users: self.converted(rows).await?,
+            users: self.convert_rows(rows).await?,
         })
     }
 
-    /// The rows of a page, and [`Page::last`].
+    /// The rows of a page, and the last ID if the page is full ([`Page::last`]).
     pub(crate) async fn page_rows(
         &self,
         db: &Client,
@@ -242,7 +243,10 @@ impl View {
                 .filter(|_| rows.len() >= self.page as usize)
                 .map(|row| row.get(at))
         };
-        match db.query(&self.first(&self.select, self.page), &[&after]).await {
+        match db
+            .query(&self.page_query(&self.select, self.page), &[&after])
+            .await
+        {
             Ok(read) => {
                 let last = last(&read, self.id_at);
                 Ok((
@@ -255,7 +259,7 @@ impl View {
             }
             Err(error) if data_error_state(&error).is_some() => {
                 let ids = db
-                    .query(&self.first(&self.select_id(), self.page), &[&after])
+                    .query(&self.page_query(&self.select_id(), self.page), &[&after])
                     .await;
                 let ids = ids.map_err(id_query_error)?;
                 let rows = self
@@ -273,7 +277,7 @@ impl View {
 
     /// A query for `count` users after the ID `$1`. `WITH TIES` reveals a duplicate ID even at the
     /// end of a page.
-    fn first(&self, select: &str, count: u32) -> String {
+    fn page_query(&self, select: &str, count: u32) -> String {
         let View { id, id_type, .. } = self;
         format!(
             "{select} WHERE {id} IS NOT NULL AND ($1::text IS NULL OR {id} > $1::text::{id_type})
@@ -282,7 +286,7 @@ impl View {
     }
 
     /// [`page_rows`](Self::page_rows), with the rate limit of the settings.
-    pub(crate) async fn paced_rows(
+    pub(crate) async fn throttled_rows(
         &self,
         db: &Client,
         after: Option<&str>,
@@ -291,9 +295,10 @@ impl View {
         futures::join!(self.page_rows(db, after), pace).0
     }
 
-    /// These users, as they are now. One whose ID does not fit the column is absent.
+    /// Reads the current rows of these users. A user whose ID does not fit the column's type counts
+    /// as absent.
     pub(crate) async fn users(&self, db: &Client, ids: &BTreeSet<String>) -> Attempt<Users> {
-        let mut users = self.converted(self.rows(db, &self.select, ids).await?).await?;
+        let mut users = self.convert_rows(self.rows(db, &self.select, ids).await?).await?;
         for id in ids {
             users.entry(id.clone()).or_insert(User::Absent { has_row: false });
         }
@@ -352,8 +357,8 @@ impl View {
             let Some(state) = data_error_state(&error) else {
                 return Err(error.into());
             };
-            if some.len() == ids.len() && !self.reads_any(db, &sql).await? {
-                return Err(redacted(error));
+            if some.len() == ids.len() && !self.can_read_any_user(db, &sql).await? {
+                return Err(redact_error(error));
             }
             match some {
                 [id] => rows.failed.push(((*id).clone(), state.to_owned())),
@@ -365,9 +370,12 @@ impl View {
 
     /// Whether the query works for at least one of the first users. A view that fails for everyone
     /// must not get all accounts restricted.
-    async fn reads_any(&self, db: &Client, sql: &str) -> Attempt<bool> {
+    async fn can_read_any_user(&self, db: &Client, sql: &str) -> Attempt<bool> {
         let ids = db
-            .query(&self.first(&self.select_id(), SAMPLE_USERS), &[&None::<&str>])
+            .query(
+                &self.page_query(&self.select_id(), SAMPLE_USERS),
+                &[&None::<&str>],
+            )
             .await;
         for id in ids.map_err(id_query_error)? {
             match db.query(sql, &[&[id.get::<_, &str>(0)].as_slice()]).await {
@@ -379,14 +387,14 @@ impl View {
     }
 
     /// Converts on a blocking thread, so that this thread can keep sending earlier pages.
-    pub(crate) async fn converted(&self, rows: Rows) -> Attempt<Users> {
+    pub(crate) async fn convert_rows(&self, rows: Rows) -> Attempt<Users> {
         let converter = self.converter.clone();
         let users = tokio::task::spawn_blocking(move || converter.users(rows)).await;
         Ok(users.map_err(|why| Error::new(ErrorKind::Internal, why.to_string()))?)
     }
 
     /// The planner's estimate of the number of users. Counting them could take an hour.
-    pub(crate) async fn estimate(&self, db: &Client) -> Attempt<u64> {
+    pub(crate) async fn estimate_users(&self, db: &Client) -> Attempt<u64> {
         let plan = db
             .query(&format!("EXPLAIN SELECT FROM {}", self.name), &[])
             .await?;

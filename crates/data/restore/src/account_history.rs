@@ -110,12 +110,14 @@ pub(crate) struct AccountHistory {
     /// For each successor, the entry that it was restored to. `None`: that entry is not after the
     /// restored state.
     pub(crate) starts: Vec<Option<RestorePoint>>,
-    /// How many of the first successors have stored their starts.
+    /// The number of successors, counted from the oldest, that have a start record.
     pub(crate) stored_starts: usize,
-    /// By the number of a successor's log: the incomplete archive that its restore has read.
-    open_ends: Vec<(usize, stored_start::OpenEnd)>,
+    /// For each successor, by the number of its log: the end of the possibly incomplete archive
+    /// that its restore has read.
+    open_ends: Vec<(usize, stored_start::IncompleteLogEnd)>,
     steps_added: AtomicU64,
-    /// Each set of data keys, the newest last. A successor may give the id of a key to another one.
+    /// Each set of data keys, the newest last. A successor may reuse a key's id for a different
+    /// key.
     rings: Vec<(Vec<WrappedKey>, Arc<Keyring>)>,
     /// Why a data key did not open.
     key_error: Option<String>,
@@ -182,7 +184,7 @@ impl AccountHistory {
     }
 
     /// The view with the last version of a row. `None`: it was deleted.
-    fn view_with(&self, family: Family, key: &[u8]) -> Result<Option<Arc<dyn View>>, EngineError> {
+    fn view_with_row(&self, family: Family, key: &[u8]) -> Result<Option<Arc<dyn View>>, EngineError> {
         let later = self.view();
         Ok(match later.get(family, key)? {
             Some(value) => (!value.is_empty()).then_some(later),
@@ -200,7 +202,7 @@ impl AccountHistory {
         let (family, key) = schema::key(&realm.value, &K::key(id.clone()));
         let view = match view {
             Some(view) => Some(view.clone()),
-            None => self.view_with(family, &key)?,
+            None => self.view_with_row(family, &key)?,
         };
         let Some(view) = view else { return Ok(None) };
         let mut read = Ok(None);
@@ -277,7 +279,7 @@ impl AccountHistory {
     }
 
     /// Whether the restored state certainly lacks the account with this key.
-    pub(crate) fn is_new(&self, key: &[u8]) -> Result<bool, EngineError> {
+    pub(crate) fn is_new_account(&self, key: &[u8]) -> Result<bool, EngineError> {
         Ok(self
             .view()
             .get(Family::Claim, key)?
@@ -287,7 +289,7 @@ impl AccountHistory {
     /// The final restrictions of an account. `last` is its last version.
     fn restrictions(&self, realm: &Realm, last: &Account) -> Result<Vec<Restriction>, EngineError> {
         let mut all = last.restrictions.clone();
-        add_stricter(&mut all, &self.notes(realm, &last.id)?.before_creation);
+        add_stricter_restrictions(&mut all, &self.notes(realm, &last.id)?.before_creation);
         Ok(all)
     }
 
@@ -308,8 +310,12 @@ impl AccountHistory {
         })
     }
 
-    /// [`AccountNotes::unmoved`] of all these accounts.
-    pub(crate) fn unmoved(&self, realm: &Realm, ids: &[&AccountId]) -> Result<Vec<String>, EngineError> {
+    /// The credentials in [`AccountNotes::unmoved`], collected from all these accounts.
+    pub(crate) fn unmoved_credentials(
+        &self,
+        realm: &Realm,
+        ids: &[&AccountId],
+    ) -> Result<Vec<String>, EngineError> {
         let mut all = Vec::new();
         for id in ids {
             all.extend(self.notes(realm, id)?.unmoved);
@@ -345,8 +351,8 @@ pub(crate) fn covers_restriction(all: &[Restriction], other: &Restriction) -> bo
         .any(|one| one.code == other.code && end(one) >= end(other))
 }
 
-/// Adds those of `others` that `all` lacks, or has with an earlier end.
-pub(crate) fn add_stricter(all: &mut Vec<Restriction>, others: &[Restriction]) {
+/// Adds to `all` each restriction of `others` that `all` lacks, or has with an earlier end.
+pub(crate) fn add_stricter_restrictions(all: &mut Vec<Restriction>, others: &[Restriction]) {
     for other in others {
         if !covers_restriction(all, other) {
             all.retain(|one| one.code != other.code);
@@ -389,7 +395,7 @@ pub(crate) fn has_same_secret(one: &Credential, other: &Credential) -> bool {
 }
 
 /// When each recovery code was used. Empty for other kinds.
-pub(crate) fn use_times(credential: &Credential) -> Vec<Option<Millis>> {
+pub(crate) fn code_use_times(credential: &Credential) -> Vec<Option<Millis>> {
     match &credential.value {
         CredentialValue::RecoveryCodes(codes) => codes.iter().map(|code| code.use_time).collect(),
         _ => Vec::new(),
@@ -397,9 +403,9 @@ pub(crate) fn use_times(credential: &Credential) -> Vec<Option<Millis>> {
 }
 
 /// When a recovery code was last used that the old credential would still accept. `later` are the
-/// [`use_times`] of a later version.
-pub(crate) fn last_use(old: &Credential, later: &[Option<Millis>]) -> Option<Millis> {
-    let unused = use_times(old)
+/// [`code_use_times`] of a later version.
+pub(crate) fn last_code_use(old: &Credential, later: &[Option<Millis>]) -> Option<Millis> {
+    let unused = code_use_times(old)
         .into_iter()
         .zip(later)
         .filter(|(old, _)| old.is_none());
@@ -409,5 +415,5 @@ pub(crate) fn last_use(old: &Credential, later: &[Option<Millis>]) -> Option<Mil
 /// Whether a credential in `last` accepts every secret that `old` accepts.
 pub(crate) fn is_still_accepted(old: &Credential, last: &[Credential]) -> bool {
     last.iter()
-        .any(|new| has_same_secret(old, new) && last_use(old, &use_times(new)).is_none())
+        .any(|new| has_same_secret(old, new) && last_code_use(old, &code_use_times(new)).is_none())
 }

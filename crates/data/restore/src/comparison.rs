@@ -13,8 +13,8 @@ use holdfast_types::{
 use serde::Serialize;
 
 use crate::account_history::{
-    AccountHistory, Action, Author, GroupState, MergeGroup, SharedRealm, Step, claim_of, covers_restriction,
-    has_same_secret, is_still_accepted, last_use, latest_per_author, use_times,
+    AccountHistory, Action, Author, GroupState, MergeGroup, SharedRealm, Step, claim_of, code_use_times,
+    covers_restriction, has_same_secret, is_still_accepted, last_code_use, latest_per_author,
 };
 use crate::sparing::Sparing;
 
@@ -49,7 +49,7 @@ pub enum Change {
 pub enum Outcome {
     /// The new cluster lacks the change.
     LeftOut,
-    /// The change was re-applied, or the account was restricted in its stead.
+    /// The change was re-applied, or the account was restricted instead.
     Repeated,
     /// The operator has marked the change as a mistake.
     Spared,
@@ -150,7 +150,7 @@ pub(crate) fn findings<'t>(
         .chain(rows(Family::Credential))
         .chain(rows(Family::Search))
         .map(
-            move |(family, row)| match AccountComparison::of(history, sparing, &view, &row?.0)? {
+            move |(family, row)| match AccountComparison::for_account(history, sparing, &view, &row?.0)? {
                 Some(compared) if family == Family::Account => compared.diff_restrictions(&view, now),
                 Some(compared) if family == Family::Search => Ok(compared.diff_identifiers()),
                 Some(compared) => compared.diff_credentials(&view),
@@ -169,7 +169,7 @@ struct Attribution {
 
 impl Attribution {
     /// `None` if none of the steps has an author.
-    fn of<'s>(steps: impl IntoIterator<Item = &'s Step>) -> Option<Self> {
+    fn from_steps<'s>(steps: impl IntoIterator<Item = &'s Step>) -> Option<Self> {
         let steps = Vec::from_iter(steps);
         let authors = latest_per_author(steps.iter().flat_map(|step| step.authors.clone()).collect());
         let is_spared = steps.iter().all(|step| step.is_spared);
@@ -195,7 +195,7 @@ struct AccountComparison<'t> {
 impl<'t> AccountComparison<'t> {
     /// `None` if nobody can log in to the account in the new cluster: it is purged, or was created
     /// later.
-    fn of(
+    fn for_account(
         history: &'t AccountHistory,
         sparing: &Sparing,
         view: &Arc<dyn View>,
@@ -218,14 +218,14 @@ impl<'t> AccountComparison<'t> {
         }
         let merged = (restored.id != key.id).then_some(key.id);
         if let Some(id) = merged.as_ref().filter(|_| last.id == restored.id) {
-            // The survivor has a comparison of its own.
+            // The survivor of the merge is compared separately.
             (last, holders) = (last.emptied(), vec![id.clone()]);
             last.id = id.clone();
         }
         Ok(Some(AccountComparison {
             merged,
             history,
-            group: MergeGroup::of(&holders, |id| sparing.steps(history, &realm.value, id))?,
+            group: MergeGroup::from_accounts(&holders, |id| sparing.steps(history, &realm.value, id))?,
             realm,
             restored,
             last,
@@ -240,7 +240,7 @@ impl<'t> AccountComparison<'t> {
     /// The authors of the wanted steps of the account and its survivors.
     fn attribution(&self, is_wanted: impl Fn(&Step) -> bool) -> Option<Attribution> {
         let steps = self.holders.iter().flat_map(|id| self.group.steps_of(id));
-        Attribution::of(steps.filter(|step| is_wanted(step)))
+        Attribution::from_steps(steps.filter(|step| is_wanted(step)))
     }
 
     /// The callers that have changed a credential, in whichever account. If none is known, this
@@ -248,7 +248,7 @@ impl<'t> AccountComparison<'t> {
     fn credential_authors(&self, id: Option<CredentialId>) -> Attribution {
         let id = id.map(|id| id.to_string()).unwrap_or_default();
         let changes = |moves: bool| {
-            Attribution::of(self.group.steps().filter(|step| {
+            Attribution::from_steps(self.group.steps().filter(|step| {
                 matches!(&step.action, Action::ChangeCredentials { ids, is_of_merge, .. } if *is_of_merge == moves && ids.contains(&id))
             }))
         };
@@ -261,7 +261,7 @@ impl<'t> AccountComparison<'t> {
 
     /// Whether `old` was revoked or replaced, and no unspared step has brought its secret back as
     /// `new`.
-    fn is_revived(&self, old: &Credential, new: &Credential) -> bool {
+    fn is_revoked_secret(&self, old: &Credential, new: &Credential) -> bool {
         let changes = |one: &Credential| {
             let id = one.id.to_string();
             self.group.steps().filter(move |step| {
@@ -277,13 +277,13 @@ impl<'t> AccountComparison<'t> {
     }
 
     /// When one of these recovery codes was last used before a step changed the set.
-    fn earlier_use(&self, old: &Credential) -> Option<Millis> {
+    fn earlier_code_use(&self, old: &Credential) -> Option<Millis> {
         let sets = self.group.steps().flat_map(|step| match &step.action {
             Action::ChangeCredentials { used, .. } => &used[..],
             _ => &[],
         });
         let own = sets.filter(|(id, _)| *id == old.id.to_string());
-        own.filter_map(|(_, times)| last_use(old, times)).max()
+        own.filter_map(|(_, times)| last_code_use(old, times)).max()
     }
 
     /// The accounts that have held this account's credentials, in order. The last one still has
@@ -341,9 +341,9 @@ impl<'t> AccountComparison<'t> {
         let first = self
             .group
             .initial_state(|id| self.history.restrictions_in(view, self.realm, id))?;
-        let last = self.group.final_state(&first, starts, GroupState::apply_actual);
+        let last = self.group.final_state(&first, starts, GroupState::apply_step);
         let real = match self.merged.is_some() && *last.last_survivor(id) == self.restored.id {
-            // The survivor has a comparison of its own.
+            // The survivor of the merge is compared separately.
             true => Vec::new(),
             false => last.restrictions(id),
         };
@@ -361,8 +361,9 @@ impl<'t> AccountComparison<'t> {
             all.filter(|(new, _)| new.is_in_force(now) && !covers_restriction(restored, new))
         {
             let steps = || self.group.steps().filter(|step| step.is_spared == is_spared);
-            let attribution = Attribution::of(steps().filter(|step| step.sets(&new.code).is_some()))
-                .or_else(|| Attribution::of(steps().filter(|step| is_merge(step))));
+            let attribution =
+                Attribution::from_steps(steps().filter(|step| step.restriction_set(&new.code).is_some()))
+                    .or_else(|| Attribution::from_steps(steps().filter(|step| is_merge(step))));
             let authors = attribution.unwrap_or_default().authors;
             name(Change::Restricted, new, Attribution { authors, is_spared });
         }
@@ -371,7 +372,8 @@ impl<'t> AccountComparison<'t> {
             .filter(|old| old.is_in_force(now) && !covers_restriction(&real, old))
         {
             let lifts = |step: &Step| {
-                step.is_about(&old.code) && matches!(step.action, Action::Restrict { lifts: true, .. })
+                step.changes_restriction(&old.code)
+                    && matches!(step.action, Action::Restrict { lifts: true, .. })
             };
             if let Some(attribution) = self.attribution(lifts) {
                 let is_spared = covers_restriction(&wanted, old);
@@ -395,9 +397,9 @@ impl<'t> AccountComparison<'t> {
     /// to reset the password.
     fn diff_identifiers(&self) -> AccountFindings {
         let removed = self.restored.identifiers.iter().filter_map(|one| {
-            let attribution = Attribution::of(
+            let attribution = Attribution::from_steps(
                 self.group
-                    .removal(&claim_of(&self.realm.value, one), &self.holders),
+                    .removal_step(&claim_of(&self.realm.value, one), &self.holders),
             )?;
             Some(self.finding(
                 Change::Removed,
@@ -446,7 +448,9 @@ impl<'t> AccountComparison<'t> {
         let is_replaced = |old: &Credential| last.iter().any(|new| succeeds(old, new) || is_added(&new));
         let is_factor = |one: &Credential| one.value.kind() != CredentialKind::PasswordHash;
         let unseen = self.history.notes(&self.realm.value, holder)?.unseen;
-        let unmoved = self.history.unmoved(&self.realm.value, &credential_holders)?;
+        let unmoved = self
+            .history
+            .unmoved_credentials(&self.realm.value, &credential_holders)?;
         let is_unseen = |old: &Credential| {
             let own = old.id.to_string();
             unmoved.contains(&own)
@@ -471,10 +475,10 @@ impl<'t> AccountComparison<'t> {
         for old in restored.iter().filter(|old| !is_unseen(old)) {
             let new = last
                 .iter()
-                .find(|new| has_same_secret(old, new) && !self.is_revived(old, new));
+                .find(|new| has_same_secret(old, new) && !self.is_revoked_secret(old, new));
             let is_back = || new.is_some() || self.credential_authors(Some(old.id)).is_spared;
-            let used = new.and_then(|new| last_use(old, &use_times(new)));
-            match used.or_else(|| self.earlier_use(old).filter(|_| is_back())) {
+            let used = new.and_then(|new| last_code_use(old, &code_use_times(new)));
+            match used.or_else(|| self.earlier_code_use(old).filter(|_| is_back())) {
                 Some(time) => name(Change::CodesUsed, old, Some(time)),
                 None if new.is_some() => {}
                 None if is_replaced(old) => name(Change::Replaced, old, None),

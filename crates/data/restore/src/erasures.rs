@@ -129,7 +129,7 @@ impl ErasureReplay<'_> {
     /// If the disk fails, a key is missing, or the rules refuse a change. The state must then not
     /// be used.
     pub(crate) async fn apply(&self, state: &mut Amending) -> Result<Reapplied, BackupError> {
-        let applied = self.apply_all(state).await;
+        let applied = self.apply_erasures(state).await;
         applied
             .map_err(|error| BackupError::Erasures(format!("later erasures cannot be re-applied: {error}")))
     }
@@ -161,7 +161,7 @@ impl ErasureReplay<'_> {
         protected.await.map_err(failed)
     }
 
-    async fn apply_all(&self, state: &mut Amending) -> Result<Reapplied, ReplayFailure> {
+    async fn apply_erasures(&self, state: &mut Amending) -> Result<Reapplied, ReplayFailure> {
         self.undo_clock_leap(state).await?;
         let (then, mut repeated) = (state.state().stamp.millis(), Reapplied::default());
         let fork = (self.cluster_id.to_owned(), ledger::last(&*state.view())?);
@@ -180,7 +180,7 @@ impl ErasureReplay<'_> {
             RealmWriter::new(self, state, realm)
                 .undo_merges(&mut final_states, &mut repeated)
                 .await?;
-            repeated.unmerged.extend(unmerged(
+            repeated.unmerged.extend(unmerged_accounts(
                 &RowView::new(state.view(), realm.clone()),
                 &final_states,
             )?);
@@ -252,7 +252,7 @@ impl ErasureReplay<'_> {
                 .cancelled_deletions()
                 .map(|(time, entry)| (time, Edit::Note(entry))),
         );
-        for (account, final_state) in final_states.of_accounts() {
+        for (account, final_state) in final_states.account_states() {
             if let Some(time) = final_state.purged {
                 edits.extend(
                     final_states
@@ -326,7 +326,8 @@ impl ErasureReplay<'_> {
     }
 
     async fn record_spared(&self, state: &mut Amending) -> Result<(), ReplayFailure> {
-        // These entries must sort after those that they overrule, even if this clock is behind.
+        // The ledger entries about spared accounts must sort after the erasures that they overrule,
+        // even if this machine's clock is behind.
         let newest = self
             .later
             .entries
@@ -407,8 +408,12 @@ impl ErasureReplay<'_> {
     }
 }
 
-/// See [`Reapplied::unmerged`].
-fn unmerged(rows: &RowView, final_states: &FinalStates) -> Result<Vec<(String, String)>, EngineError> {
+/// Finds the accounts that inherit a deletion or a hold through a later merge, for
+/// [`Reapplied::unmerged`].
+fn unmerged_accounts(
+    rows: &RowView,
+    final_states: &FinalStates,
+) -> Result<Vec<(String, String)>, EngineError> {
     let name = |account: &AccountId| name_of(rows.realm(), &Some(account.clone()));
     let mut found = Vec::new();
     for (account, (_, change)) in final_states.changes() {

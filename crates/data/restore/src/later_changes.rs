@@ -33,14 +33,14 @@ pub(crate) struct LaterChanges<'a> {
     newest_index: Option<u64>,
     /// The log of the state's cluster, followed by those of its successors.
     logs: Vec<LogReader<'a>>,
-    /// The logs of the related clusters whose changes count. Only [`LaterChanges::finish`] finds
+    /// The logs of the related clusters whose changes count. Only [`LaterChanges::reapply`] finds
     /// them.
     relatives: Vec<LogReader<'a>>,
-    /// See [`AccountHistory::starts`].
+    /// The log entry that each successor was restored to, see [`AccountHistory::starts`].
     starts: Vec<Option<RestorePoint>>,
     /// `None`: no later entry is archived.
     history: Option<AccountHistory>,
-    /// Why changes may be missing, apart from the problems of the logs.
+    /// Why changes may be missing, apart from errors in reading the logs.
     pub(crate) unknown: Vec<String>,
     /// The clusters that have confirmed the fence, and have archived every write before it.
     pub(crate) fenced: BTreeSet<String>,
@@ -106,7 +106,7 @@ impl<'a> LaterChanges<'a> {
                 // backup.
                 history.open_keys(&self.preflight.metadata.meta).await?;
                 for (at, log) in self.logs.iter().enumerate().skip(1) {
-                    if !Box::pin(self.read_start(&mut history, at, log.cluster_id(), host)).await? {
+                    if !Box::pin(self.read_start_record(&mut history, at, log.cluster_id(), host)).await? {
                         break;
                     }
                     history.stored_starts = at;
@@ -117,9 +117,9 @@ impl<'a> LaterChanges<'a> {
         Ok(self.history.insert(history))
     }
 
-    /// Loads the stored start of the successor with this log into the history. Returns whether it
-    /// has one.
-    async fn read_start(
+    /// Loads the start record of the successor with this log into the history. Returns whether the
+    /// successor has such a record.
+    async fn read_start_record(
         &self,
         history: &mut AccountHistory,
         log: usize,
@@ -137,7 +137,7 @@ impl<'a> LaterChanges<'a> {
                     let entries = start.read(file, &kin.keys).await?;
                     entries
                         .iter()
-                        .try_for_each(|entry| history.note_start(log, entry))?;
+                        .try_for_each(|entry| history.add_start_entry(log, entry))?;
                 }
                 return Ok(true);
             }
@@ -195,7 +195,7 @@ impl<'a> LaterChanges<'a> {
             if let Some(history) = &mut self.history {
                 (history.log, history.fork) = (at, self.logs[at].fork);
                 self.logs[at].read_into(history, PointInTime::Newest).await?;
-                history.note_end(self.logs[at].cluster_id(), self.logs[at].last_index());
+                history.note_log_end(self.logs[at].cluster_id(), self.logs[at].last_index());
             }
         }
         Ok(())
@@ -233,9 +233,16 @@ impl<'a> LaterChanges<'a> {
             }
         }
         unknown.extend(self.preflight.kin.gaps.iter().cloned());
-        unknown.extend(self.unread_clusters().await?.into_iter().map(|(id, sign)| {
-            format!("cluster {id} {sign}; if it has served the same people, its changes are not listed")
-        }));
+        unknown.extend(
+            self.clusters_with_unread_logs()
+                .await?
+                .into_iter()
+                .map(|(id, sign)| {
+                    format!(
+                        "cluster {id} {sign}; if it has served the same people, its changes are not listed"
+                    )
+                }),
+        );
         unknown.extend(self.unknown.iter().cloned());
         Ok(Changes {
             counts: BTreeMap::new(),
@@ -273,7 +280,7 @@ impl<'a> LaterChanges<'a> {
     }
 
     /// The clusters that may have served later, but whose logs are not read.
-    async fn unread_clusters(&self) -> Result<BTreeMap<String, &'static str>, BackupError> {
+    async fn clusters_with_unread_logs(&self) -> Result<BTreeMap<String, &'static str>, BackupError> {
         let (kin, mut others) = (&self.preflight.kin, BTreeMap::new());
         for place in &kin.places {
             // A successor can serve for hours before its first backup is complete, so bootstraps
@@ -304,26 +311,26 @@ impl<'a> LaterChanges<'a> {
 
     /// Compares the accounts of the new cluster with their last versions. With `erasure_replay`, it
     /// re-applies the changes that are not spared.
-    pub(crate) async fn finish(
+    pub(crate) async fn reapply(
         mut self,
         state: &mut Amending,
         erasure_replay: Option<&ErasureReplay<'_>>,
         host: &mut dyn RestoreHost,
     ) -> Result<Changes, BackupError> {
-        let has_news = Box::pin(self.find_relatives()).await?;
+        let has_news = Box::pin(self.find_related_logs()).await?;
         let mut changes = self.coverage().await?;
-        Box::pin(self.compare(state, erasure_replay, &mut changes, host)).await?;
+        Box::pin(self.report_differences(state, erasure_replay, &mut changes, host)).await?;
         if erasure_replay.is_some() {
             let is_known = changes.unknown.is_empty() && !has_news;
             Box::pin(self.store_start(state.view(), is_known, &changes.ending, host)).await?;
         }
-        Box::pin(self.read_relatives(state, erasure_replay, &mut changes, host)).await?;
+        Box::pin(self.read_related_logs(state, erasure_replay, &mut changes, host)).await?;
         host.found_all(&changes)?;
         Ok(changes)
     }
 
     /// Counts and reports the differences between the state and the history.
-    async fn compare(
+    async fn report_differences(
         &self,
         state: &mut Amending,
         erasure_replay: Option<&ErasureReplay<'_>>,

@@ -65,7 +65,7 @@ pub async fn restore(
         None => None,
     };
     let mut restored = load(place, manifest, keys, engine.clone(), &mut progress).await?;
-    if has_passed(&restored, until.unwrap_or(PointInTime::Index(position.index))) {
+    if is_replayed_past(&restored, until.unwrap_or(PointInTime::Index(position.index))) {
         restored.forget().await?;
         restored = load(place, manifest, keys, engine, &mut progress).await?;
     }
@@ -127,7 +127,7 @@ pub(crate) struct ArchiveReach {
 impl ArchiveReach {
     /// Fails if the point in time cannot be reached, or the keys do not fit the first or the last
     /// file.
-    pub(crate) async fn of(chosen: &ChosenBackup, keys: &Keys) -> Result<Self, BackupError> {
+    pub(crate) async fn estimate(chosen: &ChosenBackup, keys: &Keys) -> Result<Self, BackupError> {
         let ChosenBackup {
             place,
             manifest,
@@ -187,7 +187,7 @@ pub(crate) async fn begin(manifest: &Manifest, engine: Arc<dyn Engine>) -> Resul
 }
 
 /// Whether an earlier attempt has applied entries after this point in time.
-fn has_passed(restored: &Restored, moment: PointInTime) -> bool {
+fn is_replayed_past(restored: &Restored, moment: PointInTime) -> bool {
     restored.replayed().is_some_and(|last| match moment {
         PointInTime::Index(index) => last.index > index,
         PointInTime::Time(time) => restored.state().stamp.millis() > time,

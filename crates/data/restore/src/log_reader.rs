@@ -109,12 +109,12 @@ impl<'k> LogReader<'k> {
         self.last.index
     }
 
-    /// The log clock after the entries so far.
+    /// The log clock after the entries that were read so far.
     pub(crate) fn time(&self) -> Millis {
         self.time
     }
 
-    /// The state after the entries so far, and the last of them.
+    /// The state after the entries that were read, and the position of the last entry.
     pub(crate) fn end(self) -> (State, LogPosition) {
         (self.state, self.last)
     }
@@ -125,8 +125,8 @@ impl<'k> LogReader<'k> {
         for (number, place) in self.kin.places.iter().enumerate() {
             let files = LogArchive::new(place, &self.cluster_id).files().await;
             for file in self.skip_if_unreadable(files)?.unwrap_or_default() {
-                self.is_archived |= file.last >= self.last.index || self.has_unread(&file);
-                if self.has_unread(&file) {
+                self.is_archived |= file.last >= self.last.index || self.has_unread_entries(&file);
+                if self.has_unread_entries(&file) {
                     self.files.push((file, number));
                 }
             }
@@ -135,8 +135,8 @@ impl<'k> LogReader<'k> {
         Ok(!self.files.is_empty())
     }
 
-    fn has_unread(&self, file: &LogFile) -> bool {
-        is_unread(file.last, file.last_term, self.last)
+    fn has_unread_entries(&self, file: &LogFile) -> bool {
+        is_unread_entry(file.last, file.last_term, self.last)
     }
 
     fn note_problem(&mut self, why: String) {
@@ -168,12 +168,12 @@ impl<'k> LogReader<'k> {
     ) -> Result<(), BackupError> {
         for (file, place) in std::mem::take(&mut self.files) {
             // Files may overlap.
-            if !self.has_unread(&file) {
+            if !self.has_unread_entries(&file) {
                 continue;
             }
             let archive = LogArchive::new(&self.kin.places[place], &self.cluster_id);
             if let Some(content) = self.skip_if_unreadable(archive.read(file, &self.kin.keys).await)?
-                && !self.add(content, sink, until).await?
+                && !self.read_file_entries(content, sink, until).await?
             {
                 break;
             }
@@ -182,7 +182,7 @@ impl<'k> LogReader<'k> {
     }
 
     /// Reads the entries of one file. Returns `false` at the first entry after `until`.
-    async fn add(
+    async fn read_file_entries(
         &mut self,
         content: LogContent,
         sink: &mut impl Sink,
@@ -196,7 +196,7 @@ impl<'k> LogReader<'k> {
                 return Ok(true);
             };
             let term = std::mem::replace(&mut previous_term, position.term);
-            if !is_unread(position.index, position.term, self.last) {
+            if !is_unread_entry(position.index, position.term, self.last) {
                 continue;
             }
             let is_later = match until {
@@ -209,9 +209,9 @@ impl<'k> LogReader<'k> {
             if is_later {
                 return Ok(false);
             }
-            self.step_to(position, term);
+            self.advance_to(position, term);
             if let Some(command) = command {
-                let rows = self.rows_of(command, sink)?;
+                let rows = self.apply_command(command, sink)?;
                 sink.add(position.index, rows).await?;
             }
         }
@@ -228,7 +228,7 @@ impl<'k> LogReader<'k> {
 
     /// Advances to an entry, and records a gap or a diverging history. `term` is that of the
     /// preceding entry, according to the archive.
-    fn step_to(&mut self, position: LogPosition, term: u64) {
+    fn advance_to(&mut self, position: LogPosition, term: u64) {
         let (next, index) = (self.last.index + 1, position.index);
         if std::mem::take(&mut self.is_before_start) {
             // A new cluster's first entry has a new term.
@@ -247,10 +247,15 @@ impl<'k> LogReader<'k> {
     }
 
     /// Applies the command of the entry `last`, and returns the rows that it wrote.
-    fn rows_of(&mut self, mut command: Command, sink: &impl Sink) -> Result<Vec<SequencedRow>, BackupError> {
+    fn apply_command(
+        &mut self,
+        mut command: Command,
+        sink: &impl Sink,
+    ) -> Result<Vec<SequencedRow>, BackupError> {
         match &mut command.body {
             Body::Sequenced(sequenced) => {
-                // Test builds add guards, whose rows the sink lacks.
+                // Remove the guards that test builds add, because the sink lacks the rows that they
+                // check.
                 sequenced.evaluated.clear();
                 if !self.is_exact {
                     self.state.digest = sequenced.base;
@@ -283,7 +288,7 @@ impl<'k> LogReader<'k> {
 
 /// Whether a state that ends at `last` lacks an entry. A survivor's log may end with entries that
 /// a later leader has replaced.
-fn is_unread(index: u64, term: u64, last: LogPosition) -> bool {
+fn is_unread_entry(index: u64, term: u64, last: LogPosition) -> bool {
     index > last.index || term > last.term
 }
 

@@ -10,7 +10,7 @@ use holdfast_consensus::PointInTime;
 use crate::load::ArchiveReach;
 
 /// An archive may be this far behind the ledger, or five intervals if that is more.
-const LAG_MIN: Duration = Duration::from_secs(30);
+const TOLERATED_LAG_MIN: Duration = Duration::from_secs(30);
 
 /// Fails if the newest state is wanted, but the backup locations show a later one.
 ///
@@ -20,7 +20,7 @@ pub async fn require_newest(kin: &ClusterFamily, chosen: &ChosenBackup) -> Resul
     if chosen.until != Some(PointInTime::Newest) {
         return Ok(());
     }
-    let reach = ArchiveReach::of(chosen, &kin.keys).await?;
+    let reach = ArchiveReach::estimate(chosen, &kin.keys).await?;
     require_no_successor(kin, chosen, &reach)?;
     require_no_later_activity(kin, chosen, &reach).await
 }
@@ -36,7 +36,7 @@ pub(crate) fn require_no_successor(
         .filter(|_| chosen.until == Some(PointInTime::Newest))
     {
         None => Ok(()),
-        Some(newest) => Err(not_newest(
+        Some(newest) => Err(not_newest_error(
             format!(
                 "cluster {} was replaced, and {newest} is the newest generation",
                 kin.lineage.cluster_id
@@ -66,7 +66,7 @@ pub(crate) async fn require_no_later_activity(
             None => life.log_clock() > silent_at,
         };
         if is_later && life.ancestors().contains(id) {
-            return Err(not_newest(
+            return Err(not_newest_error(
                 format!(
                     "cluster {other} was restored from {id}, and has run until {}",
                     time_text(life.log_clock())
@@ -77,14 +77,14 @@ pub(crate) async fn require_no_later_activity(
         }
     }
     let lag = match reach.has_log {
-        true => LAG_MIN.max(own.interval() * 5),
+        true => TOLERATED_LAG_MIN.max(own.interval() * 5),
         false if chosen.manifest.name.starts_with(SCHEDULED) => own.timeout(),
         // Without a log archive, the operator expects only the state at the time of the backup.
         false => return Ok(()),
     };
     match reach.time.plus(lag.as_millis() as u64) < own.log_clock() {
         false => Ok(()),
-        true => Err(not_newest(
+        true => Err(not_newest_error(
             format!(
                 "cluster {id} has run until {}, but its archived log is lost or ends early",
                 time_text(own.log_clock())
@@ -95,7 +95,7 @@ pub(crate) async fn require_no_later_activity(
     }
 }
 
-fn not_newest(why: String, advice: &str, reach: &ArchiveReach) -> BackupError {
+fn not_newest_error(why: String, advice: &str, reach: &ArchiveReach) -> BackupError {
     RefusalKind::State.because(
         format!("the state of {} is not the newest: {why}", time_text(reach.time)),
         format!(

@@ -16,7 +16,8 @@ use crate::options::{Purpose, RestoreHost};
 use crate::preflight::Preflight;
 use crate::report::Changes;
 use crate::sparing::{
-    ERASED, PlanLine, UNDELETED, VERB_ALWAYS, VERB_NAME, VERB_REPEAT, VERB_SPARE, topic, wrong_line,
+    PlanLine, TOPIC_ERASED, UNDELETED, VERB_ALWAYS, VERB_NAME, VERB_REPEAT, VERB_SPARE, plan_line_error,
+    topic,
 };
 use crate::support::local_error;
 
@@ -47,17 +48,17 @@ impl Preflight<'_> {
                 None => VERB_ALWAYS,
                 Some(topic)
                     if sparing.covers(&line)
-                        || (topic == ERASED && self.options.spared.contains(&line.name)) =>
+                        || (topic == TOPIC_ERASED && self.options.spared.contains(&line.name)) =>
                 {
                     VERB_SPARE
                 }
-                Some(topic) if [ERASED, UNDELETED].contains(&topic) || replaces => VERB_REPEAT,
+                Some(topic) if [TOPIC_ERASED, UNDELETED].contains(&topic) || replaces => VERB_REPEAT,
                 Some(_) => VERB_NAME,
             };
             count += 1;
             writeln!(out, "{verb} {line}").map_err(local_error)
         };
-        let coverage = Box::pin(self.each_line(host, now, write)).await?;
+        let coverage = Box::pin(self.visit_lines(host, now, write)).await?;
         for why in coverage.unknown.iter().chain([&coverage.end()]) {
             writeln!(out, "# {}", why.replace('\n', " ")).map_err(local_error)?;
         }
@@ -98,9 +99,9 @@ impl Preflight<'_> {
             Ok(())
         };
         // A restriction may have ended since the plan was made.
-        Box::pin(self.each_line(host, Millis(0), find)).await?;
+        Box::pin(self.visit_lines(host, Millis(0), find)).await?;
         if let Some(((name, ..), number)) = unknown.iter().min_by_key(|(_, number)| **number) {
-            return Err(wrong_line(
+            return Err(plan_line_error(
                 *number,
                 &format!("{name} has no such change at that time after the restored point in time"),
             ));

@@ -51,7 +51,7 @@ impl<'o> Preflight<'o> {
             .family(origin.cluster_id(), &options.relatives)
             .await?;
         let mut reach = match &origin {
-            Origin::Backup(chosen) => Some(ArchiveReach::of(chosen, &kin.keys).await?),
+            Origin::Backup(chosen) => Some(ArchiveReach::estimate(chosen, &kin.keys).await?),
             Origin::Survivor { .. } => None,
         };
         if let (Origin::Backup(chosen), Some(reach)) = (&origin, &mut reach) {
@@ -93,7 +93,7 @@ impl<'o> Preflight<'o> {
         if let Some(warning) = preflight.warn_if_location_is_ahead().await? {
             host.note(warning);
         }
-        preflight.require_same_attempt()?;
+        preflight.require_same_options()?;
         Box::pin(preflight.try_root_key(&later)).await?;
         Ok(preflight)
     }
@@ -171,8 +171,8 @@ impl<'o> Preflight<'o> {
     async fn try_root_key(&self, later: &LaterErasures) -> Result<(), BackupError> {
         let (options, is_needed) = (self.options, self.needs_secrets(later));
         match DataKeys::open(&self.metadata.meta, options, is_needed).await {
-            // A survivor's unapplied entries may change the keys, and the full check follows within
-            // seconds.
+            // Ignore the result for a surviving node: its unapplied entries may change the keys,
+            // and the full check follows within seconds.
             _ if matches!(self.origin, Origin::Survivor { .. }) => Ok(()),
             // The keys may have changed between the backup and the point in time.
             Err(_) if options.root.keys.is_some() => {
@@ -213,7 +213,9 @@ impl<'o> Preflight<'o> {
                 originals.extend(stages.ancestors.iter().chain(&self.kin.joined).cloned());
                 self.decisions.push(json!({ "copy": own }));
             }
-            Purpose::Replace => Box::pin(self.find_replaced(&stages, &originals, &answers, later)).await?,
+            Purpose::Replace => {
+                Box::pin(self.find_clusters_to_fence(&stages, &originals, &answers, later)).await?
+            }
         }
         self.copy_of = originals.into_iter().collect();
         if let Some(name) = &self.options.new_place {
@@ -234,7 +236,7 @@ impl<'o> Preflight<'o> {
     /// Finds the clusters to fence: the newest generation of each lineage whose erasures count.
     /// That includes an ancestor without a successor, so that no later restore takes it for the
     /// newest.
-    async fn find_replaced(
+    async fn find_clusters_to_fence(
         &mut self,
         stages: &Stages,
         originals: &BTreeSet<String>,
@@ -369,7 +371,7 @@ impl<'o> Preflight<'o> {
     }
 
     /// Fails if the options contradict what an earlier attempt has recorded for this cluster ID.
-    fn require_same_attempt(&self) -> Result<(), BackupError> {
+    fn require_same_options(&self) -> Result<(), BackupError> {
         let (id, place) = (
             self.options.new_id(),
             self.new_place.as_ref().map(Place::location),
@@ -402,7 +404,8 @@ impl<'o> Preflight<'o> {
         ))
     }
 
-    /// The record of the new cluster's generation and origin. `None`: it has no purpose.
+    /// The record of the new cluster's generation and origin. `None`: the restore has neither
+    /// `--replace` nor `--copy`.
     pub(crate) fn descent(
         &self,
         position: LogPosition,

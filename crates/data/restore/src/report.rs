@@ -24,11 +24,12 @@ pub struct Report {
     pub erased: ErasureReport,
     /// The later restrictions and changes of credentials.
     pub changes: Changes,
-    /// The new cluster's generation and origin. `None`: it has no purpose.
+    /// The new cluster's generation and origin. `None`: the restore had neither `--replace` nor
+    /// `--copy`.
     pub descent: Option<Provenance>,
     /// `None`: the restored sessions and one-time codes stay valid.
     pub ended: Option<EndedSessions>,
-    /// Whether the clusters that it replaces have a fence.
+    /// Whether the clusters that the new cluster replaces are fenced.
     pub is_fenced: bool,
 }
 
@@ -85,8 +86,8 @@ pub struct ArchiveEnd {
     pub cluster_id: String,
     /// The backup location with its archived log.
     pub archive: Option<String>,
-    /// Whether every write that it acknowledged was read, because it has shut down cleanly or has
-    /// confirmed the fence.
+    /// Whether every write that the cluster acknowledged was read, because it has shut down cleanly
+    /// or has confirmed the fence.
     pub is_complete: bool,
 }
 

@@ -6,7 +6,7 @@
 //! | [`Preflight::check`] | runs the checks that do not need the restored state | nothing |
 //! | [`Preflight::write_plan`] | lists the later changes and their authors | the plan |
 //! | [`Preflight::prepare`] | checks the spared changes and the fence | a probe file |
-//! | [`Restore::carry_out`] | claims, copies, fences, re-applies later changes, bootstraps | the rest |
+//! | [`Restore::carry_out`] | claims, copies, fences, re-applies changes, bootstraps | the rest |
 
 mod old_location;
 
@@ -97,8 +97,8 @@ impl Restore<'_> {
         engine: Arc<dyn Engine>,
         host: &mut dyn RestoreHost,
     ) -> Result<Report, BackupError> {
-        let mut copied = Box::pin(self.copy(engine, host)).await?;
-        Box::pin(self.catch_up(&mut copied, host)).await?;
+        let mut copied = Box::pin(self.copy_state(engine, host)).await?;
+        Box::pin(self.replay_new_entries(&mut copied, host)).await?;
         let mut later_changes = self.later_changes(&copied);
         Box::pin(later_changes.read_new_files(host)).await?;
         let pending = Box::pin(self.read_erasures(&later_changes, host)).await?;
@@ -116,13 +116,13 @@ impl Restore<'_> {
             self.preflight.generations.write_origin(place, descent).await?;
         }
         let Some((fence, ready)) = self.fence.as_ref().zip(descent.clone()) else {
-            return Box::pin(self.finish(copied, pending, later_changes, descent, host)).await;
+            return Box::pin(self.reapply_and_bootstrap(copied, pending, later_changes, descent, host)).await;
         };
         fence.raise(&ready).await?;
         reached!("restore.fence-raised");
         let rest = async {
             let last_writes = fence.await_last_writes(|text| host.note(text)).await?;
-            if Box::pin(self.catch_up(&mut copied, host)).await? {
+            if Box::pin(self.replay_new_entries(&mut copied, host)).await? {
                 later_changes = self.later_changes(&copied);
             }
             later_changes.unknown.extend(last_writes.warnings);
@@ -138,13 +138,13 @@ impl Restore<'_> {
                 Box::pin(later_changes.read_new_files(host)).await?;
                 pending = Box::pin(self.read_erasures(&later_changes, host)).await?;
             }
-            Box::pin(self.finish(copied, pending, later_changes, descent, host)).await
+            Box::pin(self.reapply_and_bootstrap(copied, pending, later_changes, descent, host)).await
         };
         let report = Box::pin(rest).await;
         report.inspect_err(|_| host.note(format!("warning: {}", fence.lift_hint())))
     }
 
-    async fn copy(
+    async fn copy_state(
         &self,
         engine: Arc<dyn Engine>,
         host: &mut dyn RestoreHost,
@@ -169,11 +169,11 @@ impl Restore<'_> {
                 is_proven: true,
             });
         };
-        self.replay(chosen, engine, |step| host.step(step)).await
+        self.load_and_replay(chosen, engine, |step| host.step(step)).await
     }
 
     /// Loads the backup and replays the log. It continues where an earlier call has ended.
-    async fn replay(
+    async fn load_and_replay(
         &self,
         chosen: &ChosenBackup,
         engine: Arc<dyn Engine>,
@@ -200,7 +200,7 @@ impl Restore<'_> {
 
     /// If the newest state is wanted, applies the entries that were archived during the copy or the
     /// wait at the fence. Returns whether there were any.
-    async fn catch_up(
+    async fn replay_new_entries(
         &self,
         copied: &mut CopiedState,
         host: &mut dyn RestoreHost,
@@ -208,12 +208,16 @@ impl Restore<'_> {
         let Some(chosen) = self.preflight.origin.newest() else {
             return Ok(false);
         };
-        if ArchiveReach::of(chosen, &self.preflight.kin.keys).await?.index <= copied.position.index {
+        if ArchiveReach::estimate(chosen, &self.preflight.kin.keys)
+            .await?
+            .index
+            <= copied.position.index
+        {
             return Ok(false);
         }
         host.note("applying the log that was archived during this restore".into());
         copied.restored = None;
-        *copied = self.replay(chosen, copied.engine.clone(), drop).await?;
+        *copied = self.load_and_replay(chosen, copied.engine.clone(), drop).await?;
         Ok(true)
     }
 
@@ -292,7 +296,7 @@ impl Restore<'_> {
     }
 
     /// Re-applies the later changes, and bootstraps the new cluster.
-    async fn finish(
+    async fn reapply_and_bootstrap(
         &self,
         copied: CopiedState,
         pending: PendingErasures,
@@ -318,7 +322,7 @@ impl Restore<'_> {
         let repeated = Box::pin(erasure_replay.apply(&mut state)).await?;
         let repeats = options.purpose == Some(Purpose::Replace) && !planted!("replacement-lifts-bans");
         let changes =
-            Box::pin(later_changes.finish(&mut state, repeats.then_some(&erasure_replay), host)).await?;
+            Box::pin(later_changes.reapply(&mut state, repeats.then_some(&erasure_replay), host)).await?;
         let ended = match options.keeps_sessions || planted!("restore-keeps-sessions") {
             true => None,
             false => Some(sessions::end_all(&mut state).await?),

@@ -37,7 +37,7 @@ pub async fn open_keys(root: &RootKeys, stored: &Keys) -> Result<Keyring, RootKe
     }
 }
 
-/// A refusal that is retryable if the error of the root key is.
+/// A refusal for a root key error. It is retryable if that error is transient.
 fn refusal(what: &str, error: &RootKeyError, advice: &str) -> BackupError {
     let obstacle = if error.may_pass() {
         RefusalKind::Outage
@@ -67,7 +67,7 @@ impl DataKeys {
     ) -> Result<Self, BackupError> {
         let stored = keys::read(view)?.value;
         if options.root.gives_up_secrets {
-            return DataKeys::give_up(&stored, options).await;
+            return DataKeys::replace_lost_keys(&stored, options).await;
         }
         let why = match &options.root.keys {
             _ if stored.keys.is_empty() => return Ok(DataKeys::default()),
@@ -98,7 +98,7 @@ impl DataKeys {
     }
 
     /// Makes new keys, unless those of the state may still be opened.
-    async fn give_up(stored: &Keys, options: &RestoreOptions) -> Result<Self, BackupError> {
+    async fn replace_lost_keys(stored: &Keys, options: &RestoreOptions) -> Result<Self, BackupError> {
         let root = options.root.keys.as_ref().ok_or_else(|| {
             RefusalKind::Input.because(
                 "--give-up-secrets needs [root_key] in the configuration",

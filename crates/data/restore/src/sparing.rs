@@ -11,7 +11,7 @@ use holdfast_storage::engine::EngineError;
 use holdfast_types::{AccountId, Millis, Realm};
 use serde_json::{Value, json};
 
-pub(crate) use self::erasures::{LedgerEvent, lifecycle_event, lines_of};
+pub(crate) use self::erasures::{LedgerEvent, erasure_lines, lifecycle_event};
 use crate::account_history::{AccountHistory, Action, Author, Step};
 
 pub(crate) const VERB_SPARE: &str = "spare";
@@ -21,14 +21,14 @@ pub(crate) const VERB_ALWAYS: &str = "always";
 /// The first word of a line that only a restore with `--replace` re-applies.
 pub(crate) const VERB_NAME: &str = "name";
 /// The topic of both a deletion and its purge, which are one decision.
-pub(crate) const ERASED: &str = "erased";
+pub(crate) const TOPIC_ERASED: &str = "erased";
 pub(crate) const UNDELETED: &str = "undeleted";
 
 /// A line of the plan: one later change.
 pub(crate) struct PlanLine {
     /// The resource name of the account or realm.
     pub(crate) name: String,
-    /// Such as `deleted`, `credentials` or `restricted:fraud`.
+    /// The kind of change, such as `deleted`, `credentials` or `restricted:fraud`.
     pub(crate) what: String,
     time: Millis,
     /// The authors of the change. One log entry may contain changes by several callers.
@@ -38,7 +38,7 @@ pub(crate) struct PlanLine {
 impl PlanLine {
     /// The line of a step. `None` for erasures, whose lines come from the ledgers, and for steps
     /// without an author.
-    pub(crate) fn of(name: String, step: &Step) -> Option<Self> {
+    pub(crate) fn from_step(name: String, step: &Step) -> Option<Self> {
         let what = match &step.action {
             Action::Restrict {
                 code, after: None, ..
@@ -84,7 +84,7 @@ pub(crate) fn name_of(realm: &Realm, id: Option<&AccountId>) -> String {
 /// be spared.
 pub(crate) fn topic(what: &str) -> Option<String> {
     match what.split_once(':').unwrap_or((what, "")) {
-        ("deleted" | "purged", "") => Some(ERASED.into()),
+        ("deleted" | "purged", "") => Some(TOPIC_ERASED.into()),
         ("credentials" | "identifiers" | "merged" | UNDELETED, "") => Some(what.into()),
         // A plan cannot tell whether a restriction of the restored state was shortened.
         ("restricted" | "shortened" | "lifted", code) => Some(format!("restriction:{code}")),
@@ -123,7 +123,7 @@ impl Sparing {
             ..Sparing::default()
         };
         for (number, line) in (1..).zip(text.lines()) {
-            let wrong = |why: String| wrong_line(number, &why);
+            let wrong = |why: String| plan_line_error(number, &why);
             let words: Vec<&str> = line.split_whitespace().take(4).collect();
             let (verb, name, what, time) = match words[..] {
                 [] => continue,
@@ -200,7 +200,7 @@ impl Sparing {
         let mut steps = history.steps(realm, id)?;
         for step in steps.iter_mut().filter(|_| !self.is_empty()) {
             step.is_spared =
-                PlanLine::of(name_of(realm, Some(id)), step).is_some_and(|line| self.covers(&line));
+                PlanLine::from_step(name_of(realm, Some(id)), step).is_some_and(|line| self.covers(&line));
         }
         Ok(steps)
     }
@@ -216,7 +216,7 @@ impl Sparing {
     }
 }
 
-pub(crate) fn wrong_line(number: usize, why: &str) -> BackupError {
+pub(crate) fn plan_line_error(number: usize, why: &str) -> BackupError {
     RefusalKind::Input.because(
         format!("line {number} of the plan is wrong: {why}"),
         format!("change only first words, to `{VERB_SPARE}`; --plan FILE writes a new plan"),

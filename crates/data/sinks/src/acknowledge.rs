@@ -54,7 +54,7 @@ impl Acknowledger {
             is_failing: Cell::default(),
             gap: RefCell::default(),
         };
-        let known = match acknowledger.send(Vec::new(), call).await {
+        let known = match acknowledger.send_cursor(Vec::new(), call).await {
             Ok(response) => response.consumer,
             Err(error) if is_cluster_too_old(&error) => {
                 acknowledger.warn_once(&error);
@@ -89,7 +89,7 @@ impl Acknowledger {
             return Ok(());
         };
         match self
-            .send(cursor.clone(), &CallOptions::deadline(ACKNOWLEDGE_TIMEOUT))
+            .send_cursor(cursor.clone(), &CallOptions::deadline(ACKNOWLEDGE_TIMEOUT))
             .await
         {
             Ok(v1::AcknowledgeChangesResponse { gap, .. }) => {
@@ -113,7 +113,7 @@ impl Acknowledger {
         Ok(())
     }
 
-    async fn send(
+    async fn send_cursor(
         &self,
         cursor: Vec<u8>,
         call: &CallOptions,

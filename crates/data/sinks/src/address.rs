@@ -11,7 +11,7 @@ use crate::Error;
 
 /// The parts of a URL.
 pub(crate) struct Address {
-    /// Such as `postgres`.
+    /// The URL scheme, such as `postgres`.
     pub(crate) scheme: String,
     /// The percent-decoded user name, if the URL has one.
     pub(crate) user: Option<String>,

@@ -124,7 +124,7 @@ impl From<OutgoingChange> for ChangePayload {
 #[derive(Debug, Serialize)]
 struct CloudEvent {
     specversion: &'static str,
-    /// Unique together with `source`.
+    /// The event's id, which is unique together with `source`.
     id: String,
     source: String,
     #[serde(rename = "type")]

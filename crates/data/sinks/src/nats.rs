@@ -151,7 +151,7 @@ impl Nats {
                 {
                     self.may_repeat &= ack.duplicate;
                     if self.erases && erase::is_purge(&change.item.change) {
-                        self.erase(&change.item.change, &ack).await?;
+                        self.erase_earlier_messages(&change.item.change, &ack).await?;
                     }
                     continue;
                 }
@@ -176,7 +176,11 @@ impl Nats {
     }
 
     /// Deletes the account's messages that precede its stored purge message.
-    async fn erase(&mut self, change: &v1::AccountChange, ack: &PublishAck) -> Result<(), Error> {
+    async fn erase_earlier_messages(
+        &mut self,
+        change: &v1::AccountChange,
+        ack: &PublishAck,
+    ) -> Result<(), Error> {
         let purge = Purge {
             subject: self.subject_of(change),
             sequence: ack.sequence,

@@ -46,7 +46,7 @@ pub struct Batch {
     pub cursor: Vec<u8>,
     /// Whether more accounts of a snapshot follow.
     pub is_in_snapshot: bool,
-    /// All changes before this time have come. `None` during a snapshot.
+    /// All changes before this time have been delivered. `None` during a snapshot.
     pub complete_time: Option<prost_types::Timestamp>,
     /// Where the changes come from.
     pub origin: Origin,

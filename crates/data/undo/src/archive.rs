@@ -73,7 +73,7 @@ impl Archive {
     }
 
     /// The corrections of the log clock since the full backup.
-    pub(crate) async fn corrections(&self) -> Result<Corrections, Error> {
+    pub(crate) async fn clock_corrections(&self) -> Result<Corrections, Error> {
         let archive = LogArchive::new(&self.backups.place, &self.manifest.cluster_id);
         let found = archive.corrections(&self.log, &self.backups.keys).await?;
         Ok(found.corrections)

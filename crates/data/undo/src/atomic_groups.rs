@@ -45,7 +45,7 @@ pub(crate) fn build(plans: &mut [Plan]) -> AtomicGroups {
             count += 1;
         }
     }
-    drop_cancelled(plans, sets.clone());
+    drop_no_op_chains(plans, sets.clone());
     let mut atomic_groups = AtomicGroups::new();
     for (at, plan) in plans.iter_mut().enumerate() {
         skip_unsafe_changes(&mut plan.edit);
@@ -91,7 +91,7 @@ fn is_next_step(one: &Change, next: &Change) -> bool {
 
 /// Drops chains of atomic groups that leave every field with its original value. Such chains occur
 /// if the selected job includes an earlier undo.
-fn drop_cancelled(plans: &mut [Plan], mut chains: DisjointSets) {
+fn drop_no_op_chains(plans: &mut [Plan], mut chains: DisjointSets) {
     let mut needed = Vec::new();
     for steps in plans
         .iter()

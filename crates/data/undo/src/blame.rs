@@ -194,7 +194,7 @@ fn changed_fields(realm: &Realm, event: &ChangeEvent) -> BTreeSet<Field> {
 
 /// Whether an entry may have taken (read and deleted) this item. The realm's items are shared by
 /// unrelated users, so for them only requests whose events name the item count.
-fn may_take_item(entry: &Entry, field: &Field) -> bool {
+fn may_consume_item(entry: &Entry, field: &Field) -> bool {
     let naming = || entry.events.iter().filter(|event| event_touches(event, field));
     let is_shared = naming().any(|event| event.value.account.is_realm());
     entry
@@ -205,7 +205,7 @@ fn may_take_item(entry: &Entry, field: &Field) -> bool {
 
 /// Splits the events of one entry into groups that can be reverted independently. Only events on
 /// the realm's own items are split: they belong together only if they touch the same item.
-fn split_independent<'e>(events: &[&'e Event]) -> Vec<Vec<&'e Event>> {
+fn split_independent_events<'e>(events: &[&'e Event]) -> Vec<Vec<&'e Event>> {
     let places = |event: &'e Event| event.value.items.iter().map(|item| &item.place);
     if events
         .iter()
@@ -224,7 +224,7 @@ fn split_independent<'e>(events: &[&'e Event]) -> Vec<Vec<&'e Event>> {
     groups.into_values().collect()
 }
 
-fn any_touches(events: &[&Event], field: &Field) -> bool {
+fn any_event_touches(events: &[&Event], field: &Field) -> bool {
     events.iter().any(|event| event_touches(event, field))
 }
 
@@ -307,18 +307,19 @@ impl<'b> Blame<'b> {
             tied_set.conflict = tied_set.conflict.or(conflict.cloned());
             is_mixed |= changed_fields(self.realm, &event.value)
                 .iter()
-                .any(|field| any_touches(others, field));
+                .any(|field| any_event_touches(others, field));
             tying.push(*event);
         }
         for change in entry
             .changes
             .iter()
-            .filter(|change| any_touches(own, &change.field))
+            .filter(|change| any_event_touches(own, &change.field))
         {
             let handovers = self.ties.handover_ties(self.realm, entry.index, change, self.now);
             let [from, to] = self.unexpired_values(change);
-            if (any_touches(&tying, &change.field) || !handovers.is_empty()) && !is_same_value(from, to) {
-                match any_touches(others, &change.field) {
+            if (any_event_touches(&tying, &change.field) || !handovers.is_empty()) && !is_same_value(from, to)
+            {
+                match any_event_touches(others, &change.field) {
                     true => is_mixed = true,
                     false => tied_set.fields.push(change.field.clone()),
                 }
@@ -326,7 +327,7 @@ impl<'b> Blame<'b> {
             // An expired item cannot be restored, and it may have been spent before it expired,
             // like a gift card.
             let mut values = change.from.iter().chain(&change.to);
-            if any_touches(&tying, &change.field)
+            if any_event_touches(&tying, &change.field)
                 && values.any(|one| matches!(one, Value::Item(_)) && !one.is_unexpired(self.now))
             {
                 self.lapsed.insert(change.field.clone());
@@ -357,7 +358,7 @@ impl<'b> Blame<'b> {
             .iter()
             .partition(|event| is_job_event(self.job, event));
         self.is_new |= own.iter().any(|event| event.value.kind == ChangeKind::Created);
-        let tied_sets: Vec<usize> = split_independent(&own)
+        let tied_sets: Vec<usize> = split_independent_events(&own)
             .iter()
             .filter_map(|own| self.record_tied_set(entry, own, &others))
             .collect();
@@ -376,7 +377,9 @@ impl<'b> Blame<'b> {
         {
             let changed: BTreeSet<_> = entry.changes.iter().map(|change| &change.field).collect();
             self.mark_conflicts(&Conflict::Changed, |field| {
-                matches!(field, Field::Item(..)) && any_touches(&asked, field) && !changed.contains(field)
+                matches!(field, Field::Item(..))
+                    && any_event_touches(&asked, field)
+                    && !changed.contains(field)
             });
         }
         for event in entry.events.iter().filter(|event| is_merge(event)) {
@@ -392,8 +395,8 @@ impl<'b> Blame<'b> {
                     .as_ref()
                     .is_some_and(|one| !one.is_unexpired(self.now));
             match (
-                any_touches(&own, &change.field),
-                any_touches(&others, &change.field),
+                any_event_touches(&own, &change.field),
+                any_event_touches(&others, &change.field),
             ) {
                 (true, false) => {
                     let tied_set = tied_sets
@@ -405,14 +408,14 @@ impl<'b> Blame<'b> {
                 (true, true) => self.force_conflict(change.field.clone(), Conflict::SameEntry),
                 (false, _)
                     if has_expired
-                        && !may_take_item(entry, &change.field)
-                        && !any_touches(&asked, &change.field) => {}
+                        && !may_consume_item(entry, &change.field)
+                        && !any_event_touches(&asked, &change.field) => {}
                 // The job created this item and someone spent it, like a gift card. It is absent as
                 // before the job, but the job's effect remains.
                 (false, _)
                     if change.to.is_none()
                         && self.job_created_item(&change.field)
-                        && may_take_item(entry, &change.field) =>
+                        && may_consume_item(entry, &change.field) =>
                 {
                     self.force_conflict(change.field.clone(), Conflict::Taken)
                 }
@@ -434,7 +437,7 @@ impl<'b> Blame<'b> {
         for event in own.iter().map(|event| &event.value) {
             // Two changes may have cancelled each other, so that no row shows them.
             for field in changed_fields(self.realm, event) {
-                if any_touches(others, &field) {
+                if any_event_touches(others, &field) {
                     let name = field.to_string();
                     self.mark_conflicts(&Conflict::SameEntry, |marked| marked.group() == name);
                     self.marks.retain(|marked, _| marked.to_string() != name);
@@ -489,7 +492,7 @@ impl<'b> Blame<'b> {
             if mark.steps.is_empty() {
                 self.marks.remove(&change.field);
             }
-        } else if may_take_item(entry, &change.field) && matches!(change.field, Field::Item(..)) {
+        } else if may_consume_item(entry, &change.field) && matches!(change.field, Field::Item(..)) {
             mark.conflict.get_or_insert(Conflict::Taken);
         }
     }

@@ -10,7 +10,7 @@ use crate::{Field, Value};
 pub struct Edit {
     /// The account's id.
     pub account: String,
-    /// The changes.
+    /// The changes of the account's fields.
     pub changes: Vec<Change>,
     /// Whether an undo ends the account's sessions.
     pub ends_sessions: bool,
@@ -24,11 +24,11 @@ pub struct Edit {
 
 /// The change of one field.
 pub struct Change {
-    /// The field.
+    /// The field that is changed.
     pub field: Field,
-    /// The value before. `None`: absent.
+    /// The field's value before the change. `None`: it was absent.
     pub from: Option<Value>,
-    /// The value after.
+    /// The field's value after the change. `None`: it is absent.
     pub to: Option<Value>,
     /// The result of the change.
     pub outcome: Outcome,

@@ -60,7 +60,7 @@ impl Past {
         let stored = AccountId::of_owner(live.account_id).map_err(|error| Error::Invalid(error.reason))?;
         let mut archive = Archive::open(cluster, backups, moment).await?;
         let job = Job {
-            corrections: archive.corrections().await?,
+            corrections: archive.clock_corrections().await?,
             accounts: [stored.clone()].into(),
             since: moment.unwrap_or_default().plus(1),
             ..Job::default()
@@ -74,7 +74,7 @@ impl Past {
             .then(|| (account::key(&survey.realm.value, &stored).to_vec(), Vec::new()));
         let mut timeline = Timeline::new(
             &survey,
-            histories.pop().or(empty).ok_or_else(Error::other_history)?,
+            histories.pop().or(empty).ok_or_else(Error::diverged_history)?,
         )?;
         let absent = || Error::NotFound(format!("account {id} did not exist at that time"));
         let mut past = Past {
@@ -113,7 +113,7 @@ impl Past {
             .account
             .is_none_or(|last| last.create_time != live.create_time)
         {
-            return Err(Error::other_history());
+            return Err(Error::diverged_history());
         }
         if is_erased(cluster, id).await? {
             return Err(erased());

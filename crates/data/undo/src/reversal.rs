@@ -166,7 +166,7 @@ impl<'p> AccountChanges<'p> {
         &self,
         taker: &AccountChanges<'_>,
     ) -> Result<Vec<&'p v1::Identifier>, &'static str> {
-        const NOT_ONLY_A_MOVE: &str =
+        const MIXED_MOVE_REASON: &str =
             "an identifier would have to move, and the account that has it would have to change, too";
         let is_alike = |one: &v1::Identifier, other: &v1::Identifier| {
             (&one.value, one.login_enabled, &one.verification)
@@ -180,7 +180,7 @@ impl<'p> AccountChanges<'p> {
                     .is_some_and(|one| is_alike(one, kept) && (to.len() == 1 || one.primary == kept.primary))
             };
             if from.len() <= to.len() || !to.iter().all(stays) {
-                return Err(NOT_ONLY_A_MOVE);
+                return Err(MIXED_MOVE_REASON);
             }
             for one in identifiers_only_in(&change.from, &change.to) {
                 if !is_alike(
@@ -188,7 +188,7 @@ impl<'p> AccountChanges<'p> {
                     taker
                         .gained_identifiers()
                         .find(|gain| is_same_identifier(gain, one))
-                        .ok_or(NOT_ONLY_A_MOVE)?,
+                        .ok_or(MIXED_MOVE_REASON)?,
                 ) {
                     return Err(
                         "the identifier has another spelling, verification or login flag than at its earlier owner",

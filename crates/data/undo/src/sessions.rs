@@ -41,7 +41,8 @@ pub(crate) struct AddedLogins {
 impl AddedLogins {
     pub(crate) fn add_entry(&mut self, job: &Job, entry: &Entry) {
         let mut own = entry.events.iter().filter(|event| is_job_event(job, event));
-        // The undo deletes an account that the job has created.
+        // Ignore the identifiers of an account that the job has created, because the undo deletes
+        // that account.
         let gives = own
             .any(|event| event.value.kind != ChangeKind::Created && !event.value.identifier_kinds.is_empty());
         for Change { from, to, .. } in &entry.changes {
@@ -132,7 +133,7 @@ impl Edit {
 }
 
 /// Decides whether the account's sessions must end. Call it once all changes have their outcomes.
-pub(crate) fn decide_ending(edit: &mut Edit) {
+pub(crate) fn decide_session_end(edit: &mut Edit) {
     let made = || {
         let all = edit.changes.iter();
         all.filter(|change| !matches!(change.outcome, Outcome::Left(_)))

@@ -1,5 +1,6 @@
 //! The first scan of the log: finds the accounts that a job changed, and which of their rows are
-//! needed. It reads the whole log and unwraps the data keys, so either fails before any write.
+//! needed. It reads the whole log and unwraps the data keys, so a damaged log or a wrong key fails
+//! before any write.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -202,7 +203,7 @@ impl Survey {
             wrapped.extend(stored.iter().map(|key| (key.key_id(), key.to_wrapped())));
             Ok::<_, Error>(())
         };
-        let realm_in = |meta: &Rows| realm::read(meta, archive.realm)?.ok_or_else(Error::other_history);
+        let realm_in = |meta: &Rows| realm::read(meta, archive.realm)?.ok_or_else(Error::diverged_history);
         note_keys(&archive.meta)?;
         let (mut past, realm_key) = (CollectionHistory::default(), realm::key(archive.realm));
         past.add_realm_version(job, realm::read(&archive.meta, archive.realm)?);

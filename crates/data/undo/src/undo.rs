@@ -81,7 +81,7 @@ impl Undo {
                 .extend(id.other_spellings().into_iter().chain([id]).filter(is_stored));
         }
         let mut archive = Archive::open(&writer.cluster, backups, Some(job.since.minus(1))).await?;
-        job.corrections = archive.corrections().await?;
+        job.corrections = archive.clock_corrections().await?;
         let mut survey = Survey::scan_log(&archive, &job, true).await?;
         if survey.wanted.count() == 0 {
             let mut why = format!("no change in {} matches", writer.cluster.realm);
@@ -170,7 +170,7 @@ impl Undo {
         });
         self.apply_plans(waiting.collect(), &atomic_groups).await?;
         let mut edits: Vec<_> = plans.into_iter().map(|plan| plan.edit).collect();
-        edits.iter_mut().for_each(sessions::decide_ending);
+        edits.iter_mut().for_each(sessions::decide_session_end);
         let mut ending: Vec<_> = edits.iter_mut().filter(|edit| edit.ends_sessions).collect();
         for round in ending.chunks_mut(self.writer.batch_size()) {
             try_join_all(
@@ -259,9 +259,10 @@ fn undeletes(change: &Change) -> bool {
 
 /// Whether a conflict prevents restoring a restriction or a deletion that the job removed or
 /// shortened, or may have.
-fn is_lost_ban(change: &Change) -> bool {
+fn is_unrestorable_ban(change: &Change) -> bool {
     match (&change.outcome, &change.from, &change.to) {
-        // The earlier value is not known.
+        // With these conflicts, the field's value before the job is unknown, so it may have been a
+        // ban.
         (Outcome::Left(Conflict::SameEntry | Conflict::Merged), ..) => change.field.group() == "restrictions",
         (Outcome::Left(_), Some(Value::Restriction(from)), Some(Value::Restriction(to))) => {
             restriction_end(from) < restriction_end(to)
@@ -318,7 +319,7 @@ fn skip_unsafe_undeletion(edit: &mut Edit) {
 /// Keeps the job's deletion, restrictions and credentials if what they may have replaced cannot be
 /// restored.
 fn keep_replacements(edit: &mut Edit) {
-    let (lacks_ban, mut lost) = (edit.changes.iter().any(is_lost_ban), Vec::new());
+    let (lacks_ban, mut lost) = (edit.changes.iter().any(is_unrestorable_ban), Vec::new());
     for change in &edit.changes {
         if let (Outcome::Left(_), None, Some(Value::Credential(to))) =
             (&change.outcome, &change.from, &change.to)
@@ -388,7 +389,7 @@ async fn refresh_plan(cluster: &Cluster, plan: &mut Plan) -> Result<(), Error> {
     let is_forked =
         account.revision == plan.account.revision && account.update_time != plan.account.update_time;
     if is_forked || account.revision < edit.revision || account.create_time != plan.account.create_time {
-        return Err(Error::other_history());
+        return Err(Error::diverged_history());
     }
     let known = edit.revision;
     if account.revision > known {

@@ -33,20 +33,20 @@ pub(crate) async fn unwind(
 ) -> Result<(), Error> {
     let mut run = RevertScheduler::new(plans, atomic_groups);
     while !run.ready.is_empty() {
-        let (round, accounts) = run.next_round(writer, realm);
+        let (round, accounts) = run.next_request_batch(writer, realm);
         writer.throttle(accounts).await;
         let (numbers, reversals): (Vec<_>, Vec<_>) = round.into_iter().unzip();
         let sent = reversals
             .into_iter()
             .map(|reversal| Box::pin(reversal.send(writer)));
         for (number, (outcome, etags)) in numbers.into_iter().zip(try_join_all(sent).await?) {
-            run.finish(number, &outcome, &etags);
+            run.record_outcome(number, &outcome, &etags);
         }
     }
     let circle = Conflict::NotAtomic("the job's requests depend on each other in a circle");
     while let Some(number) = run.open.keys().next().copied() {
         let conflict = run.find_conflict(number).unwrap_or_else(|| circle.clone());
-        run.finish(number, &Outcome::Left(conflict), &BTreeMap::new());
+        run.record_outcome(number, &Outcome::Left(conflict), &BTreeMap::new());
     }
     Ok(())
 }
@@ -87,7 +87,7 @@ impl<'u> RevertScheduler<'u> {
 
     /// The next batch of requests, and how many accounts they change. No two requests share an
     /// account, because the second would need the etag that results from the first.
-    fn next_round(&mut self, writer: &Writer, realm: &Realm) -> (Vec<(u64, Reversal)>, usize) {
+    fn next_request_batch(&mut self, writer: &Writer, realm: &Realm) -> (Vec<(u64, Reversal)>, usize) {
         let (mut round, mut busy) = (Vec::new(), BTreeSet::new());
         while let Some((_, number)) = self.ready.peek().copied()
             && busy.len() < writer.batch_size()
@@ -99,7 +99,7 @@ impl<'u> RevertScheduler<'u> {
                     busy.extend(&self.atomic_groups[&number].plans);
                     round.push((number, reversal));
                 }
-                Err(conflict) => self.finish(number, &Outcome::Left(conflict), &BTreeMap::new()),
+                Err(conflict) => self.record_outcome(number, &Outcome::Left(conflict), &BTreeMap::new()),
             }
         }
         (round, busy.len())
@@ -144,7 +144,7 @@ impl<'u> RevertScheduler<'u> {
 
     /// Records the outcome of an atomic group. `etags` has the etag of the written items, by
     /// account.
-    fn finish(&mut self, number: u64, outcome: &Outcome, etags: &BTreeMap<String, u64>) {
+    fn record_outcome(&mut self, number: u64, outcome: &Outcome, etags: &BTreeMap<String, u64>) {
         let (members, _) = self.open.remove(&number).unwrap_or_default();
         for (plan, positions) in members {
             let plan = &mut self.plans[plan];

@@ -25,7 +25,7 @@ const AFTER_GROUPS_RANK: u8 = 7;
 pub struct Cluster {
     /// The client for the cluster.
     pub client: Client,
-    /// `realms/{realm}`.
+    /// The realm's resource name, `realms/{realm}`.
     pub realm: String,
     /// The options of each call.
     pub call: CallOptions,
@@ -63,7 +63,7 @@ pub(crate) fn realm_as_account() -> v1::Account {
 /// Changes accounts at a limited rate.
 pub struct Writer {
     pub(crate) cluster: Cluster,
-    /// `None` in a dry run.
+    /// The actor and reason for each request. `None` in a dry run.
     pub(crate) context: Option<v1::RequestContext>,
     rate: NonZeroU32,
     next_round: Instant,
@@ -322,7 +322,8 @@ impl Writer {
                 ItemValue::Json(text) => v1::put_item_request::Value::Json(text),
             }),
             expire_time: to.expire_time.map(time::timestamp),
-            // Without this, an item that has no expiry would get the collection's default TTL.
+            // Without a restored update time, an item that has no expiry would get the collection's
+            // default TTL.
             restored_update_time: Some(time::timestamp(to.update_time)),
             ..Default::default()
         };

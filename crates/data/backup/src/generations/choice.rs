@@ -8,14 +8,14 @@ use holdfast_consensus::PointInTime;
 use super::{Generations, Provenance};
 use crate::{BackupError, LogArchive, Manifest, Place, RefusalKind, shell_quote, time_text};
 
-/// What the operator has said about the state.
+/// The operator's choice of the state to restore: backup, cluster and point in time.
 #[derive(Debug, Clone, Default)]
 pub struct BackupQuery {
     /// The backup. Without a point in time, it is restored as it is.
     pub name: Option<String>,
     /// The cluster whose backups count.
     pub cluster_id: Option<String>,
-    /// Default: the newest.
+    /// The point in time to restore. Default: the newest state.
     pub moment: Option<PointInTime>,
 }
 
@@ -31,7 +31,7 @@ pub struct ChosenBackup {
 }
 
 /// The clusters that have a complete backup in a backup location.
-pub(super) async fn backed_up(place: &Place) -> Result<BTreeSet<String>, BackupError> {
+pub(super) async fn backed_up_ids(place: &Place) -> Result<BTreeSet<String>, BackupError> {
     let backups = place.list().await?.into_iter();
     Ok(backups
         .filter_map(|backup| Some(backup.manifest?.cluster_id))
@@ -45,7 +45,7 @@ impl Generations {
     /// Also if there is none, or it is not clear which cluster is meant.
     pub async fn choose(&mut self, place: &Place, wanted: &BackupQuery) -> Result<ChosenBackup, BackupError> {
         let newest = match (&wanted.name, &wanted.cluster_id) {
-            (None, None) if !self.members.is_empty() => self.newest_at(place, wanted.moment).await?,
+            (None, None) if !self.members.is_empty() => self.generation_at(place, wanted.moment).await?,
             _ => None,
         };
         let Some((cluster_id, gaps)) = newest else {
@@ -66,7 +66,8 @@ impl Generations {
                 return self.choose_in(place, &wanted).await;
             }
         }
-        // A backup from a time that was set back shows the wrong one.
+        // No backup seems old enough. Try the cluster's own location anyway, because a backup from
+        // before a clock correction shows a wrong time.
         let home = self.fence_location(&cluster_id).await?;
         let chosen = self.choose_in(home.as_ref().unwrap_or(place), &wanted).await;
         match (chosen, self.descent(&cluster_id).filter(|one| !one.is_copy)) {
@@ -82,15 +83,15 @@ impl Generations {
 
     /// The newest generation at a point in time, and the files that could not be read. `None`: the
     /// clusters in the backup location do not form one chain of generations.
-    async fn newest_at(
+    async fn generation_at(
         &mut self,
         place: &Place,
         moment: Option<PointInTime>,
     ) -> Result<Option<(String, Vec<String>)>, BackupError> {
         let (mut heads, mut gaps) = (BTreeSet::new(), Vec::new());
-        for root in self.roots(place).await? {
-            let line = self.follow(&root).await?;
-            heads.insert(line.head().clone());
+        for root in self.root_clusters(place).await? {
+            let line = self.succession(&root).await?;
+            heads.insert(line.newest_id().clone());
             gaps.extend(line.gaps.last().cloned());
         }
         let (Some(mut newest), true) = (heads.pop_first(), heads.is_empty()) else {
@@ -128,10 +129,10 @@ impl Generations {
     }
 
     /// The clusters in a backup location from which restores may lead to the newest generation.
-    async fn roots(&self, place: &Place) -> Result<BTreeSet<String>, BackupError> {
-        let mut roots = backed_up(place).await?;
+    async fn root_clusters(&self, place: &Place) -> Result<BTreeSet<String>, BackupError> {
+        let mut roots = backed_up_ids(place).await?;
         for (id, member) in &self.members {
-            // Its first backup may not be complete yet.
+            // A restored cluster counts even if its first backup is not complete yet.
             if member.origin.exists()
                 && member.place.location() == place.location()
                 && Some(id) != self.new_id.as_ref()
@@ -150,7 +151,7 @@ impl Generations {
                     .filter(|id| self.successor(id).is_some()),
             );
         }
-        let mut others = BTreeSet::from_iter(self.copies());
+        let mut others = BTreeSet::from_iter(self.test_copies());
         for (id, last) in self
             .members
             .iter()
@@ -166,7 +167,8 @@ impl Generations {
                     .filter(|(_, counts)| !**counts)
                     .map(|(id, _)| id.clone()),
             );
-            // The newest generation needs none of the keys with which earlier ones were replaced.
+            // The newest generation does not need the backup keys that authenticated the fences of
+            // earlier generations.
             others.extend(roots.contains(&ready.cluster_id).then(|| id.clone()));
         }
         let rest = &roots - &others;

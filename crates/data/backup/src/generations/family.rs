@@ -37,13 +37,13 @@ impl Generations {
         cluster_id: &str,
         relatives: &BTreeMap<String, bool>,
     ) -> Result<ClusterFamily, BackupError> {
-        let own = self.follow(cluster_id).await?;
+        let own = self.succession(cluster_id).await?;
         let successors = own.clusters[1..].to_vec();
         let mut lines = vec![own];
         for (relative, _) in relatives.iter().filter(|(_, counts)| **counts) {
-            lines.push(self.follow(relative).await?);
+            lines.push(self.succession(relative).await?);
         }
-        let mut stored: BTreeMap<_, _> = self.copies().into_iter().map(|id| (id, false)).collect();
+        let mut stored: BTreeMap<_, _> = self.test_copies().into_iter().map(|id| (id, false)).collect();
         for old in lines.iter().flat_map(|line| &line.clusters) {
             stored.extend(
                 self.successor(old)
@@ -75,7 +75,7 @@ impl Generations {
             },
             keys: self.keys.clone(),
             successors,
-            heads: lines.iter().map(|line| line.head().clone()).collect(),
+            heads: lines.iter().map(|line| line.newest_id().clone()).collect(),
             joined,
             gaps: BTreeSet::from_iter(lines.into_iter().flat_map(|line| line.gaps))
                 .into_iter()
@@ -98,6 +98,6 @@ impl ClusterFamily {
     /// Like [`ClusterFamily::later_erasures`], but does not report the gaps in the chains of
     /// successors.
     pub async fn ledgers(&self, known: StateScope, view: &dyn View) -> Result<LaterErasures, BackupError> {
-        LaterErasures::read_for(known, &self.places, &self.lineage, view, &self.keys).await
+        LaterErasures::read_missing_entries(known, &self.places, &self.lineage, view, &self.keys).await
     }
 }

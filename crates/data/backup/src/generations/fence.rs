@@ -10,7 +10,7 @@ use holdfast_types::Millis;
 use tokio::time::{Instant, sleep};
 
 use super::liveness::POLL_PAUSE;
-use super::{DIRECTORY, Generations, Liveness, Marker, Provenance, Records, file, revision};
+use super::{DIRECTORY_PREFIX, Generations, Liveness, Marker, Provenance, Records, file, revision};
 use crate::{BackupError, Keys, Ledger, LogArchive, Place, RefusalKind, shell_quote, time_text};
 
 const FENCE_HINT: &str = "--no-fence --reason TEXT goes on without the fence; then make sure yourself that the old \
@@ -26,7 +26,7 @@ struct OldCluster {
 
 impl OldCluster {
     fn directory(&self) -> String {
-        format!("{DIRECTORY}{}", self.cluster_id)
+        format!("{DIRECTORY_PREFIX}{}", self.cluster_id)
     }
 
     fn file(&self, kind: &str) -> String {
@@ -167,7 +167,7 @@ impl Generations {
 }
 
 impl Fence {
-    /// Fails if an old cluster may still run, unless the operator has `named` it.
+    /// Fails if an old cluster may still be running, unless the operator has listed it in `named`.
     pub async fn require_stopped(&self, named: &BTreeSet<String>) -> Result<(), BackupError> {
         for old in self.olds.iter().filter(|old| !named.contains(&old.cluster_id)) {
             if let Some(mut life) = old.liveness().await?
@@ -253,7 +253,7 @@ impl Fence {
                 "waiting for cluster {id} to see the fence, or to stay silent for {} seconds",
                 rest.as_secs() + 1
             ));
-            match self.await_end(life, Instant::now() + rest).await? {
+            match self.await_stop(life, Instant::now() + rest).await? {
                 WaitEnd::Confirmed => last_writes.confirmed.extend([id.clone()]),
                 WaitEnd::Stopped => {}
                 WaitEnd::TimedOut => last_writes.warnings.push(format!(
@@ -265,7 +265,7 @@ impl Fence {
         Ok(last_writes)
     }
 
-    async fn await_end(&self, mut life: Liveness, mut silent_at: Instant) -> Result<WaitEnd, BackupError> {
+    async fn await_stop(&self, mut life: Liveness, mut silent_at: Instant) -> Result<WaitEnd, BackupError> {
         let give_up = Instant::now() + life.timeout() * 3;
         let archive = LogArchive::new(&life.place, &life.cluster_id);
         let (mut fenced_at, mut newest) = (None, None);
@@ -366,7 +366,7 @@ impl Generations {
 
     /// Fails unless the successor has never run, or the operator calls it a test.
     async fn require_unused(&mut self, lifting: &LiftRequest, new_id: &str) -> Result<(), BackupError> {
-        let line = self.follow(&lifting.cluster_id).await?;
+        let line = self.succession(&lifting.cluster_id).await?;
         if let Some(third) = line.clusters.get(2) {
             return Err(RefusalKind::State.because(
                 format!("cluster {new_id} has replaced this one, and was itself replaced by {third}"),

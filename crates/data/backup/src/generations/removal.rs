@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use holdfast_types::Millis;
 
-use super::choice::backed_up;
+use super::choice::backed_up_ids;
 use super::{Generations, Liveness, Role};
 use crate::{BackupError, LogArchive, Manifest, Place, RefusalKind, StartRecord, time_text};
 
@@ -69,8 +69,9 @@ impl Generations {
         })
     }
 
-    /// A restore of an earlier generation finds this one's bans only in its log. `accepts_doubt`: a
-    /// backup location that cannot be read counts as empty.
+    /// Fails if an earlier generation still has a backup, because restoring that backup needs this
+    /// cluster's log to find later bans. With `accepts_doubt`, an unreadable backup location counts
+    /// as empty.
     async fn require_no_earlier_backup(
         &mut self,
         cluster_id: &str,
@@ -94,7 +95,7 @@ impl Generations {
                     ));
                 }
                 for place in &self.places {
-                    if backed_up(place).await?.contains(&old) {
+                    if backed_up_ids(place).await?.contains(&old) {
                         return Err(RefusalKind::State.because(
                             format!(
                                 "a restore of the earlier cluster {old} needs this log for its later bans"
@@ -113,16 +114,16 @@ impl Generations {
     }
 
     async fn require_later_backup(&mut self, cluster_id: &str) -> Result<(), BackupError> {
-        let (line, role) = (self.follow(cluster_id).await?, self.role(cluster_id, false));
+        let (line, role) = (self.succession(cluster_id).await?, self.role(cluster_id, false));
         let why = match role {
             Role::Copy => return Ok(()),
             Role::Replaced(_) => {
                 for place in &self.places {
-                    if line.gaps.is_empty() && backed_up(place).await?.contains(line.head()) {
+                    if line.gaps.is_empty() && backed_up_ids(place).await?.contains(line.newest_id()) {
                         return Ok(());
                     }
                 }
-                let young = format!("its successor {} has no complete backup yet", line.head());
+                let young = format!("its successor {} has no complete backup yet", line.newest_id());
                 line.gaps.first().cloned().unwrap_or(young)
             }
             _ => "no cluster is known to have replaced it".to_owned(),

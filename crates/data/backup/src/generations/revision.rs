@@ -27,7 +27,7 @@ struct Revision {
 }
 
 impl Revision {
-    fn of(descent: &Provenance) -> Self {
+    fn extract(descent: &Provenance) -> Self {
         Revision {
             from: descent.from.clone(),
             from_place: descent.from_place.clone(),
@@ -46,7 +46,7 @@ impl Revision {
 
 /// A file with a [`Provenance`], and its revisions.
 #[derive(Default)]
-pub(super) struct Revised {
+pub(super) struct RevisedRecord {
     /// The file's content after the last revision.
     pub(super) descent: Record<Provenance>,
     /// The number of the last revision. 0: there is none.
@@ -55,7 +55,7 @@ pub(super) struct Revised {
     pub(super) doubt: Option<String>,
 }
 
-impl Revised {
+impl RevisedRecord {
     /// Reads a file. `names` are all files in its directory.
     pub(super) async fn read(
         place: &Place,
@@ -64,7 +64,7 @@ impl Revised {
         keys: &Keys,
     ) -> Result<Self, BackupError> {
         let number_of = |other: &String| other.strip_prefix(name)?.strip_prefix('.')?.parse().ok();
-        let mut revised = Revised {
+        let mut revised = RevisedRecord {
             descent: file::read(place, directory, name, keys).await?,
             number: names.iter().filter_map(number_of).max().unwrap_or(0),
             doubt: None,
@@ -88,9 +88,9 @@ pub(super) async fn record(
     keys: &Keys,
 ) -> Result<(), BackupError> {
     let names = place.files(directory).await?;
-    let stored = Revised::read(place, (directory, name), &names, keys).await?;
-    let revision = Revision::of(descent);
-    if stored.doubt.is_none() && stored.descent.value().map(Revision::of).as_ref() == Some(&revision) {
+    let stored = RevisedRecord::read(place, (directory, name), &names, keys).await?;
+    let revision = Revision::extract(descent);
+    if stored.doubt.is_none() && stored.descent.value().map(Revision::extract).as_ref() == Some(&revision) {
         return Ok(());
     }
     let name = format!("{name}.{}", stored.number + 1);
@@ -131,7 +131,7 @@ mod tests {
         let keys = Keys::from(Key::parse(&"a".repeat(64)).unwrap());
         let read = async || {
             let names = place.files(directory).await.unwrap();
-            let revised = Revised::read(&place, (directory, "1-ready"), &names, &keys).await;
+            let revised = RevisedRecord::read(&place, (directory, "1-ready"), &names, &keys).await;
             revised.unwrap()
         };
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_types::Millis;
 
-use super::choice::backed_up;
+use super::choice::backed_up_ids;
 use super::{Generations, Liveness, Provenance};
 use crate::{BackupError, Place};
 
@@ -49,7 +49,7 @@ impl Generations {
     /// If the backup location cannot be reached.
     pub async fn summaries(&self, place: &Place) -> Result<Vec<Summary>, BackupError> {
         let lives = Liveness::all(std::slice::from_ref(place)).await?;
-        let mut ids = backed_up(place).await?;
+        let mut ids = backed_up_ids(place).await?;
         ids.extend(lives.keys().chain(self.members.keys()).cloned());
         let summary = |cluster_id: String| {
             let (descent, life) = (self.descent(&cluster_id), lives.get(&cluster_id));

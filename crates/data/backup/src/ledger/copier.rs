@@ -18,7 +18,7 @@ use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger::{self, Stages};
 use holdfast_types::{Millis, Stamp};
 
-use super::{END_FILE, EndMarker, Ledger, has_entry, missing_ranges, origin, stamp_of, unreadable};
+use super::{END_FILE, EndMarker, Ledger, entry_stamp, has_entry, missing_ranges, origin, unreadable};
 use crate::log_archive::{LogContent, LogFile};
 use crate::{BackupError, Fault, Format, Key, Keys};
 
@@ -74,13 +74,14 @@ impl LedgerCopier {
         if let Some(before) = &before {
             if before.has_other_origin(end.origin.as_ref()) || before.ancestors != end.ancestors {
                 self.first_lost = Some(1);
-                return Err(copying.duplicate_id());
+                return Err(copying.duplicate_id_error());
             }
-            if stamp_of(view, before.last)? != before.last_stamp {
+            if entry_stamp(view, before.last)? != before.last_stamp {
                 return Err(copying.history_error(before.last));
             }
         }
-        // A failure here must not keep the newer entries out of their own ledger.
+        // A failure to complete an ancestor's ledger must not keep newer entries out of this
+        // cluster's ledger.
         let completed = copying.complete_ancestors().await;
         // After a failure, the next copy lists the files.
         let mut until_listing = std::mem::take(&mut self.copies_until_listing);
@@ -97,7 +98,7 @@ impl LedgerCopier {
                     .filter(|file| file.last > proven)
                     .max_by_key(|file| file.last)
                 {
-                    copying.require_own(newest).await?;
+                    copying.require_own_entries(newest).await?;
                 }
                 let runs = missing_ranges(&files, inherited, end.last);
                 until_listing = files.len() / NAMES_PER_COPY;
@@ -108,13 +109,13 @@ impl LedgerCopier {
             }
         };
         for (first, last) in runs {
-            self.note_lost(first);
+            self.note_lost_entry(first);
             copying.write_range(first, last).await?;
             self.repaired
                 .extend((first <= recorded).then_some((first, last.min(recorded))));
         }
         copying.write_end(&end).await?;
-        self.verify_some(&copying).await?;
+        self.verify_next_files(&copying).await?;
         (self.first_lost, self.copies_until_listing) = (None, until_listing);
         completed.map(|()| end.last)
     }
@@ -153,11 +154,11 @@ impl LedgerCopier {
         std::mem::take(&mut self.repaired)
     }
 
-    fn note_lost(&mut self, number: u64) {
+    fn note_lost_entry(&mut self, number: u64) {
         self.first_lost = Some(self.first_lost.map_or(number, |lost| lost.min(number)).max(1));
     }
 
-    async fn verify_some(&mut self, copying: &CopyRun<'_>) -> Result<(), BackupError> {
+    async fn verify_next_files(&mut self, copying: &CopyRun<'_>) -> Result<(), BackupError> {
         let mut entries = 0;
         for _ in 0..READS_PER_COPY {
             let Some(file) = self
@@ -168,11 +169,11 @@ impl LedgerCopier {
             else {
                 break;
             };
-            match copying.check(&file).await? {
+            match copying.verify_file(&file).await? {
                 Integrity::Intact | Integrity::Unreadable => {}
                 Integrity::Unencrypted => copying.rewrite(&file).await?,
                 Integrity::Damaged => {
-                    self.note_lost(file.first);
+                    self.note_lost_entry(file.first);
                     copying.rewrite(&file).await?;
                     self.repaired.push((file.first, file.last));
                 }
@@ -194,12 +195,12 @@ impl Ledger {
             Err(error) => return Err(error),
         };
         let last = ledger::last(view).map_err(unreadable)?;
-        let has_last = end.last > last || (end.last == last && stamp_of(view, last)? == end.last_stamp);
+        let has_last = end.last > last || (end.last == last && entry_stamp(view, last)? == end.last_stamp);
         Ok(has_last && !end.has_other_origin(origin(view)?.as_ref()))
     }
 
-    /// Adds the entries that a state of this ledger's cluster has_entry, but the cluster had not
-    /// copied yet. Its successor cannot do that if it uses another backup location.
+    /// Adds the ledger entries that are in `view`, a state of this ledger's cluster, but that the
+    /// cluster had not copied yet. Its successor cannot do that if it uses another backup location.
     pub async fn complete(&self, view: &dyn View, log_clock: Millis, keys: &Keys) -> Result<(), BackupError> {
         let last = ledger::last(view).map_err(unreadable)?;
         let Some(end) = self.end().await?.filter(|end| end.last < last) else {
@@ -250,13 +251,13 @@ impl CopyRun<'_> {
         let last = ledger::last(self.view).map_err(unreadable)?;
         let mut fork_stamps = self.stages.forks.clone();
         for fork in fork_stamps.values_mut() {
-            *fork = stamp_of(self.view, *fork)?;
+            *fork = entry_stamp(self.view, *fork)?;
         }
         Ok(EndMarker {
             ancestors: self.stages.ancestors.clone(),
             inherited: self.stages.inherited,
             last,
-            last_stamp: stamp_of(self.view, last)?,
+            last_stamp: entry_stamp(self.view, last)?,
             time_ms: self.log_clock.0,
             origin: origin(self.view)?,
             repeated: self.stages.repeated.clone(),
@@ -289,17 +290,18 @@ impl CopyRun<'_> {
         let before = match self.stored_end().await {
             Ok(Some(before)) if before.last < last => before,
             Err(error) if !error.affects_one_backup() => return Err(error),
-            // The ledger is complete, or a restore that needs it reports the gap.
+            // The ancestor's ledger is complete, or else a restore that needs it will report the
+            // gap.
             _ => return Ok(()),
         };
         if before.has_other_origin(origin(self.view)?.as_ref())
-            || stamp_of(self.view, before.last)? != before.last_stamp
+            || entry_stamp(self.view, before.last)? != before.last_stamp
         {
             return Ok(());
         }
         let files = self.ledger.archive().files().await?;
         for file in files.iter().filter(|file| file.last > before.last) {
-            match self.require_own(file).await {
+            match self.require_own_entries(file).await {
                 // The ledger is ahead of the state, or has another history.
                 Err(BackupError::Erasures(_)) => return Ok(()),
                 other => other?,
@@ -308,7 +310,7 @@ impl CopyRun<'_> {
         for (first, last) in missing_ranges(&files, before.last, last) {
             self.write_range(first, last).await?;
         }
-        let last_stamp = stamp_of(self.view, last)?;
+        let last_stamp = entry_stamp(self.view, last)?;
         self.write_end(&EndMarker {
             last,
             last_stamp,
@@ -324,14 +326,14 @@ impl CopyRun<'_> {
     }
 
     /// Fails unless the file has entries of this state.
-    async fn require_own(&self, file: &LogFile) -> Result<(), BackupError> {
-        let integrity = self.check(file).await?;
+    async fn require_own_entries(&self, file: &LogFile) -> Result<(), BackupError> {
+        let integrity = self.verify_file(file).await?;
         if matches!(integrity, Integrity::Intact | Integrity::Unencrypted) {
             return Ok(());
         }
         // Only the file's name is readable. A diverged history would have made its entry after the
         // file was written.
-        let stamp = stamp_of(self.view, file.last)?;
+        let stamp = entry_stamp(self.view, file.last)?;
         match stamp > 0 && (file.last <= self.stages.recorded || Stamp(stamp).millis() <= file.time) {
             true => Ok(()),
             false => Err(self.history_error(file.last)),
@@ -339,7 +341,7 @@ impl CopyRun<'_> {
     }
 
     /// Verifies a file. Fails if its entries differ from the state's.
-    async fn check(&self, file: &LogFile) -> Result<Integrity, BackupError> {
+    async fn verify_file(&self, file: &LogFile) -> Result<Integrity, BackupError> {
         let keys = self.key.cloned().map(Keys::from).unwrap_or_default();
         let (read, condition) = match self.ledger.read(file, &keys).await {
             Err(BackupError::Unencrypted(_)) => (
@@ -371,7 +373,7 @@ impl CopyRun<'_> {
     }
 
     async fn write_range(&self, first: u64, last: u64) -> Result<(), BackupError> {
-        let time = self.log_clock.max(Stamp(stamp_of(self.view, last)?).millis());
+        let time = self.log_clock.max(Stamp(entry_stamp(self.view, last)?).millis());
         for first in (first..=last).step_by(LEDGER_FILE_ENTRIES as usize) {
             let last = last.min(first + LEDGER_FILE_ENTRIES - 1);
             self.write(&LogFile {
@@ -396,7 +398,7 @@ impl CopyRun<'_> {
             time: file.time.plus(1),
             ..file.clone()
         };
-        match self.check(&second).await? {
+        match self.verify_file(&second).await? {
             Integrity::Intact | Integrity::Unreadable => Ok(()),
             Integrity::Unencrypted | Integrity::Damaged => self.write(&second).await.map_err(|_| refusal),
         }
@@ -424,7 +426,7 @@ impl CopyRun<'_> {
         ))
     }
 
-    fn duplicate_id(&self) -> BackupError {
+    fn duplicate_id_error(&self) -> BackupError {
         BackupError::Erasures(format!(
             "{}/{} is the ledger of another cluster with the same id, so no erasure is recorded; keep it, and restore \
              that cluster or give this one another backup location",

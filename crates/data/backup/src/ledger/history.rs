@@ -47,7 +47,8 @@ impl LedgerHistory {
         LedgerHistory::of_ledger(cluster, &end)
     }
 
-    /// Another history of the same cluster, which differs after this entry.
+    /// The history of the same cluster after a rollback: it diverges after the ledger entry
+    /// `number`.
     pub(super) fn forked_after(&self, number: u64) -> Arc<Self> {
         let mut other = self.clone();
         other.seen.insert(self.cluster.clone(), number);
@@ -77,11 +78,11 @@ impl LedgerHistory {
     /// Whether the entry `number` of the history `of` happened in this cluster's own state, and was
     /// not only read from a ledger.
     pub fn has(&self, of: &LedgerHistory, number: u64) -> bool {
-        self == of || number <= self.shared_with(of)
+        self == of || number <= self.last_shared_entry(of)
     }
 
     /// The last ledger entry up to which both histories had the same state.
-    pub(super) fn shared_with(&self, other: &LedgerHistory) -> u64 {
+    pub(super) fn last_shared_entry(&self, other: &LedgerHistory) -> u64 {
         let shared = self
             .line
             .iter()

@@ -64,7 +64,7 @@ pub struct LaterErasures {
     pub known_until: Option<Millis>,
     /// Which ledger entries are missing or cannot be read.
     pub gaps: Vec<String>,
-    /// Relatives with erasures, about which the [`Lineage`] says nothing.
+    /// The related clusters that have erasures, but for which the [`Lineage`] has no decision.
     pub undecided: Vec<String>,
     /// Clusters in the [`Lineage`] about which there is nothing to decide.
     unrelated: Vec<String>,
@@ -84,11 +84,12 @@ pub struct LaterErasures {
     histories: BTreeMap<(Stamp, u64), Arc<LedgerHistory>>,
     /// The other clusters of the family whose ledgers were found.
     pub related: BTreeSet<String>,
-    /// The files that `entries` are from, each with the number after which they begin.
+    /// The ledger files that `entries` were read from, each with the entry number after which
+    /// reading began.
     pub sources: Vec<(Ledger, LogFile, u64)>,
 }
 
-/// A problem with the ledgers that stops a restore.
+/// An error in the ledgers that stops a restore.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LedgerProblem {
     /// The [`Lineage`] names this cluster, but no ledger shows it to be related.
@@ -119,10 +120,10 @@ impl LaterErasures {
         view: &dyn View,
         keys: &Keys,
     ) -> Result<Self, BackupError> {
-        Self::read_for(StateScope::All, places, lineage, view, keys).await
+        Self::read_missing_entries(StateScope::All, places, lineage, view, keys).await
     }
 
-    pub(crate) async fn read_for(
+    pub(crate) async fn read_missing_entries(
         known: StateScope,
         places: &[Place],
         lineage: &Lineage,
@@ -149,7 +150,7 @@ impl LaterErasures {
         };
         let (mut found, lost) = reading.find_ledgers(places).await?;
         let own = found.remove(&lineage.cluster_id).unwrap_or_default();
-        later.add(&lineage.cluster_id, reading.read_own(&own, &found).await?);
+        later.add(&lineage.cluster_id, reading.read_own_ledger(&own, &found).await?);
         let mut unused = lineage.relatives.clone();
         unused.retain(|cluster, counts| {
             let is_own = *counts && *cluster == lineage.cluster_id;
@@ -158,7 +159,7 @@ impl LaterErasures {
         for cluster in lost.iter().filter(|one| **one != lineage.cluster_id) {
             found.remove(cluster);
             unused.remove(cluster);
-            if reading.counts(cluster) != Some(false) {
+            if reading.erasures_count(cluster) != Some(false) {
                 later.gaps.push(format!(
                     "cluster {cluster} has used the backup location and may be a relative, but its ledger was not found"
                 ));
@@ -170,7 +171,7 @@ impl LaterErasures {
             later.unrelated.extend(unused.into_keys());
         }
         later.entries.sort_by_key(|entry| entry.stamp);
-        later.read_earlier(&reading, &found).await?;
+        later.read_earlier_entries(&reading, &found).await?;
         Ok(later)
     }
 
@@ -183,18 +184,18 @@ impl LaterErasures {
         unused: &mut BTreeMap<String, bool>,
     ) -> Result<(), BackupError> {
         for (cluster, copies) in found {
-            let (is_named, counts) = (unused.remove(cluster).is_some(), reading.counts(cluster));
+            let (is_named, counts) = (unused.remove(cluster).is_some(), reading.erasures_count(cluster));
             if counts == Some(false) {
                 continue;
             }
-            let Some(mut read) = reading.read_relative(cluster, copies).await? else {
+            let Some(mut read) = reading.read_related_ledger(cluster, copies).await? else {
                 self.unrelated
                     .extend((is_named && reading.known == StateScope::All).then(|| cluster.clone()));
                 continue;
             };
             self.related.insert(cluster.clone());
             let end = copies.ends.first().cloned().unwrap_or_default();
-            for source in reading.missing_sources(&end, found) {
+            for source in reading.missing_source_clusters(&end, found) {
                 unused.remove(source);
                 if !self.left_out.contains(source) {
                     read.gaps.push(format!(
@@ -217,8 +218,8 @@ impl LaterErasures {
         Ok(())
     }
 
-    /// Reads [`LaterErasures::earlier`].
-    async fn read_earlier(
+    /// Reads the entries that earlier restores have re-applied into [`LaterErasures::earlier`].
+    async fn read_earlier_entries(
         &mut self,
         reading: &LedgerReader<'_>,
         found: &BTreeMap<String, LedgerCopies>,
@@ -232,7 +233,7 @@ impl LaterErasures {
                 continue;
             };
             let history = LedgerHistory::of_ledger(cluster, end);
-            let shared = self.own.shared_with(&history).max(end.inherited);
+            let shared = self.own.last_shared_entry(&history).max(end.inherited);
             if shared >= *repeated || self.left_out.contains(cluster) {
                 continue;
             }

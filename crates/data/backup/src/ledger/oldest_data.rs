@@ -1,6 +1,6 @@
 //! Finds the oldest data in a backup location, which may still contain erased people.
 
-use crate::log_archive::{LOG, LogArchive};
+use crate::log_archive::{LOG_PREFIX, LogArchive};
 use crate::start::{self, StartRecord};
 use crate::time::scheduled_time;
 use crate::{BackupError, Place};
@@ -11,7 +11,7 @@ pub struct OldestData {
     /// No backup and no log entry is from before this log index. 0: some are of another cluster, or
     /// of unknown age.
     pub oldest: u64,
-    /// Why the backup location may have older data nevertheless.
+    /// Why the backup location may still have data from before `oldest`.
     pub doubt: Option<String>,
 }
 
@@ -42,13 +42,13 @@ impl OldestData {
                     }
                     found.add_caveat(format!("{what} is not complete or cannot be read"));
                 }
-                Some(manifest) if manifest.cluster_id != cluster_id => found.add_foreign(&what),
+                Some(manifest) if manifest.cluster_id != cluster_id => found.add_foreign_data(&what),
                 Some(manifest) => found.oldest = found.oldest.min(manifest.shard()?.log_index),
             }
         }
-        for cluster in place.subdirectories(LOG).await? {
+        for cluster in place.subdirectories(LOG_PREFIX).await? {
             match LogArchive::new(place, &cluster).files().await?.first() {
-                Some(_) if cluster != cluster_id => found.add_foreign(&format!("{LOG}{cluster}")),
+                Some(_) if cluster != cluster_id => found.add_foreign_data(&format!("{LOG_PREFIX}{cluster}")),
                 Some(first) => found.oldest = found.oldest.min(first.first.saturating_sub(1)),
                 None => {}
             }
@@ -57,7 +57,7 @@ impl OldestData {
         // matter.
         for cluster in place.subdirectories(start::DIRECTORY).await? {
             if cluster != cluster_id && StartRecord::new(place, &cluster).exists().await? {
-                found.add_foreign(&format!("{}{cluster}", start::DIRECTORY));
+                found.add_foreign_data(&format!("{}{cluster}", start::DIRECTORY));
             }
         }
         if place.keeps_versions() {
@@ -70,7 +70,7 @@ impl OldestData {
         self.doubt.get_or_insert(why);
     }
 
-    fn add_foreign(&mut self, what: &str) {
+    fn add_foreign_data(&mut self, what: &str) {
         self.oldest = 0;
         self.add_caveat(format!(
             "{what} is of another cluster, and may have the same people"

@@ -29,7 +29,7 @@ impl Predecessors {
             }
             let watched = self.0.entry(cluster.clone()).or_default();
             watched.harmless = watched.harmless.max(*repeated);
-            if watched.has_news || watched.read(&Ledger::new(place, cluster), keys).await? {
+            if watched.has_news || watched.poll_changes(&Ledger::new(place, cluster), keys).await? {
                 watched.has_news = true;
                 return Ok(Some(cluster));
             }
@@ -45,7 +45,7 @@ impl Ledger {
             harmless: self.end().await?.map_or(0, |end| end.inherited),
             has_news: false,
         };
-        watched.read(self, keys).await
+        watched.poll_changes(self, keys).await
     }
 }
 
@@ -58,7 +58,7 @@ struct LedgerCursor {
 
 impl LedgerCursor {
     /// Whether there is a new entry that a restore would re-apply, or one that cannot be read.
-    async fn read(&mut self, ledger: &Ledger, keys: &Keys) -> Result<bool, BackupError> {
+    async fn poll_changes(&mut self, ledger: &Ledger, keys: &Keys) -> Result<bool, BackupError> {
         let last = match ledger.end().await {
             Ok(Some(end)) if end.last > self.harmless => end.last,
             Ok(_) => return Ok(false),

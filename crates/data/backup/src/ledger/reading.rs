@@ -11,7 +11,7 @@ use holdfast_storage::schema::realm;
 use holdfast_types::{Erasure, Millis, Stamp};
 
 use super::{
-    DIRECTORY, END_FILE, EndMarker, Ledger, LedgerHistory, Lineage, StateScope, has_entry, stamp_of,
+    DIRECTORY, END_FILE, EndMarker, Ledger, LedgerHistory, Lineage, StateScope, entry_stamp, has_entry,
     unreadable,
 };
 use crate::log_archive::LogFile;
@@ -36,7 +36,7 @@ impl LedgerCopies {
     }
 
     /// The last entry that a state of this time can have. Each file has all entries up to its time.
-    fn last_until(&self, time: Millis) -> u64 {
+    fn last_entry_until(&self, time: Millis) -> u64 {
         let files = || self.files.iter().map(|(file, _)| file);
         let Some(next) = files().map(|file| file.time).filter(|one| *one > time).min() else {
             return self.last();
@@ -56,7 +56,7 @@ pub(super) struct ReadEntries {
     pub(super) sources: Vec<(Ledger, LogFile, u64)>,
     /// `None`: the entries continue the history of the state.
     pub(super) history: Option<Arc<LedgerHistory>>,
-    /// The number up to which the ledger goes.
+    /// The number of the ledger's last entry.
     pub(super) last: u64,
     pub(super) known_until: Option<Millis>,
     pub(super) gaps: Vec<String>,
@@ -86,8 +86,8 @@ pub(super) struct LedgerReader<'r> {
 }
 
 impl LedgerReader<'_> {
-    /// Whether the erasures of this cluster count.
-    pub(super) fn counts(&self, cluster: &str) -> Option<bool> {
+    /// Whether the erasures of this cluster are re-applied. `None`: there is no decision.
+    pub(super) fn erasures_count(&self, cluster: &str) -> Option<bool> {
         self.answers.get(cluster).copied()
     }
 
@@ -108,7 +108,7 @@ impl LedgerReader<'_> {
 
     /// The clusters from which a relative has inherited entries that neither the state nor `found`
     /// has. Its own ledger does not have them.
-    pub(super) fn missing_sources<'e>(
+    pub(super) fn missing_source_clusters<'e>(
         &self,
         end: &'e EndMarker,
         found: &BTreeMap<String, LedgerCopies>,
@@ -142,16 +142,16 @@ impl LedgerReader<'_> {
             return Ok(gaps);
         };
         // The relative was a test, or an earlier restore has already checked it.
-        if self.counts(relative) == Some(false) || self.stages.repeated.contains_key(relative) {
+        if self.erasures_count(relative) == Some(false) || self.stages.repeated.contains_key(relative) {
             return Ok(gaps);
         }
         for (source, &stamp) in &end.fork_stamps {
             let (Some(&number), Some(copies)) = (end.forks.get(source), found.get(source)) else {
                 continue;
             };
-            if self.counts(source) == Some(false)
+            if self.erasures_count(source) == Some(false)
                 || copies.ends.iter().all(|end| number <= end.inherited)
-                || stamp_of(self.view, number)? == stamp
+                || entry_stamp(self.view, number)? == stamp
             {
                 continue;
             }
@@ -211,7 +211,7 @@ impl LedgerReader<'_> {
     }
 
     /// Reads the ledger of the state's own cluster. Its relatives show how long it must be.
-    pub(super) async fn read_own(
+    pub(super) async fn read_own_ledger(
         &self,
         copies: &LedgerCopies,
         relatives: &BTreeMap<String, LedgerCopies>,
@@ -222,11 +222,11 @@ impl LedgerReader<'_> {
         );
         if self.known != StateScope::All {
             let last = match self.known {
-                StateScope::EarlierMeta(time) => last.max(copies.last_until(time)),
+                StateScope::EarlierMeta(time) => last.max(copies.last_entry_until(time)),
                 _ => last,
             };
             let mut read = self.read_after(cluster, copies, last).await?;
-            read.gaps.extend(self.truncation(copies));
+            read.gaps.extend(self.truncation_gap(copies));
             return Ok(read);
         }
         // A cluster that was rolled back has reused entry numbers, but has copied none of those
@@ -235,7 +235,7 @@ impl LedgerReader<'_> {
         let mut read = self.read_after(cluster, copies, certain).await?;
         let mut has_forked = false;
         for end in copies.ends.iter().filter(|end| end.last <= last) {
-            has_forked |= stamp_of(self.view, end.last)? != end.last_stamp;
+            has_forked |= entry_stamp(self.view, end.last)? != end.last_stamp;
         }
         for entry in std::mem::take(&mut read.entries) {
             if entry.number > last || !has_entry(self.view, &entry)? {
@@ -252,13 +252,13 @@ impl LedgerReader<'_> {
             }
             read.last = read.last.max(last);
         }
-        read.gaps.extend(self.truncation(copies));
+        read.gaps.extend(self.truncation_gap(copies));
         for (relative, of_relative) in relatives {
             read.gaps.extend(self.fork_gaps(relative, relatives).await?);
             let fork = |end: &EndMarker| Some((*end.forks.get(cluster)?, *end.fork_stamps.get(cluster)?));
             if let Some((number, stamp)) = of_relative.ends.iter().find_map(fork)
-                && self.counts(relative) != Some(false)
-                && stamp_of(self.view, number)? != stamp
+                && self.erasures_count(relative) != Some(false)
+                && entry_stamp(self.view, number)? != stamp
                 && !read.entries.iter().any(|entry| entry.stamp.0 == stamp)
             {
                 read.gaps.push(format!(
@@ -283,7 +283,7 @@ impl LedgerReader<'_> {
 
     /// Describes the gap if the stored ledger of the state's cluster is shorter than the state has
     /// recorded.
-    fn truncation(&self, copies: &LedgerCopies) -> Option<String> {
+    fn truncation_gap(&self, copies: &LedgerCopies) -> Option<String> {
         let (cluster, recorded) = (&self.lineage.cluster_id, self.stages.recorded);
         if copies.ends.is_empty() && copies.gaps.is_empty() {
             return (self.stages.is_kept || recorded > 0)
@@ -298,7 +298,7 @@ impl LedgerReader<'_> {
     }
 
     /// Reads the ledger of another cluster. `None`: that cluster turns out to be unrelated.
-    pub(super) async fn read_relative(
+    pub(super) async fn read_related_ledger(
         &self,
         cluster: &String,
         copies: &LedgerCopies,
@@ -317,7 +317,7 @@ impl LedgerReader<'_> {
             // Release 0.3.0 has restored the state. It gave each re-applied entry its original
             // time.
             let until = match self.known {
-                StateScope::All => Stamp(stamp_of(self.view, self.stages.inherited)?).millis(),
+                StateScope::All => Stamp(entry_stamp(self.view, self.stages.inherited)?).millis(),
                 _ => Millis(u64::MAX),
             };
             let ends = copies

@@ -118,7 +118,7 @@ impl Settings<'_> {
         self.get(name).is_some()
     }
 
-    fn is_on(&self, name: &str) -> bool {
+    fn is_enabled(&self, name: &str) -> bool {
         let value = self.get(name).unwrap_or_default().to_ascii_lowercase();
         ["1", "true", "on", "yes", "y"].contains(&value.as_str())
     }
@@ -134,8 +134,8 @@ impl Settings<'_> {
 
     /// No response shows whether a bucket has soft delete. So it is assumed, unless its owner sets
     /// `DELETES_ARE_FINAL`.
-    fn versions_or(&self, without_soft_delete: Versioning) -> Versioning {
-        match self.is_on("DELETES_ARE_FINAL") {
+    fn versioning_or(&self, without_soft_delete: Versioning) -> Versioning {
+        match self.is_enabled("DELETES_ARE_FINAL") {
             true => without_soft_delete,
             false => Versioning::Assumed,
         }
@@ -150,7 +150,7 @@ impl Settings<'_> {
             match scheme.as_deref() {
                 Ok("https") if endpoint.trim() == endpoint => {}
                 Ok("http") if endpoint.trim() == endpoint => {
-                    if !self.is_on("ALLOW_HTTP") {
+                    if !self.is_enabled("ALLOW_HTTP") {
                         return Err(format!(
                             "{prefix}{name} begins with http://, so anyone on the network could read what is sent; use \
                              https://, or set {prefix}ALLOW_HTTP=true"
@@ -225,7 +225,7 @@ impl Bucket {
 /// Classifies an error response. object_store keeps the type with the HTTP status private, so the
 /// status is parsed from the text.
 fn parse_fault(text: &str) -> Fault {
-    // The second form is for one of the files of a bulk delete.
+    // An error code appears as XML, or as `(code: …)` for a single file of a bulk delete.
     let has = |code: &str| {
         let forms = [format!("<Code>{code}</Code>"), format!("(code: {code})")];
         forms.iter().any(|form| text.contains(form))

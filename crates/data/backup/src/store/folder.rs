@@ -124,8 +124,8 @@ impl Folder {
 fn copy_access(file: &File, is_expected: fn(&Metadata) -> bool, model: &Metadata) -> io::Result<()> {
     let found = file.metadata()?;
     if is_expected(&found) && (found.uid(), found.gid()) != (model.uid(), model.gid()) {
-        // Only root can give a file away, and some mounts have no owners. Then the permissions
-        // must do.
+        // Only root can change a file's owner, and some mounts have no owners. In those cases, only
+        // the permissions are copied.
         drop(
             fchown(file, Some(model.uid()), Some(model.gid()))
                 .or_else(|_| fchown(file, None, Some(model.gid()))),
@@ -187,7 +187,7 @@ mod tests {
         fs::hard_link(path("outside/hard"), path("place/one/hard")).unwrap();
         symlink(path("outside"), path("place/two")).unwrap();
         let owner = |name: &str| fs::metadata(path(name)).unwrap().uid();
-        // Only root can give the folder to the nodes.
+        // Only root can change the folder's owner to the nodes' user.
         let own = owner("place");
         let nodes = chown(path("place"), Some(4711), None).map_or(own, |()| 4711);
         let folder = Folder {

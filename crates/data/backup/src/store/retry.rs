@@ -15,7 +15,7 @@ use crate::error::Fault;
 /// How long the requests of a backup or a restore are retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(900);
 /// How long a request is retried if giving up loses no work.
-const FAIL_FAST: Duration = Duration::from_secs(10);
+const FAIL_FAST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a request is retried if no connection has ever succeeded, so the address may be wrong.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first backoff pause. Each further one is twice as long.
@@ -73,7 +73,7 @@ impl RetryPolicy {
     /// Shortens the retries to a few seconds.
     pub fn brief(self) -> Self {
         RetryPolicy {
-            limit: FAIL_FAST,
+            limit: FAIL_FAST_TIMEOUT,
             ..self
         }
     }
@@ -160,7 +160,8 @@ mod tests {
         }
     }
 
-    /// When the last attempt begins and ends, if each fails after `each`.
+    /// When the last attempt of a request begins and ends, if every attempt fails after the
+    /// duration `each`.
     async fn last_attempt(retries: RetryPolicy, fault: Fault, each: Duration) -> (Duration, Duration) {
         let start = Instant::now();
         let clock = Arc::new(FakeClock(Mutex::new(start)));
@@ -196,7 +197,7 @@ mod tests {
         for lasting in [Fault::Denied, Fault::Refused, Fault::Cold, Fault::Folder] {
             assert_eq!(end(RetryPolicy::default(), lasting).await, Duration::ZERO);
         }
-        assert!(end(RetryPolicy::default(), Fault::Unreachable).await < FAIL_FAST);
-        assert!(end(RetryPolicy::default().brief(), Fault::Transient).await < 2 * FAIL_FAST);
+        assert!(end(RetryPolicy::default(), Fault::Unreachable).await < FAIL_FAST_TIMEOUT);
+        assert!(end(RetryPolicy::default().brief(), Fault::Transient).await < 2 * FAIL_FAST_TIMEOUT);
     }
 }

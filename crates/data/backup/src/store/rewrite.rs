@@ -18,13 +18,13 @@ use crate::error::Fault;
 
 /// Old versions of a file are deleted after this many new ones, as far as the bucket allows it by
 /// then.
-const PRUNE_EVERY: u64 = 1_000;
+const VERSIONS_PER_PRUNE: u64 = 1_000;
 
 fn versions_dir(directory: &str, file: &str) -> String {
     format!(".rewritten/{directory}/{file}")
 }
 
-fn name(number: u64) -> String {
+fn version_name(number: u64) -> String {
     format!("{number:020}")
 }
 
@@ -53,8 +53,8 @@ impl Store {
                 other => return other,
             },
         };
-        self.write(&versions, &name(next), content.into()).await?;
-        if next.is_multiple_of(PRUNE_EVERY) {
+        self.write(&versions, &version_name(next), content.into()).await?;
+        if next.is_multiple_of(VERSIONS_PER_PRUNE) {
             // The newer versions are still locked. A later cleanup deletes them.
             drop(self.delete_versions_before(&versions, next).await);
         }
@@ -69,7 +69,7 @@ impl Store {
     ) -> Result<Option<(Bytes, Millis)>, BackupError> {
         let versions = versions_dir(directory, file);
         match self.newest_version(&versions).await? {
-            Some(newest) => self.read_dated(&versions, &name(newest), None).await,
+            Some(newest) => self.read_dated(&versions, &version_name(newest), None).await,
             None => self.read_dated(directory, file, None).await,
         }
     }
@@ -88,7 +88,7 @@ impl Store {
             .list(versions, None, |file| number(file).filter(|one| *one > kept))
             .await?;
         older.sort_unstable();
-        let oldest_first: Vec<String> = older.into_iter().rev().map(name).collect();
+        let oldest_first: Vec<String> = older.into_iter().rev().map(version_name).collect();
         self.delete(versions, &oldest_first).await
     }
 

@@ -33,7 +33,7 @@ pub(super) fn open(place: &str, _variables: &Variables) -> Result<Backend, Backu
     })
 }
 
-/// Does nothing.
+/// Does nothing, because all simulated backup locations exist.
 pub(crate) fn create_folder(_place: &str) -> Result<(), BackupError> {
     Ok(())
 }
@@ -61,7 +61,7 @@ impl Medium {
 }
 
 impl Default for Workers {
-    /// A simulation has only one thread.
+    /// Runs work on the caller's thread, because a simulation has only one thread.
     fn default() -> Self {
         Workers::new(|work| async move { work() })
     }

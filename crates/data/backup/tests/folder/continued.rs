@@ -36,7 +36,7 @@ async fn a_backup_continues_behind_its_stored_files() {
     let chunks_stored = progress.bookmark().bytes() >> 19;
     assert!((51..=58).contains(&chunks_stored), "{chunks_stored}");
 
-    // The progress has parts of rows, so it needs the key.
+    // The progress file contains parts of rows, so reading it needs the key.
     let path = directory.path().join("monday/rows-progress");
     let stored = fs::read(&path).unwrap();
     assert!(!stored.windows(9).any(|part| part == b"log_index"));
@@ -58,7 +58,7 @@ async fn a_backup_continues_behind_its_stored_files() {
     let nonces: std::collections::BTreeSet<u64> = files.iter().filter_map(|file| file.nonce).collect();
     assert_eq!(nonces.len(), files.len());
 
-    // The first writer was not dead. It stops, and neither replaces nor deletes a file.
+    // The first writer is still alive. It must stop without replacing or deleting a file.
     let export = group.export_state(group.view()).unwrap().unwrap();
     let rest = chunks(export.after(progress.bookmark().last_row()).unwrap());
     let late = Writer::resume(&first, progress.clone(), Some(&key))

@@ -18,17 +18,17 @@ use super::{Take, numbers, strict};
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(untagged)]
 pub enum AttributeForm {
-    /// `true`
+    /// A bare boolean, such as `true`.
     Bool(bool),
-    /// `5`
+    /// A bare integer, such as `5`.
     Int64(i64),
-    /// `5.5`
+    /// A bare float, such as `5.5`.
     Double(f64),
-    /// `"premium"`
+    /// A bare string, such as `"premium"`.
     String(String),
-    /// `["a","b"]`
+    /// A bare list of strings, such as `["a","b"]`.
     StringList(Vec<String>),
-    /// `{"string":"premium"}`
+    /// An object that names the type, such as `{"string":"premium"}`.
     Typed(AttributeJson),
 }
 
@@ -44,10 +44,10 @@ pub struct AttributeJson {
     double: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     bool: Option<bool>,
-    /// Base64 with padding.
+    /// A value of bytes, in Base64 with padding.
     #[serde(skip_serializing_if = "Option::is_none")]
     bytes: Option<String>,
-    /// RFC 3339.
+    /// A timestamp value, in RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none")]
     timestamp: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -162,7 +162,7 @@ impl AttributeForm {
 }
 
 impl AttributeJson {
-    /// Only the value, as JSON.
+    /// The attribute's value as JSON, without its other fields.
     pub fn value_text(&self) -> String {
         let bare = AttributeJson {
             source: String::new(),

@@ -20,7 +20,7 @@ pub struct ItemJson {
     /// A JSON value as a text, so that it comes back byte for byte.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub json: Option<String>,
-    /// Bytes, in Base64.
+    /// A binary value, in Base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data: Option<String>,
     /// The item's etag, which an import ignores.

@@ -84,7 +84,7 @@ impl From<v1::Restriction> for RestrictionJson {
 }
 
 impl LegalHoldJson {
-    /// Converts the hold at this path.
+    /// Converts the legal hold to its API message. `path` is its JSON path, for errors.
     pub(super) fn into_proto(self, path: &str, take: Take) -> Result<v1::LegalHold, String> {
         Ok(v1::LegalHold {
             case_reference: self.case_reference,

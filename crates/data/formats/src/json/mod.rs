@@ -220,7 +220,7 @@ impl AccountJson {
     }
 
     /// Whether the account was deleted or merged.
-    pub(crate) fn is_gone(&self) -> bool {
+    pub(crate) fn is_deleted_or_merged(&self) -> bool {
         use v1::AccountState::{Deleted, Merged, PendingDeletion};
         matches!(self.validated_state(), Ok(PendingDeletion | Deleted | Merged))
     }
@@ -380,7 +380,7 @@ mod tests {
 
     use super::*;
 
-    const LINE: &str = r#"{"account_id":"a-1","display_name":"Zoë","identifiers":[
+    const ACCOUNT_LINE: &str = r#"{"account_id":"a-1","display_name":"Zoë","identifiers":[
         {"kind":"email","value":"Z@Example.org","primary":true,
          "verification":{"state":"VERIFIED","method":"import","verify_time":"2026-01-31T12:00:00Z"}},
         {"kind":"EXTERNAL","issuer":"https://id.example","value":"42","login_enabled":false}],
@@ -390,7 +390,7 @@ mod tests {
 
     #[test]
     fn a_line_is_converted_to_its_message() {
-        let json: AccountJson = serde_json::from_str(LINE).unwrap();
+        let json: AccountJson = serde_json::from_str(ACCOUNT_LINE).unwrap();
         assert_eq!(json.account_id, "a-1");
         let account = json.into_account(Take::State).unwrap();
         assert_eq!(account.display_name, "Zoë");
@@ -415,7 +415,7 @@ mod tests {
 
     #[test]
     fn what_was_exported_can_be_imported() {
-        let account = serde_json::from_str::<AccountJson>(LINE)
+        let account = serde_json::from_str::<AccountJson>(ACCOUNT_LINE)
             .unwrap()
             .into_account(Take::State)
             .unwrap();

@@ -17,35 +17,35 @@ use crate::binary;
 
 /// Converts between an API value and its JSON representation.
 trait JsonForm<Api> {
-    fn of(api: Api) -> Self;
-    fn api(self) -> Api;
+    fn from_api(api: Api) -> Self;
+    fn into_api(self) -> Api;
 }
 
 impl<Api, F: JsonForm<Api>> JsonForm<Option<Api>> for Option<F> {
-    fn of(api: Option<Api>) -> Self {
-        api.map(F::of)
+    fn from_api(api: Option<Api>) -> Self {
+        api.map(F::from_api)
     }
-    fn api(self) -> Option<Api> {
-        self.map(F::api)
+    fn into_api(self) -> Option<Api> {
+        self.map(F::into_api)
     }
 }
 
 impl<Api, F: JsonForm<Api>> JsonForm<Vec<Api>> for Vec<F> {
-    fn of(api: Vec<Api>) -> Self {
-        api.into_iter().map(F::of).collect()
+    fn from_api(api: Vec<Api>) -> Self {
+        api.into_iter().map(F::from_api).collect()
     }
-    fn api(self) -> Vec<Api> {
-        self.into_iter().map(F::api).collect()
+    fn into_api(self) -> Vec<Api> {
+        self.into_iter().map(F::into_api).collect()
     }
 }
 
 macro_rules! unchanged {
     ($($plain:ty),*) => {$(
         impl JsonForm<$plain> for $plain {
-            fn of(api: $plain) -> Self {
+            fn from_api(api: $plain) -> Self {
                 api
             }
-            fn api(self) -> $plain {
+            fn into_api(self) -> $plain {
                 self
             }
         }
@@ -74,10 +74,10 @@ macro_rules! text {
         }
 
         impl<Api: From<$api> + Into<$api>> JsonForm<Api> for $name {
-            fn of(api: Api) -> Self {
+            fn from_api(api: Api) -> Self {
                 $name(api.into())
             }
-            fn api(self) -> Api {
+            fn into_api(self) -> Api {
                 self.0.into()
             }
         }
@@ -155,11 +155,11 @@ macro_rules! message {
         }
 
         impl JsonForm<v1::$api> for $name {
-            fn of(api: v1::$api) -> Self {
-                $name { $($needed: JsonForm::of(api.$needed),)* $($field: JsonForm::of(api.$field),)* }
+            fn from_api(api: v1::$api) -> Self {
+                $name { $($needed: JsonForm::from_api(api.$needed),)* $($field: JsonForm::from_api(api.$field),)* }
             }
-            fn api(self) -> v1::$api {
-                v1::$api { $($needed: self.$needed.api(),)* $($field: self.$field.api(),)* }
+            fn into_api(self) -> v1::$api {
+                v1::$api { $($needed: self.$needed.into_api(),)* $($field: self.$field.into_api(),)* }
             }
         }
 
@@ -221,20 +221,20 @@ impl fmt::Debug for CredentialJson {
 }
 
 impl CredentialJson {
-    fn of(api: v1::Credential) -> Self {
+    fn from_api(api: v1::Credential) -> Self {
         let mut json = CredentialJson {
             credential_id: api.credential_id,
             display_name: api.display_name,
-            create_time: JsonForm::of(api.create_time),
-            update_time: JsonForm::of(api.update_time),
-            last_use_time: JsonForm::of(api.last_use_time),
+            create_time: JsonForm::from_api(api.create_time),
+            update_time: JsonForm::from_api(api.update_time),
+            last_use_time: JsonForm::from_api(api.last_use_time),
             ..CredentialJson::default()
         };
         match api.value {
-            Some(Value::PasswordHash(value)) => json.password_hash = Some(JsonForm::of(value)),
-            Some(Value::Passkey(value)) => json.passkey = Some(JsonForm::of(value)),
-            Some(Value::Totp(value)) => json.totp = Some(JsonForm::of(value)),
-            Some(Value::RecoveryCodes(value)) => json.recovery_codes = Some(JsonForm::of(value)),
+            Some(Value::PasswordHash(value)) => json.password_hash = Some(JsonForm::from_api(value)),
+            Some(Value::Passkey(value)) => json.passkey = Some(JsonForm::from_api(value)),
+            Some(Value::Totp(value)) => json.totp = Some(JsonForm::from_api(value)),
+            Some(Value::RecoveryCodes(value)) => json.recovery_codes = Some(JsonForm::from_api(value)),
             None => {}
         }
         json
@@ -243,10 +243,11 @@ impl CredentialJson {
     /// Converts the credential to its API message, whose `value` is always set.
     pub(crate) fn into_message(self) -> Result<v1::Credential, &'static str> {
         let values = [
-            self.password_hash.map(|one| Value::PasswordHash(one.api())),
-            self.passkey.map(|one| Value::Passkey(one.api())),
-            self.totp.map(|one| Value::Totp(one.api())),
-            self.recovery_codes.map(|one| Value::RecoveryCodes(one.api())),
+            self.password_hash.map(|one| Value::PasswordHash(one.into_api())),
+            self.passkey.map(|one| Value::Passkey(one.into_api())),
+            self.totp.map(|one| Value::Totp(one.into_api())),
+            self.recovery_codes
+                .map(|one| Value::RecoveryCodes(one.into_api())),
         ];
         let mut values = values.into_iter().flatten();
         let (value @ Some(_), None) = (values.next(), values.next()) else {
@@ -256,9 +257,9 @@ impl CredentialJson {
             credential_id: self.credential_id,
             etag: String::new(),
             display_name: self.display_name,
-            create_time: self.create_time.api(),
-            update_time: self.update_time.api(),
-            last_use_time: self.last_use_time.api(),
+            create_time: self.create_time.into_api(),
+            update_time: self.update_time.into_api(),
+            last_use_time: self.last_use_time.into_api(),
             value,
         })
     }
@@ -273,16 +274,22 @@ impl AccountJson {
     }
 
     pub(crate) fn set_secrets(&mut self, secrets: v1::AccountSecrets) {
-        self.credentials = Some(secrets.credentials.into_iter().map(CredentialJson::of).collect());
-        self.activity = JsonForm::of(secrets.activity.filter(|activity| !is_unset(activity)));
-        self.consents = JsonForm::of(secrets.consents);
-        self.consent_keys = JsonForm::of(secrets.consent_keys);
+        self.credentials = Some(
+            secrets
+                .credentials
+                .into_iter()
+                .map(CredentialJson::from_api)
+                .collect(),
+        );
+        self.activity = JsonForm::from_api(secrets.activity.filter(|activity| !is_unset(activity)));
+        self.consents = JsonForm::from_api(secrets.consents);
+        self.consent_keys = JsonForm::from_api(secrets.consent_keys);
     }
 
     /// Sets the last login, of which another program knows only the time.
     pub(crate) fn set_last_login(&mut self, time: Timestamp) {
         let (method, time) = ("import".to_owned(), Some(time));
-        self.activity = Some(JsonForm::of(v1::LoginActivity {
+        self.activity = Some(JsonForm::from_api(v1::LoginActivity {
             last_success: Some(v1::LoginAttempt { method, time }),
             ..v1::LoginActivity::default()
         }));
@@ -294,9 +301,9 @@ impl AccountJson {
         let credentials: Result<_, _> = credentials.map(CredentialJson::into_message).collect();
         let secrets = v1::AccountSecrets {
             credentials: credentials.map_err(|why| format!("credentials: {why}"))?,
-            activity: self.activity.take().api(),
-            consents: std::mem::take(&mut self.consents).api(),
-            consent_keys: std::mem::take(&mut self.consent_keys).api(),
+            activity: self.activity.take().into_api(),
+            consents: std::mem::take(&mut self.consents).into_api(),
+            consent_keys: std::mem::take(&mut self.consent_keys).into_api(),
         };
         Ok(Some(secrets).filter(|secrets| !is_unset(secrets)))
     }

@@ -78,7 +78,7 @@ mod tests {
             time("9999-12-31T23:59:59+01:00").map(time_text).unwrap(),
             "9999-12-31T22:59:59Z"
         );
-        // An export of release 0.1 has this for the last second of year 9999.
+        // Exports of release 0.1 write the last second of year 9999 in this form.
         assert_eq!(time("253402300799s"), time("9999-12-31T23:59:59Z"));
         for (text, words) in [
             ("yesterday", "is not a time such as"),

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::keys::{CATCH_ALL_SUFFIX, KeyCounts};
 use super::left_out::{ExtraData, RESTRICTED_REMARK};
-use super::mapping::{MAPPED_COLUMNS_MAX, Mapping, UNDECIDED, is_inside};
+use super::mapping::{MAPPED_COLUMNS_MAX, Mapping, UNDECIDED, is_nested_in};
 use super::meaning::Meaning;
 use super::suspect::{self, AmbiguousField, Suspicion};
 use super::{fields, names};
@@ -18,7 +18,7 @@ use crate::table::cell;
 /// The minimum number of rows for the warning that a column would restrict most users.
 const WARNING_ROWS_MIN: u64 = 10;
 
-const HAS_HIDDEN_KEYS: &str =
+const HIDDEN_KEYS_NOTE: &str =
     "has keys that are not shown, because they may be secrets. Look at them in the data";
 
 const MAPPING_FILE_HEADER: &str = "\
@@ -102,7 +102,7 @@ impl FieldStats {
             is_secret: suspicion == Some(Suspicion::Secret),
             doubt: doubt
                 .map(|suspicion| AmbiguousField::from_suspicion(name, suspicion).what)
-                .or_else(|| has_others.then(|| HAS_HIDDEN_KEYS.to_owned())),
+                .or_else(|| has_others.then(|| HIDDEN_KEYS_NOTE.to_owned())),
         }
     }
 }
@@ -177,7 +177,7 @@ impl Census {
         own.or_else(|| {
             self.entries[..self.columns]
                 .iter()
-                .position(|entry| is_inside(field, &entry.name))
+                .position(|entry| is_nested_in(field, &entry.name))
         })
     }
 
@@ -218,7 +218,7 @@ impl Census {
 
     /// Reports a guessed column that would restrict most users. Many programs have a column such as
     /// `approved`, but use it only if that feature is enabled.
-    fn restricts_most(&self, entry: &FieldStats) -> Option<AmbiguousField> {
+    fn mass_restriction_warning(&self, entry: &FieldStats) -> Option<AmbiguousField> {
         let count = *entry.facts.0.get(RESTRICTED_REMARK)?;
         let is_guess = matches!(entry.meaning, Meaning::LoginBlock(_))
             && self.mapping.assigned_meaning(&entry.name).is_none();
@@ -230,7 +230,9 @@ impl Census {
 
     /// The columns whose guessed meaning would restrict most users.
     pub fn doubts(&self) -> impl Iterator<Item = AmbiguousField> {
-        self.entries.iter().filter_map(|entry| self.restricts_most(entry))
+        self.entries
+            .iter()
+            .filter_map(|entry| self.mass_restriction_warning(entry))
     }
 
     /// The entries of the mapping file, each with the reason why it needs a decision. Nested fields
@@ -258,7 +260,7 @@ impl Census {
             let doubt = entry
                 .doubt
                 .clone()
-                .or_else(|| Some(self.restricts_most(entry)?.what));
+                .or_else(|| Some(self.mass_restriction_warning(entry)?.what));
             let Some(inner) = hidden.get(&at) else {
                 return (entry, doubt);
             };
@@ -266,7 +268,7 @@ impl Census {
                 .iter()
                 .copied()
                 .chain(doubt.as_deref())
-                .chain([HAS_HIDDEN_KEYS])
+                .chain([HIDDEN_KEYS_NOTE])
                 .collect();
             (entry, Some(Vec::from_iter(all).join(". It ")))
         })

@@ -103,7 +103,7 @@ impl AccountDraft {
                     .map_err(|_| format!("is no valid {form}"))?;
             }
             Meaning::Field(column) => column.set(&mut self.account, text)?,
-            Meaning::Unknown(attribute) => self.add_unknown(name, attribute, value)?,
+            Meaning::Unknown(attribute) => self.add_unknown_field(name, attribute, value)?,
             Meaning::Ignore => {
                 let value = self.extract_mapped(name, value)?;
                 self.rest.ignore(name, &value);
@@ -212,8 +212,9 @@ impl AccountDraft {
             .restrictions
             .iter()
             .any(|one| one.expire_time.is_none());
-        // Decide this before the credentials add their restriction for a lost second factor. That
-        // one is meant to be lifted, so it does not excuse a field that may block the login.
+        // Check the suspicious fields before a lost second factor adds its restriction. That
+        // restriction is meant to be lifted, so it does not excuse a field that may block the
+        // login.
         let settled = self.finish_credentials();
         self.finish_restrictions();
         for (field, suspicion) in &self.suspects {

@@ -22,7 +22,7 @@ impl ExtraData {
             account_id,
             ..v1::ImportItem::default()
         };
-        if mirrors && account.is_gone() {
+        if mirrors && account.is_deleted_or_merged() {
             item.set_source_row(v1::SourceRow::Absent);
             *self = ExtraData::default();
             return Ok(item);

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::census::{Census, classify_value};
 use super::draft::AccountDraft;
 use super::left_out::ExtraData;
-use super::mapping::{Mapping, is_inside};
+use super::mapping::{Mapping, is_nested_in};
 use super::meaning::Meaning;
 use super::programs::Program;
 use super::{fields, login_block, suspect};
@@ -190,13 +190,13 @@ impl Layout {
             // field.
             if mapping.drafts || mapping.is_confirmed || mapping.is_view {
                 let new = draft.rest.remarks[known..].iter_mut();
-                new.filter(|remark| !is_inside(&remark.field, name))
+                new.filter(|remark| !is_nested_in(&remark.field, name))
                     .for_each(|remark| remark.field.clone_from(name));
             }
         }
         // Ignore errors for a deleted user, whose values programs often overwrite with
         // placeholders.
-        if mapping.mirrors && draft.account.is_gone() {
+        if mapping.mirrors && draft.account.is_deleted_or_merged() {
             return Ok((draft.account, ExtraData::default()));
         }
         read.map(|()| draft.finish())
@@ -261,7 +261,8 @@ fn clean_cell(
         Meaning::Field(column) => column.content(),
         Meaning::Unknown(_) => Content::Text,
         Meaning::LoginBlock(_) | Meaning::FactorStatus | Meaning::VerifiedList(_) => Content::Other,
-        // The other columns hold secrets. Skip the checks, whose errors would contain the value.
+        // All other columns hold secrets. Skip the checks for spreadsheet damage, because their
+        // errors would contain the value.
         _ if cell::is_null(&text) || NULL_PLACEHOLDERS.contains(&text.as_str()) => return Ok(String::new()),
         _ => return Ok(text),
     };

@@ -197,13 +197,13 @@ pub(super) fn has_passed(time: &str) -> bool {
 /// The effect of a column such as `banned_until`: a restriction that expires at `text`.
 fn restrict_until(code: &str, text: &str) -> Result<LoginEffect, String> {
     /// Values for "never expires". Active Directory writes the largest 64-bit integer.
-    const NEVER_EXPIRES: &str = "infinity forever permanent 9223372036854775807";
+    const NO_EXPIRY_VALUES: &str = "infinity forever permanent 9223372036854775807";
     let restrict = |end| Ok(LoginEffect::Restrict(code.to_owned(), end));
     if matches!(text, "" | "-infinity") {
         return Ok(LoginEffect::None);
     }
     match parse_latest_time(text) {
-        _ if text.starts_with("9999-") || is_in_word_list(NEVER_EXPIRES, text) => restrict(None),
+        _ if text.starts_with("9999-") || is_in_word_list(NO_EXPIRY_VALUES, text) => restrict(None),
         Some(end) if has_passed(&end) => Ok(LoginEffect::None),
         Some(end) => restrict(Some(end)),
         None if cell::parse_bool(text) == Ok(false) => Ok(LoginEffect::None),

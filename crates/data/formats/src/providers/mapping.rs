@@ -145,7 +145,7 @@ impl Mapping {
     fn missing_columns(&self, names: &[String]) -> Vec<&str> {
         let has = |column: &str| names.iter().any(|name| is_same_name(name, column));
         let is_inner =
-            |column: &str| !column.contains('[') && names.iter().any(|name| is_inside(column, name));
+            |column: &str| !column.contains('[') && names.iter().any(|name| is_nested_in(column, name));
         self.columns()
             .filter(|column| !has(column) && !is_inner(column))
             .collect()
@@ -193,7 +193,7 @@ impl Mapping {
 
     /// Whether a field nested in the field `name` is mapped.
     pub(super) fn maps_nested_field(&self, name: &str) -> bool {
-        self.columns().any(|field| is_inside(field, name))
+        self.columns().any(|field| is_nested_in(field, name))
     }
 
     /// Like [`Mapping::assigned_meaning`], and records that the input has this field.
@@ -310,7 +310,7 @@ fn is_same_name(one: &str, other: &str) -> bool {
 }
 
 /// Whether `path` is that of a field nested in the field `outer`.
-pub(super) fn is_inside(path: &str, outer: &str) -> bool {
+pub(super) fn is_nested_in(path: &str, outer: &str) -> bool {
     let parts = path.split_at_checked(outer.len());
     parts.is_some_and(|(head, tail)| tail.starts_with(['.', '[']) && is_same_name(head, outer))
 }
@@ -319,7 +319,7 @@ pub(super) fn is_inside(path: &str, outer: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn becomes(mapping: &Mapping, names: &str) -> String {
+    fn column_meanings(mapping: &Mapping, names: &str) -> String {
         let names: Vec<String> = names.split(',').map(str::to_owned).collect();
         let meanings = mapping.meanings(&names, None);
         meanings.iter().map(Meaning::name).collect::<Vec<_>>().join(",")
@@ -350,7 +350,7 @@ mod tests {
             ("rounds", "attributes.rounds"),
             ("id,delete_time", "account_id,deleted"),
         ] {
-            assert_eq!(becomes(&Mapping::default(), names), fields);
+            assert_eq!(column_meanings(&Mapping::default(), names), fields);
         }
     }
 
@@ -365,7 +365,7 @@ mod tests {
         ])
         .unwrap();
         assert_eq!(
-            becomes(&mapping, "E-Mail,private mail,plan,Notes,Hash,Paid,enabled"),
+            column_meanings(&mapping, "E-Mail,private mail,plan,Notes,Hash,Paid,enabled"),
             "attributes.e_mail,email,attributes.tier:int64,ignore,password_hash,active,active"
         );
         assert_eq!(

@@ -20,13 +20,14 @@ const TOTP_PARTS: [&str; 5] = ["secret", "secret_hex", "digits", "period", "algo
 pub(crate) enum Meaning {
     /// A field of the account.
     Field(Column),
-    /// Not known. The values become the attribute with this name, unless they are suspect.
+    /// The meaning is unknown. The values become the attribute with this name, unless they look
+    /// suspicious.
     Unknown(String),
     /// The values are left out.
     Ignore,
     /// The values say whether the person may log in.
     LoginBlock(LoginBlock),
-    /// The password's hash, or one of its [settings](password::SETTINGS).
+    /// The password's hash, or one of its [settings](password::HASH_SETTINGS).
     Password(&'static str),
     /// The secret of an authenticator app, or one of its settings.
     Totp(&'static str),
@@ -38,7 +39,7 @@ pub(crate) enum Meaning {
     /// All verified identifiers of this kind.
     VerifiedList(&'static str),
     LastLogin,
-    /// A JSON array, as in an export of Holdfast.
+    /// The account's identifiers as a JSON array, as in an export of Holdfast.
     Identifiers,
     /// A JSON array of credentials, as in an export of Holdfast.
     Credentials,
@@ -53,7 +54,7 @@ impl Meaning {
             let name = field.strip_prefix(prefix)?;
             parts.iter().copied().find(|part| *part == name)
         };
-        if let Some(setting) = part("password_", &password::SETTINGS) {
+        if let Some(setting) = part("password_", &password::HASH_SETTINGS) {
             return Ok(Meaning::Password(setting));
         }
         if let Some(part) = part("totp_", &TOTP_PARTS) {
@@ -99,7 +100,8 @@ impl Meaning {
         }
     }
 
-    /// Whether a column with this meaning would replace the values of one with the other.
+    /// Whether a column with this meaning would overwrite the values of a column with the meaning
+    /// `other`.
     pub(super) fn collides(&self, other: &Meaning) -> bool {
         match (self, other) {
             (Meaning::Field(Column::Identifier(..) | Column::Identifiers(_) | Column::Nameless), _) => false,

@@ -177,7 +177,7 @@ mod tests {
     fn names_in_any_script_and_of_any_length_stay_distinct() {
         assert!(to_attribute_name("data.город").starts_with("data.gorod_"));
         let (long, longer) = ("a".repeat(64), "a".repeat(65));
-        // The first two have the same spelling in Latin letters.
+        // The first two names have the same spelling in Latin letters.
         let names = ["公式", "工事", "会員番号", "#", "%", &long, &longer];
         let attributes = std::collections::BTreeSet::from(names.map(to_attribute_name));
         assert_eq!(attributes.len(), names.len());

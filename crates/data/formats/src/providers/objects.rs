@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use super::keys::{CATCH_ALL_SUFFIX, KeyCounts};
 use super::layout::Layout;
 use super::left_out::ExtraData;
-use super::mapping::{MAPPED_COLUMNS_MAX, Mapping, is_inside};
+use super::mapping::{MAPPED_COLUMNS_MAX, Mapping, is_nested_in};
 use super::meaning::Meaning;
 use super::suspect::{self, AmbiguousField};
 use super::{fields, names};
@@ -101,7 +101,7 @@ impl Objects {
                 .map(|(path, _)| path.as_str())
                 .chain(mapping.columns())
         };
-        let has_inner = |path: &str| all().any(|other| is_inside(other, path));
+        let has_inner = |path: &str| all().any(|other| is_nested_in(other, path));
         let found = found
             .iter()
             .filter(|(path, has_value)| *has_value || !has_inner(path));
@@ -112,7 +112,7 @@ impl Objects {
         let is_ignored = |path: &str| mapping.assigned_meaning(path) == Some(&Meaning::Ignore);
         let is_column = |path: &&str| {
             !all.iter()
-                .any(|outer| is_inside(path, outer) && !is_ignored(outer))
+                .any(|outer| is_nested_in(path, outer) && !is_ignored(outer))
         };
         let mut paths: Vec<String> = all.iter().copied().filter(is_column).map(str::to_owned).collect();
         // Of several names for the account's id, the first one counts.

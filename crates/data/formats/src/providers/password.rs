@@ -16,7 +16,7 @@ use crate::json;
 
 /// The parts of a password. `--map password_NAME` names the column of a part, and `--hash` gives it
 /// for all users.
-pub(super) const SETTINGS: [&str; 18] = [
+pub(super) const HASH_SETTINGS: [&str; 18] = [
     "hash",
     "salt",
     "algorithm",
@@ -113,10 +113,10 @@ impl HashParts {
         let name = name.trim().to_lowercase();
         let long = SETTING_ALIASES.iter().find(|(short, _)| *short == name);
         let name = long.map_or(name.as_str(), |(_, long)| long);
-        let Some(setting) = SETTINGS[1..].iter().find(|setting| **setting == name) else {
+        let Some(setting) = HASH_SETTINGS[1..].iter().find(|setting| **setting == name) else {
             return Err(format!(
                 "a setting is unknown; the settings are {}",
-                SETTINGS[1..].join(", ")
+                HASH_SETTINGS[1..].join(", ")
             ));
         };
         self.set(setting, value.trim());

@@ -26,7 +26,7 @@ const CACHED_NAMES_MAX: usize = 4_096;
 enum NameHint {
     /// A secret of any kind.
     Secret,
-    /// A password, if it is not also a `Token`.
+    /// A password, unless the name also suggests a `Token`.
     Password,
     /// A secret that no login needs.
     Token,
@@ -37,9 +37,9 @@ enum NameHint {
     /// Metadata of a secret, such as the time at which it was changed.
     About,
     Factor,
-    /// Any value but "no" may stop a login.
+    /// A flag such as `blocked`: any value that does not mean "no" may block logins.
     Barring,
-    /// "No" may stop a login.
+    /// A flag such as `enabled`: a value that means "no" may block logins.
     Allowing,
     Status,
     /// An id, URL or other reference, in which random-looking text is normal.
@@ -48,7 +48,7 @@ enum NameHint {
     Person,
 }
 
-/// Patterns for names in the form `_app_metadata_api_key_`.
+/// The regex for each hint. It matches a field's path in the form `_app_metadata_api_key_`.
 #[rustfmt::skip]
 const HINT_PATTERNS: [(NameHint, &str); 12] = [
     (NameHint::Secret, "passw(or)?[dt]|kennwort|contrasena|mot_de_passe|_clave_|token|secrets?_|api_?key|private_?key|credential\

@@ -25,7 +25,7 @@ pub(super) enum TextFormat {
     ItemsBelow(usize),
     /// A table, with the number of bytes above its first row.
     Table(usize, Table),
-    /// None of these.
+    /// The format was not recognized.
     Unknown,
 }
 

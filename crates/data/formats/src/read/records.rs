@@ -71,8 +71,8 @@ impl Records {
         Self::of(name, input, encoding, origin)
     }
 
-    /// How to read the JSON of any program. Without a mapping file, this reads the whole file, so
-    /// that a path has the same meaning for all users.
+    /// Builds the [`Origin`] for a JSON file of any program. Without a mapping file, this reads the
+    /// whole file, so that a JSON path has the same meaning for all users.
     pub fn json_origin(
         path: &Path,
         encoding: Option<NamedEncoding>,
@@ -142,7 +142,10 @@ impl Records {
         };
         let is_service = matches!(origin, Origin::Service(..));
         let may_have_list = is_service || matches!(origin, Origin::Json(_));
-        if may_have_list && form == TextFormat::Lines && users::are_in_first_line(text.buffered(), &origin) {
+        if may_have_list
+            && form == TextFormat::Lines
+            && users::first_line_has_user_list(text.buffered(), &origin)
+        {
             form = TextFormat::Items;
         }
         let mut records = Records {

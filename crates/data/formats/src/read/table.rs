@@ -157,7 +157,7 @@ impl Header {
                 primaries.push(account.identifiers.len() - 1);
             }
         }
-        // The restrictions may be in a later column than their ends.
+        // Apply `restriction_ends` last, because the column `restrictions` may come after it.
         cell::parse_list(&ends)
             .and_then(|ends| restriction_ends::apply_entries(&mut account.restrictions, &ends))
             .map_err(|why| format!("{}: {why}", Column::RestrictionEnds.name()))?;

@@ -9,7 +9,7 @@ use crate::text::split::{BytePosition, Splitter};
 const USER_LIST_FIELDS: [&[u8]; 3] = [b"users", b"Users", b"federatedUsers"];
 /// The names of the fields with a pagination token.
 const PAGE_TOKEN_FIELDS: [&str; 4] = ["PaginationToken", "NextToken", "nextPageToken", "pageToken"];
-/// Longer than the name of any list. The rest of a field's name is not kept.
+/// The most bytes of a field's name that the scanner keeps. No list of users has a longer name.
 const NAME_BYTES_MAX: usize = 256;
 
 /// The pagination fields of a JSON object, which show whether more users follow.
@@ -75,7 +75,7 @@ impl UserListScanner {
 }
 
 impl Splitter for UserListScanner {
-    fn step(&mut self, byte: u8) -> BytePosition {
+    fn classify_byte(&mut self, byte: u8) -> BytePosition {
         if self.in_text {
             match byte {
                 _ if self.escaped => self.escaped = false,
@@ -122,14 +122,14 @@ impl Splitter for UserListScanner {
 
 /// Whether the first line of a text begins an object with a list of users. Then the text is not one
 /// user per line.
-pub(super) fn are_in_first_line(head: &[u8], origin: &Origin) -> bool {
+pub(super) fn first_line_has_user_list(head: &[u8], origin: &Origin) -> bool {
     let begin = head.iter().position(|byte| *byte == b'{').unwrap_or(head.len());
     let line = head[begin..]
         .split(|byte| *byte == b'\n')
         .next()
         .unwrap_or_default();
     let mut seek = UserListScanner::default().for_origin(origin);
-    let end = seek.end(line);
+    let end = seek.find_end(line);
     seek.found || (end.is_none() && line.len() > RECORD_BYTES_MAX)
 }
 
@@ -146,12 +146,15 @@ mod tests {
             (r#"{"us\"ers":[1]}"#, false, 15),
         ] {
             let mut seek = UserListScanner::default();
-            assert_eq!(seek.end(text.as_bytes()), Some(length), "{text}");
+            assert_eq!(seek.find_end(text.as_bytes()), Some(length), "{text}");
             assert_eq!(seek.found, found, "{text}");
-            assert_eq!(are_in_first_line(text.as_bytes(), &Origin::Holdfast), found);
+            assert_eq!(
+                first_line_has_user_list(text.as_bytes(), &Origin::Holdfast),
+                found
+            );
         }
         let mut seek = UserListScanner::inside_object();
-        assert_eq!(seek.end(br#","clients":[],"federatedUsers":["#), Some(32));
+        assert_eq!(seek.find_end(br#","clients":[],"federatedUsers":["#), Some(32));
         assert!(seek.found);
     }
 
@@ -159,7 +162,10 @@ mod tests {
     fn a_very_long_line_is_searched_for_users() {
         let mut line = br#"{"clients":""#.to_vec();
         line.resize(RECORD_BYTES_MAX + 1, b'x');
-        assert!(are_in_first_line(&line, &Origin::Holdfast));
-        assert!(!are_in_first_line(b"nonsense\n{\"a\":1}", &Origin::Holdfast));
+        assert!(first_line_has_user_list(&line, &Origin::Holdfast));
+        assert!(!first_line_has_user_list(
+            b"nonsense\n{\"a\":1}",
+            &Origin::Holdfast
+        ));
     }
 }

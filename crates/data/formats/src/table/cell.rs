@@ -24,7 +24,7 @@ pub(crate) enum Content {
     Ids,
     /// Attributes that are text.
     Text,
-    /// Anything else.
+    /// Any other content, such as numbers, flags or times.
     Other,
 }
 

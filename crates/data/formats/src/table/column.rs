@@ -11,7 +11,7 @@ pub enum Column {
     AccountId,
     /// The state, such as `ACTIVE`.
     State,
-    /// The name to show.
+    /// The account's display name.
     DisplayName,
     /// A language tag.
     Locale,
@@ -32,7 +32,7 @@ pub enum Column {
     Restrictions,
     /// When restrictions end by themselves, such as `fraud=2026-01-31T12:00:00Z`.
     RestrictionEnds,
-    /// The number that grows with each change.
+    /// The account's revision, which grows with each change.
     Revision,
     /// A time that the service sets, with the name of its field.
     Time(&'static str),

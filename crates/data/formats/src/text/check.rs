@@ -11,7 +11,7 @@ enum Utf8Validity {
     Ascii,
     /// Valid UTF-8 with other characters. Text in another encoding is hardly ever valid.
     Utf8,
-    /// Not valid from this line on.
+    /// The text is not valid UTF-8, first in the line with this number.
     Invalid(u64),
 }
 

@@ -107,7 +107,7 @@ impl TextReader {
         &self.text[self.at..]
     }
 
-    /// Whether the input ends after [`ahead`](Self::ahead).
+    /// Whether the input ends after the [`buffered`](Self::buffered) text.
     pub(crate) fn ended(&self) -> bool {
         self.ended
     }
@@ -391,7 +391,7 @@ mod tests {
 
     #[test]
     fn an_invalid_character_becomes_invalid_utf8() {
-        // Half of a pair of surrogates.
+        // An unpaired UTF-16 surrogate.
         assert_eq!(decoded(b"\xff\xfea\0\x00\xd8b\0", 2, None), b"a\xffb");
         assert_eq!(decoded(b"\xff\xfea\0b", 2, None), b"a\xff");
     }

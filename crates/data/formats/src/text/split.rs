@@ -19,13 +19,13 @@ pub(crate) enum BytePosition {
 
 /// Finds the end of a record, byte by byte.
 pub(crate) trait Splitter {
-    fn step(&mut self, byte: u8) -> BytePosition;
+    fn classify_byte(&mut self, byte: u8) -> BytePosition;
 
     /// The number of these bytes that belong to the record, or `None` if the record continues after
     /// them.
-    fn end(&mut self, bytes: &[u8]) -> Option<usize> {
+    fn find_end(&mut self, bytes: &[u8]) -> Option<usize> {
         for (at, byte) in bytes.iter().enumerate() {
-            match self.step(*byte) {
+            match self.classify_byte(*byte) {
                 BytePosition::Inside => {}
                 BytePosition::Last => return Some(at + 1),
                 BytePosition::Behind => return Some(at),
@@ -36,17 +36,17 @@ pub(crate) trait Splitter {
 }
 
 impl<S: Splitter> Splitter for &mut S {
-    fn step(&mut self, byte: u8) -> BytePosition {
-        (**self).step(byte)
+    fn classify_byte(&mut self, byte: u8) -> BytePosition {
+        (**self).classify_byte(byte)
     }
 }
 
 /// The bytes of one record, as a [`Splitter`] has delimited it.
 #[derive(Debug, PartialEq)]
 pub(crate) struct RecordBytes {
-    /// The bytes of the piece, or `None` if there were more than [`RECORD_BYTES_MAX`].
+    /// The bytes of the record, or `None` if there were more than [`RECORD_BYTES_MAX`].
     pub(crate) text: Option<Vec<u8>>,
-    /// Whether the piece is complete, and not truncated by the end of the text.
+    /// Whether the record is complete, and not truncated by the end of the text.
     pub(crate) whole: bool,
 }
 
@@ -91,7 +91,7 @@ pub(crate) fn read_record(
     let mut too_long = false;
     loop {
         let ahead = text.buffered();
-        let end = splitter.end(ahead);
+        let end = splitter.find_end(ahead);
         let count = end.unwrap_or(ahead.len());
         too_long |= kept.len() + count > RECORD_BYTES_MAX;
         if too_long {
@@ -117,7 +117,7 @@ pub(crate) fn read_record(
 pub(crate) struct Line;
 
 impl Splitter for Line {
-    fn step(&mut self, byte: u8) -> BytePosition {
+    fn classify_byte(&mut self, byte: u8) -> BytePosition {
         if byte == b'\n' {
             BytePosition::Last
         } else {
@@ -125,7 +125,7 @@ impl Splitter for Line {
         }
     }
 
-    fn end(&mut self, bytes: &[u8]) -> Option<usize> {
+    fn find_end(&mut self, bytes: &[u8]) -> Option<usize> {
         bytes.iter().position(|byte| *byte == b'\n').map(|at| at + 1)
     }
 }
@@ -140,7 +140,7 @@ pub(crate) struct Value {
 }
 
 impl Splitter for Value {
-    fn step(&mut self, byte: u8) -> BytePosition {
+    fn classify_byte(&mut self, byte: u8) -> BytePosition {
         let first = !std::mem::replace(&mut self.begun, true);
         if self.in_text {
             match byte {
@@ -205,7 +205,7 @@ impl Row {
 }
 
 impl Splitter for Row {
-    fn step(&mut self, byte: u8) -> BytePosition {
+    fn classify_byte(&mut self, byte: u8) -> BytePosition {
         self.place = match (self.place, byte) {
             (CsvState::AtReturn, b'\n') => return BytePosition::Last,
             (CsvState::AtReturn, _) => return BytePosition::Behind,
@@ -244,7 +244,7 @@ fn find_invalid_quote(row: &[u8], separator: u8) -> Option<(usize, &'static str)
     let mut opened = 0;
     for (at, byte) in row.iter().enumerate() {
         let before = splitter.place;
-        splitter.step(*byte);
+        splitter.classify_byte(*byte);
         match (before, splitter.place) {
             (CsvState::CellBegins, CsvState::InQuotes) => {
                 opened = at;
@@ -284,8 +284,8 @@ mod tests {
     }
 
     impl Splitter for Box<dyn Splitter> {
-        fn step(&mut self, byte: u8) -> BytePosition {
-            self.as_mut().step(byte)
+        fn classify_byte(&mut self, byte: u8) -> BytePosition {
+            self.as_mut().classify_byte(byte)
         }
     }
 

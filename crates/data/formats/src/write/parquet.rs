@@ -72,7 +72,7 @@ impl Parquet {
                 buffer.add(value);
             }
             if self.group_bytes >= ROW_GROUP_BYTES_MAX {
-                self.end_group()?;
+                self.write_row_group()?;
             }
         }
         Ok(std::mem::take(self.writer.inner_mut()))
@@ -81,13 +81,13 @@ impl Parquet {
     /// Ends the file, and returns its remaining bytes.
     pub(super) fn finish(&mut self) -> Result<Vec<u8>> {
         if self.group_bytes > 0 {
-            self.end_group()?;
+            self.write_row_group()?;
         }
         self.writer.finish()?;
         Ok(std::mem::take(self.writer.inner_mut()))
     }
 
-    fn end_group(&mut self) -> Result<()> {
+    fn write_row_group(&mut self) -> Result<()> {
         let mut group = self.writer.next_row_group()?;
         for (buffer, column) in self.group.iter_mut().zip(&self.columns.columns) {
             if let Some(mut writer) = group.next_column()? {
@@ -133,7 +133,7 @@ fn column_schema(column: &Column) -> Result<TypePtr> {
         let value = Type::primitive_type_builder(&name, stored_as).with_logical_type(meaning);
         return Ok(Arc::new(value.build()?));
     }
-    // The format prescribes these three levels and the names of the inner ones.
+    // Parquet prescribes three nested levels for a list, and the names of the two inner ones.
     let text = Type::primitive_type_builder("element", stored_as)
         .with_logical_type(meaning)
         .with_repetition(Repetition::REQUIRED);

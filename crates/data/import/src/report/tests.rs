@@ -15,7 +15,7 @@ impl Screen for SilentScreen {
     }
 }
 
-fn finish(report: &mut Report, again: bool) -> u64 {
+fn finish_report(report: &mut Report, again: bool) -> u64 {
     report.finish::<Error>(again, |_, _| Ok(())).unwrap().rejected
 }
 
@@ -87,7 +87,7 @@ fn rejections_are_listed_in_the_order_of_the_file() {
     report.settled(result(2, 6)).unwrap();
     report.settled(result(4, 0)).unwrap();
     assert!(report.settled(result(4, 0)).is_err(), "no line has two results");
-    assert_eq!(finish(&mut report, false), 3);
+    assert_eq!(finish_report(&mut report, false), 3);
     let text = std::fs::read_to_string(&path).unwrap();
     let entries: Vec<Value> = text
         .lines()
@@ -133,13 +133,13 @@ fn without_a_file_only_the_first_rejections_are_printed() {
     for line in 1..=PRINTED_REJECTS_MAX {
         report.read(pending(line, Some("no JSON")));
     }
-    assert_eq!(report.unlisted_note(), None);
+    assert_eq!(report.unlisted_rejects_note(), None);
     for line in 1..=1_234 {
         report.read(pending(PRINTED_REJECTS_MAX + line, Some("no JSON")));
     }
-    let more = report.unlisted_note().unwrap();
+    let more = report.unlisted_rejects_note().unwrap();
     assert_eq!(more, "… and 1,234 more; use --rejects FILE to list all of them");
-    assert_eq!(finish(&mut report, false), PRINTED_REJECTS_MAX + 1_234);
+    assert_eq!(finish_report(&mut report, false), PRINTED_REJECTS_MAX + 1_234);
 }
 
 /// A run without stored progress receives all results again. Results that are older than the
@@ -159,7 +159,7 @@ fn a_forgotten_result_is_not_a_rejection() {
     report.settled(result(2, 6)).unwrap();
     report.settled(result(3, 0)).unwrap();
     assert!(report.summary(1, 1).contains("lines up to 1 were completed"));
-    assert_eq!(finish(&mut report, true), 1);
+    assert_eq!(finish_report(&mut report, true), 1);
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn rejections_of_earlier_runs_are_counted() {
     first.read(pending(1, Some("no JSON")));
     first.read(pending(2, None));
     first.settled(result(2, 0)).unwrap();
-    assert_eq!(finish(&mut first, true), 1);
+    assert_eq!(finish_report(&mut first, true), 1);
 
     for _ in 0..2 {
         let mut again = report(import_id, Some(&path));
@@ -219,12 +219,12 @@ fn rejections_of_earlier_runs_are_counted() {
         again.begin(2).unwrap();
         again.skip_completed(&pending(1, Some("no JSON")));
         again.skip_completed(&pending(2, None));
-        assert_eq!(finish(&mut again, true), 1);
+        assert_eq!(finish_report(&mut again, true), 1);
         assert_eq!(std::fs::read_to_string(&path).unwrap().lines().count(), 1);
     }
     let mut last = report(import_id, Some(&path));
     last.begin(2).unwrap();
-    finish(&mut last, false);
+    finish_report(&mut last, false);
     assert_eq!(
         std::fs::read_dir(directory.path()).unwrap().count(),
         1,

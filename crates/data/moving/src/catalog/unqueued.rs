@@ -1,17 +1,17 @@
-//! What can change the view's result without an entry in the queue.
+//! Finds everything that can change the view's result without a trigger queuing the user.
 
 use std::collections::BTreeMap;
 
 use tokio_postgres::Client;
 
-use super::{query_relations, texts};
+use super::{first_column_texts, query_relations};
 use crate::Attempt;
 use crate::settings::Settings;
 
 /// `reached` is every object that the view uses, also through functions. `relations` and
 /// `functions` are subsets. The catalog has no dependencies for a function's body, so the names in
 /// its text count.
-const REACHED: &str = r#",
+const DEPENDENCIES_SQL: &str = r#",
     reached (class, id) AS (
         TABLE used
         UNION SELECT next.* FROM reached LEFT JOIN pg_proc p ON class = 'pg_proc'::regclass AND p.oid = id, LATERAL (
@@ -40,19 +40,19 @@ const REACHED: &str = r#",
         SELECT p.* FROM reached JOIN pg_proc p ON class = p.tableoid AND oid = id
     )"#;
 
-/// One sentence for each table whose changes would be missed.
+/// A message for each table that the view depends on, but whose changes no trigger would queue.
 pub(crate) async fn unlisted_tables(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
     let query = "
         SELECT format('the view reads %s, whose changes would be missed; add it to [tables]', oid::regclass)
         FROM relations WHERE relkind IN ('r', 'p', 'm', 'f') AND oid NOT IN (TABLE watched)
         UNION ALL SELECT format('a crash would empty %s unnoticed; use ALTER TABLE with SET LOGGED', oid::regclass)
         FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r' AND oid IN (TABLE watched)";
-    Ok(texts(
-        &query_relations(db, settings, true, &format!("{REACHED} {query}")).await?,
+    Ok(first_column_texts(
+        &query_relations(db, settings, true, &format!("{DEPENDENCIES_SQL} {query}")).await?,
     ))
 }
 
-/// One sentence for each view or function that may change by itself.
+/// A warning for each view or function whose result may change without a write to a table.
 pub(crate) async fn volatility_warnings(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
     let query = r"
         SELECT format('%s reads the clock, but no trigger reports what changes with it; for the end of a ban, use '
@@ -68,19 +68,19 @@ pub(crate) async fn volatility_warnings(db: &Client, settings: &Settings) -> Att
         UNION ALL SELECT format('the move reads times in UTC, but other sessions use %s; give each conversion of a time, '
                                 'and each column without a zone, an AT TIME ZONE in the view', reset_val)
         FROM pg_settings WHERE name = 'TimeZone' AND reset_val !~ '^(Etc/)?(UTC|GMT)$'";
-    Ok(texts(
-        &query_relations(db, settings, false, &format!("{REACHED} {query}")).await?,
+    Ok(first_column_texts(
+        &query_relations(db, settings, false, &format!("{DEPENDENCIES_SQL} {query}")).await?,
     ))
 }
 
 /// The name of the fingerprint that a failover changes.
-pub(crate) const TIMELINE: &str = "the timeline (after a failover)";
+pub(crate) const TIMELINE_FINGERPRINT: &str = "the timeline (after a failover)";
 
 /// Fingerprints of everything that a verification depends on, by their names in messages. An `xmin`
 /// also reveals a change that was reverted, and a file node reveals a rewritten table.
 pub(crate) async fn fingerprints(db: &Client, settings: &Settings) -> Attempt<BTreeMap<String, String>> {
     // The names of columns matter only to functions and to a view that takes a whole row.
-    let query = format!("{REACHED}, types (id) AS (
+    let query = format!("{DEPENDENCIES_SQL}, types (id) AS (
             SELECT id FROM reached WHERE class = 'pg_type'::regclass UNION SELECT reltype FROM relations
             UNION SELECT unnest(ARRAY[typelem, typbasetype, atttypid]) FROM types JOIN pg_type ON oid = id
                   LEFT JOIN pg_attribute ON attrelid = typrelid
@@ -100,16 +100,18 @@ pub(crate) async fn fingerprints(db: &Client, settings: &Settings) -> Attempt<BT
             UNION ALL SELECT 'a table or partition', concat(id, ':', pg_relation_filenode(id)) FROM watched
             UNION ALL SELECT 'a trigger', t.xmin::text FROM watched
                       JOIN pg_trigger t ON tgrelid = id AND tgname = 'holdfast_queue'
-            UNION ALL SELECT '{TIMELINE}', left(pg_walfile_name(pg_current_wal_lsn()), 8)
+            UNION ALL SELECT '{TIMELINE_FINGERPRINT}', left(pg_walfile_name(pg_current_wal_lsn()), 8)
         ) facts (name, fact) GROUP BY name");
     let rows = query_relations(db, settings, false, &query).await?;
     let facts = rows.iter().map(|row| (row.get(0), row.get(1)));
-    Ok(facts.chain(constant_tables(db, settings).await?).collect())
+    Ok(facts
+        .chain(constant_table_fingerprints(db, settings).await?)
+        .collect())
 }
 
 /// A fingerprint of each table without triggers. Statistics lag by seconds, so they are used only
 /// if the table is large or unreadable for this user.
-async fn constant_tables(db: &Client, settings: &Settings) -> Attempt<Vec<(String, String)>> {
+async fn constant_table_fingerprints(db: &Client, settings: &Settings) -> Attempt<Vec<(String, String)>> {
     let query = ", constant (id) AS (
             SELECT oid FROM relations UNION SELECT inhrelid FROM constant JOIN pg_inherits ON inhparent = id
         )
@@ -120,7 +122,7 @@ async fn constant_tables(db: &Client, settings: &Settings) -> Attempt<Vec<(Strin
                          pg_stat_get_tuples_deleted(id))
         FROM constant JOIN pg_class ON oid = id WHERE relkind IN ('r', 'm') AND id NOT IN (TABLE watched)";
     let mut all = Vec::new();
-    for row in query_relations(db, settings, false, &format!("{REACHED} {query}")).await? {
+    for row in query_relations(db, settings, false, &format!("{DEPENDENCIES_SQL} {query}")).await? {
         let table: &str = row.get(0);
         let sum = format!("SELECT concat(count(*), ':', sum(xmin::text::bigint)) FROM ONLY {table}");
         let fact = match row.get(1) {

@@ -7,21 +7,21 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
 
 /// The length of a hash in hexadecimal digits.
-const DIGITS: usize = 24;
+const HASH_DIGITS: usize = 24;
 
 pub(super) struct Collisions {
     files: Vec<BufWriter<File>>,
-    /// The digit that chooses the file.
+    /// The position of the hash digit that selects the temporary file.
     digit: usize,
     sorted_bytes_max: u64,
 }
 
 impl Collisions {
     pub(super) fn new() -> io::Result<Self> {
-        Self::by_digit(0, 16 << 20)
+        Self::partitioned_by_digit(0, 16 << 20)
     }
 
-    fn by_digit(digit: usize, sorted_bytes_max: u64) -> io::Result<Self> {
+    fn partitioned_by_digit(digit: usize, sorted_bytes_max: u64) -> io::Result<Self> {
         let files = (0..16).map(|_| tempfile::tempfile().map(BufWriter::new));
         Ok(Collisions {
             files: files.collect::<Result<_, _>>()?,
@@ -30,9 +30,13 @@ impl Collisions {
         })
     }
 
-    /// `user` is a valid ID, and so has no space or line end.
+    /// Records that `user` has this identifier. `user` is a valid ID, and so has no space or line
+    /// end.
     pub(super) fn add(&mut self, identifier: &[u8], user: &str) -> io::Result<()> {
-        self.write(&format!("{}{user}", &blake3::hash(identifier).to_hex()[..DIGITS]))
+        self.write(&format!(
+            "{}{user}",
+            &blake3::hash(identifier).to_hex()[..HASH_DIGITS]
+        ))
     }
 
     fn write(&mut self, line: &str) -> io::Result<()> {
@@ -40,47 +44,48 @@ impl Collisions {
         writeln!(self.files[file], "{line}")
     }
 
-    /// Two users with a space between them, for each further use of an identifier.
+    /// The collisions, one per line: the IDs of two users with the same identifier, separated by a
+    /// space.
     pub(super) fn pairs(self) -> io::Result<io::Lines<BufReader<File>>> {
         let mut found = BufWriter::new(tempfile::tempfile()?);
-        self.find(&mut found)?;
+        self.write_collisions(&mut found)?;
         found.rewind()?;
         Ok(BufReader::new(found.into_inner()?).lines())
     }
 
-    fn find(self, found: &mut BufWriter<File>) -> io::Result<()> {
+    fn write_collisions(self, found: &mut BufWriter<File>) -> io::Result<()> {
         for file in self.files {
             let mut file = file.into_inner()?;
             let bytes = file.stream_position()?;
             file.rewind()?;
             let mut lines = BufReader::new(file).lines();
-            if self.digit + 1 == DIGITS {
-                // All these lines have one hash.
-                neighbours(lines, found)?;
+            if self.digit + 1 == HASH_DIGITS {
+                // All lines of this file have the same hash, so they need no sorting.
+                write_adjacent_collisions(lines, found)?;
             } else if bytes > self.sorted_bytes_max {
-                let mut parts = Self::by_digit(self.digit + 1, self.sorted_bytes_max)?;
+                let mut parts = Self::partitioned_by_digit(self.digit + 1, self.sorted_bytes_max)?;
                 lines.try_for_each(|line| parts.write(&line?))?;
                 drop(lines);
-                parts.find(found)?;
+                parts.write_collisions(found)?;
             } else {
                 let mut lines = lines.collect::<io::Result<Vec<_>>>()?;
                 lines.sort_unstable();
-                neighbours(lines.into_iter().map(Ok), found)?;
+                write_adjacent_collisions(lines.into_iter().map(Ok), found)?;
             }
         }
         Ok(())
     }
 }
 
-fn neighbours(
+fn write_adjacent_collisions(
     sorted: impl Iterator<Item = io::Result<String>>,
     found: &mut BufWriter<File>,
 ) -> io::Result<()> {
     let mut first = String::new();
     for line in sorted {
         let line = line?;
-        match first.strip_prefix(&line[..DIGITS]) {
-            Some(holder) => writeln!(found, "{holder} {}", &line[DIGITS..])?,
+        match first.strip_prefix(&line[..HASH_DIGITS]) {
+            Some(holder) => writeln!(found, "{holder} {}", &line[HASH_DIGITS..])?,
             None => first = line,
         }
     }
@@ -93,7 +98,7 @@ mod tests {
 
     #[test]
     fn files_that_are_too_large_to_sort_lose_no_collision() {
-        let mut collisions = Collisions::by_digit(0, 500).unwrap();
+        let mut collisions = Collisions::partitioned_by_digit(0, 500).unwrap();
         for user in 0..=1_000_u32 {
             collisions
                 .add(&(user % 1_000).to_be_bytes(), &user.to_string())

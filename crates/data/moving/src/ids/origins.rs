@@ -11,23 +11,23 @@ pub(super) type Column = (u32, u32);
 /// A reference to a column through one item of `FROM`. A query can read a table several times.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ColumnReference {
-    /// Identifies the item of `FROM`.
+    /// Identifies the `FROM` item by the address of its node in the query tree.
     pub(super) item: usize,
-    /// `None` if the item is a view or a CTE.
+    /// The table column. `None` if the `FROM` item is a view or a CTE.
     pub(super) column: Option<Column>,
     /// The number of the output column of that view or CTE. 0 for a table.
     pub(super) output: u32,
 }
 
-/// Stands for the column of a constant.
-const CONSTANT: Column = (0, 0);
+/// The placeholder column for a constant, which comes from no table.
+const CONSTANT_COLUMN: Column = (0, 0);
 
 /// The columns whose value an expression returns unchanged. `None` if it computes its value.
 type Origins = Option<BTreeSet<ColumnReference>>;
 
 /// Two values that a query compares with `=`.
-pub(super) struct Compared {
-    /// In each row, a side has the value of one of its columns.
+pub(super) struct Comparison {
+    /// The possible source columns of each side. In each row, a side has the value of one of them.
     pub(super) sides: [BTreeSet<ColumnReference>; 2],
     /// The OIDs of the operator and of its collation.
     pub(super) operator: u32,
@@ -37,8 +37,8 @@ pub(super) struct Compared {
     pub(super) restricts: [bool; 2],
 }
 
-impl Compared {
-    /// The columns that may be equal.
+impl Comparison {
+    /// The pairs of columns, one from each side, that this comparison may equate.
     pub(super) fn pairs(&self) -> impl Iterator<Item = (ColumnReference, ColumnReference)> {
         let [left, right] = &self.sides;
         left.iter()
@@ -48,26 +48,26 @@ impl Compared {
 
 /// What an item of `FROM` names.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Source<'s> {
+pub(super) enum FromSource<'s> {
     /// A table or a view.
     Relation(u32),
-    /// A query of `WITH` in this view.
+    /// A CTE, by the OID of its view and its name.
     With(u32, &'s str),
 }
 
 /// The comparisons and the items of `FROM` in all queries.
 #[derive(Default)]
-pub(super) struct Found<'s> {
-    pub(super) compared: Vec<Compared>,
-    /// By [`ColumnReference::item`].
-    pub(super) items: BTreeMap<usize, Source<'s>>,
+pub(super) struct QueryFacts<'s> {
+    pub(super) compared: Vec<Comparison>,
+    /// The relation or CTE of each `FROM` item, keyed by [`ColumnReference::item`].
+    pub(super) items: BTreeMap<usize, FromSource<'s>>,
     /// The items in a recursive query, which can lead from one user's rows to another's.
     pub(super) in_recursion: BTreeSet<usize>,
 }
 
 /// The context of a node in the query tree.
 #[derive(Clone, Copy)]
-struct Position<'s> {
+struct NodeContext<'s> {
     view: u32,
     is_recursive: bool,
     /// The subquery of the nearest `IN`.
@@ -78,7 +78,7 @@ struct Position<'s> {
     restricted: Option<&'s Tree<'s>>,
 }
 
-impl Position<'_> {
+impl NodeContext<'_> {
     fn restricts(&self, side: &Tree<'_>) -> bool {
         let is_restricted = |variable: &Tree<'_>| {
             let is_its_item = |node: &Tree<'_>| node.number("rtindex") == variable.number("varno");
@@ -95,20 +95,20 @@ impl Position<'_> {
 type Scope<'s> = [&'s Tree<'s>];
 
 /// `PARAM_SUBLINK`: a parameter that stands for a column of the subquery in `x IN (SELECT …)`.
-const OF_SUBLINK: u32 = 2;
-/// `x = ALL (SELECT …)`.
+const PARAM_SUBLINK: u32 = 2;
+/// PostgreSQL's sublink type for `x = ALL (SELECT …)`.
 const ALL_SUBLINK: u32 = 1;
 /// `COERCE_EXPLICIT_CAST` and `COERCE_IMPLICIT_CAST`: the call of a function is a cast.
-const CASTS: [u32; 2] = [1, 2];
-/// `JOIN_LEFT` and `JOIN_RIGHT`.
+const CAST_FORMATS: [u32; 2] = [1, 2];
+/// PostgreSQL's join type `JOIN_LEFT`. The next constant is `JOIN_RIGHT`.
 const LEFT_JOIN: u32 = 1;
 const RIGHT_JOIN: u32 = 3;
 
 /// The queries of a view and of all views that it reads.
 pub(super) struct Queries<'s> {
-    /// By the OIDs of their views.
+    /// The query tree of each view, keyed by the view's OID.
     views: &'s BTreeMap<u32, Tree<'s>>,
-    /// The operators `=`, by their OIDs.
+    /// The equality operators, keyed by their OIDs.
     equalities: &'s BTreeMap<u32, String>,
     /// The outputs that are being followed. A recursive query leads back to one of them.
     open: Vec<(&'s Tree<'s>, u32)>,
@@ -127,15 +127,16 @@ impl<'s> Queries<'s> {
         }
     }
 
-    pub(super) fn of_view(&mut self, view: u32, number: u32) -> Origins {
-        self.of_output(&[], self.views.get(&view)?.item(1)?, number)
+    pub(super) fn view_origins(&mut self, view: u32, number: u32) -> Origins {
+        self.output_origins(&[], self.views.get(&view)?.item(1)?, number)
     }
 
-    /// All that the queries read, and all pairs of columns that they compare with `=`.
-    pub(super) fn search(&mut self) -> Found<'s> {
-        let mut found = Found::default();
+    /// Collects the `FROM` items of all queries, and all pairs of columns that they compare with
+    /// `=`.
+    pub(super) fn collect_facts(&mut self) -> QueryFacts<'s> {
+        let mut found = QueryFacts::default();
         for (view, rule) in self.views {
-            let position = Position {
+            let position = NodeContext {
                 view: *view,
                 is_recursive: false,
                 sublink: None,
@@ -150,16 +151,16 @@ impl<'s> Queries<'s> {
     fn visit(
         &mut self,
         scope: &Scope<'s>,
-        position: Position<'s>,
+        position: NodeContext<'s>,
         node: &'s Tree<'s>,
-        found: &mut Found<'s>,
+        found: &mut QueryFacts<'s>,
     ) {
         if let Some(operator) = node.number("opno").filter(|op| self.equalities.contains_key(op)) {
             let collation = node.number("inputcollid").unwrap_or_default();
             let before = self.choices;
             let sides: Vec<_> = node
                 .list("args")
-                .map(|side| self.of(scope, position.sublink, side))
+                .map(|side| self.value_origins(scope, position.sublink, side))
                 .collect();
             let is_plain = self.choices == before;
             let restricts = [0, 1].map(|at| {
@@ -168,7 +169,7 @@ impl<'s> Queries<'s> {
                     .is_some_and(|side| is_plain && position.restricts(side))
             });
             if let Ok([Some(left), Some(right)]) = <[_; 2]>::try_from(sides) {
-                found.compared.push(Compared {
+                found.compared.push(Comparison {
                     sides: [left, right],
                     operator,
                     collation,
@@ -181,19 +182,22 @@ impl<'s> Queries<'s> {
         if says("inFromCl", "true") && node.get("subquery").is_none() {
             let with = node
                 .get("ctename")
-                .map(|name| Source::With(position.view, name.word));
-            let source = with.or(node.number("relid").map(Source::Relation));
-            found.items.extend(source.map(|source| (address(node), source)));
+                .map(|name| FromSource::With(position.view, name.word));
+            let source = with.or(node.number("relid").map(FromSource::Relation));
+            found
+                .items
+                .extend(source.map(|source| (node_address(node), source)));
             if position.is_recursive && !says("self_reference", "true") {
-                found.in_recursion.insert(address(node));
+                found.in_recursion.insert(node_address(node));
             }
         }
-        let position = Position {
+        let position = NodeContext {
             is_recursive: position.is_recursive || says("cterecursive", "true"),
             sublink: node.get("subselect").or(position.sublink),
             is_required: match node.word {
                 "FROMEXPR" | "JOINEXPR" => true,
-                // The rows that differ decide `= ALL`.
+                // `= ALL` does not require equality, because its result depends on the rows that
+                // differ.
                 "SUBLINK" => node.number("subLinkType") != Some(ALL_SUBLINK),
                 "" => position.is_required,
                 _ => position.is_required && says("boolop", "and"),
@@ -202,7 +206,8 @@ impl<'s> Queries<'s> {
                 ("JOINEXPR", Some(LEFT_JOIN)) => node.get("rarg"),
                 ("JOINEXPR", Some(RIGHT_JOIN)) => node.get("larg"),
                 ("JOINEXPR" | "FROMEXPR", _) => None,
-                // It has no part of `FROM`, so `IN` restricts only its subquery.
+                // The test expression contains no `FROM` item, so an `IN` restricts only its
+                // subquery.
                 ("SUBLINK", _) => node.get("testexpr"),
                 _ => position.restricted,
             },
@@ -214,99 +219,113 @@ impl<'s> Queries<'s> {
         }
     }
 
-    fn of(&mut self, scope: &Scope<'s>, sublink: Option<&'s Tree<'s>>, value: &'s Tree<'s>) -> Origins {
+    fn value_origins(
+        &mut self,
+        scope: &Scope<'s>,
+        sublink: Option<&'s Tree<'s>>,
+        value: &'s Tree<'s>,
+    ) -> Origins {
         let arguments = || value.list("args");
         let is_cast = value
             .number("funcformat")
-            .is_some_and(|form| CASTS.contains(&form));
+            .is_some_and(|form| CAST_FORMATS.contains(&form));
         match value.word {
-            "VAR" => self.of_variable(scope, value),
+            "VAR" => self.variable_origins(scope, value),
             "CONST" if value.get("constisnull").is_some_and(|is| is.word == "true") => Some(BTreeSet::new()),
             "CONST" => Some(BTreeSet::from([ColumnReference {
-                item: address(value),
-                column: Some(CONSTANT),
+                item: node_address(value),
+                column: Some(CONSTANT_COLUMN),
                 output: 0,
             }])),
-            "PARAM" if value.number("paramkind") == Some(OF_SUBLINK) => {
-                self.of_output(scope, sublink?, value.number("paramid")?)
+            "PARAM" if value.number("paramkind") == Some(PARAM_SUBLINK) => {
+                self.output_origins(scope, sublink?, value.number("paramid")?)
             }
             "RELABELTYPE" | "COERCEVIAIO" | "COERCETODOMAIN" | "COLLATEEXPR" => {
-                self.of(scope, sublink, value.get("arg")?)
+                self.value_origins(scope, sublink, value.get("arg")?)
             }
             // A cast with more arguments has a length, and may cut its value off.
-            "FUNCEXPR" if is_cast && arguments().count() == 1 => self.of(scope, sublink, arguments().next()?),
+            "FUNCEXPR" if is_cast && arguments().count() == 1 => {
+                self.value_origins(scope, sublink, arguments().next()?)
+            }
             "COALESCEEXPR" => {
                 self.choices += 1;
-                union(arguments().map(|one| self.of(scope, sublink, one)))
+                union(arguments().map(|one| self.value_origins(scope, sublink, one)))
             }
             _ => None,
         }
     }
 
-    fn of_variable(&mut self, scope: &Scope<'s>, variable: &Tree<'_>) -> Origins {
-        let scope = outer(scope, variable.number("varlevelsup")?)?;
+    fn variable_origins(&mut self, scope: &Scope<'s>, variable: &Tree<'_>) -> Origins {
+        let scope = outer_scope(scope, variable.number("varlevelsup")?)?;
         let source = scope.last()?.get("rtable")?.item(variable.number("varno")?)?;
         let number = variable.number("varattno")?;
         let read = |column: Option<Column>| {
             Some(BTreeSet::from([ColumnReference {
-                item: address(source),
+                item: node_address(source),
                 column,
                 output: if column.is_some() { 0 } else { number },
             }]))
         };
         if let Some(query) = source.get("subquery") {
-            self.of_output(scope, query, number)
+            self.output_origins(scope, query, number)
         } else if let Some(values) = source.get("joinaliasvars").or(source.get("groupexprs")) {
             match values.item(number)? {
                 both if both.word == "COALESCEEXPR" && source.get("joinaliasvars").is_some() => {
-                    union(both.list("args").map(|one| self.of(scope, None, one)))
+                    union(both.list("args").map(|one| self.value_origins(scope, None, one)))
                 }
-                value => self.of(scope, None, value),
+                value => self.value_origins(scope, None, value),
             }
         } else if let Some(rows) = source.get("values_lists") {
-            // Its rows would pair each row around it with several values.
+            // A `VALUES` list of several rows with column references would pair each outer row with
+            // several values.
             let has_columns = rows.item(2).is_some() && rows.find(&|node| node.word == "VAR").is_some();
-            union(rows.parts().map(|row| self.of(scope, None, row.item(number)?))).filter(|_| !has_columns)
+            union(
+                rows.parts()
+                    .map(|row| self.value_origins(scope, None, row.item(number)?)),
+            )
+            .filter(|_| !has_columns)
         } else if let Some(name) = source.get("ctename") {
-            let scope = outer(scope, source.number("ctelevelsup")?)?;
+            let scope = outer_scope(scope, source.number("ctelevelsup")?)?;
             let is_named = |one: &&Tree<'_>| one.get("ctename").is_some_and(|own| own.word == name.word);
             let query = scope.last()?.list("cteList").find(is_named)?.get("ctequery")?;
-            union([read(None), self.of_output(scope, query, number)].into_iter())
+            union([read(None), self.output_origins(scope, query, number)].into_iter())
         } else {
             let relation = source.number("relid")?;
             match self.views.contains_key(&relation) {
-                true => union([read(None), self.of_view(relation, number)].into_iter()),
+                true => union([read(None), self.view_origins(relation, number)].into_iter()),
                 false => read(Some((relation, number))),
             }
         }
     }
 
     /// The origins of a column of `query`, which is a part of `scope`.
-    fn of_output(&mut self, scope: &Scope<'s>, query: &'s Tree<'s>, number: u32) -> Origins {
+    fn output_origins(&mut self, scope: &Scope<'s>, query: &'s Tree<'s>, number: u32) -> Origins {
         let mut open = self.open.iter();
         if open.any(|(other, at)| std::ptr::eq(*other, query) && *at == number) {
             return Some(BTreeSet::new());
         }
         let scope = [scope, &[query]].concat();
         let output = query.get("targetList")?.item(number)?;
-        let value = output.get("expr").filter(|_| !mixes_values(query, output))?;
+        let value = output
+            .get("expr")
+            .filter(|_| !mixes_rows_across_values(query, output))?;
         self.open.push((query, number));
         let origins = match query.get("setOperations") {
             // The output of a union names only its first branch.
             Some(_) => {
                 let branches = query.list("rtable").filter_map(|source| source.get("subquery"));
-                union(branches.map(|branch| self.of_output(&scope, branch, number)))
+                union(branches.map(|branch| self.output_origins(&scope, branch, number)))
                     .filter(|_| !outputs_outer_column(query))
             }
-            None => self.of(&scope, None, value),
+            None => self.value_origins(&scope, None, value),
         };
         self.open.pop();
         origins
     }
 }
 
-/// Whether the rows with one value of this output depend on the rows with another.
-fn mixes_values(query: &Tree<'_>, output: &Tree<'_>) -> bool {
+/// Whether the result rows with one value in `output` depend on input rows with other values.
+fn mixes_rows_across_values(query: &Tree<'_>, output: &Tree<'_>) -> bool {
     let lacks_it = |owner: &Tree<'_>, clause: &str| {
         let mut keys = owner.list(clause);
         !keys.any(|key| key.number("tleSortGroupRef") == output.number("ressortgroupref"))
@@ -331,11 +350,11 @@ fn outputs_outer_column(query: &Tree<'_>) -> bool {
     query.find(&gives_it).is_some()
 }
 
-fn address(node: &Tree<'_>) -> usize {
+fn node_address(node: &Tree<'_>) -> usize {
     std::ptr::from_ref(node).addr()
 }
 
-fn outer<'a, 's>(scope: &'a Scope<'s>, levels: u32) -> Option<&'a Scope<'s>> {
+fn outer_scope<'a, 's>(scope: &'a Scope<'s>, levels: u32) -> Option<&'a Scope<'s>> {
     scope.get(..scope.len().checked_sub(levels as usize)?)
 }
 

@@ -8,7 +8,7 @@
 
 use std::iter::Peekable;
 
-/// A node, a list or a word.
+/// A part of a parsed `pg_node_tree`: a node, a list or a single token.
 #[derive(Default)]
 pub(super) struct Tree<'t> {
     /// The type of a node, or the word. Empty for a list.
@@ -18,12 +18,12 @@ pub(super) struct Tree<'t> {
 }
 
 impl<'t> Tree<'t> {
-    /// `None` if the text ends too early.
+    /// Parses the text of a `pg_node_tree`. `None` if the text is truncated.
     pub(super) fn parse(text: &'t str) -> Option<Self> {
-        Self::take(&mut tokens(text).peekable())
+        Self::parse_node(&mut tokens(text).peekable())
     }
 
-    fn take(tokens: &mut Peekable<impl Iterator<Item = &'t str>>) -> Option<Self> {
+    fn parse_node(tokens: &mut Peekable<impl Iterator<Item = &'t str>>) -> Option<Self> {
         let (word, end) = match tokens.next()? {
             "{" => (tokens.next()?, "}"),
             "(" => ("", ")"),
@@ -36,7 +36,7 @@ impl<'t> Tree<'t> {
         while tokens.next_if_eq(&end).is_none() {
             // The bytes of a constant follow its field without names.
             let name = tokens.next_if(|token| end == "}" && token.starts_with(':'));
-            parts.push((name.map_or("", |name| &name[1..]), Self::take(tokens)?));
+            parts.push((name.map_or("", |name| &name[1..]), Self::parse_node(tokens)?));
         }
         Some(Tree { word, parts })
     }
@@ -74,7 +74,8 @@ impl<'t> Tree<'t> {
     }
 }
 
-/// Each bracket is a token. A backslash makes the next character a part of its word.
+/// Splits the text into tokens. Each bracket is a token, and a backslash escapes the next
+/// character.
 fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
     const SPACES: [char; 3] = [' ', '\n', '\t'];
     std::iter::from_fn(move || {

@@ -6,20 +6,22 @@ use super::{COLLISION, DIFFERS, PURGED, STRAY, UNREADABLE, VANISHED};
 use crate::restrictions::{CODE, EXPIRE_TIME, FIELD};
 use crate::settings::is_acceptable;
 
-/// The path of a row that has no account.
-const NO_ACCOUNT: &str = "account";
+/// The pseudo field path that a comparison reports for a row without an account.
+const NO_ACCOUNT_PATH: &str = "account";
 
-const OR_ACCEPT: &str = "or accept the loss with --accept ID";
-const REPAIR: &str = "`holdfast move verify --repair`";
+const ACCEPT_ADVICE: &str = "or accept the loss with --accept ID";
+const REPAIR_COMMAND: &str = "`holdfast move verify --repair`";
 
 /// The advice for a problem of this kind, with these differing paths.
 pub(super) fn advice(kind: &str, paths: &[String], is_switched: bool) -> String {
     let fix = match kind {
-        DIFFERS if is_switched => return after_switch(paths),
+        DIFFERS if is_switched => return advice_after_switch(paths),
         DIFFERS if paths.iter().any(|path| path.starts_with(FIELD)) => {
-            return format!("correct the ban in the row; only if the row is right, run {REPAIR}");
+            return format!("correct the ban in the row; only if the row is right, run {REPAIR_COMMAND}");
         }
-        DIFFERS => &format!("re-apply the account's change to the row, overwrite the account with {REPAIR}"),
+        DIFFERS => {
+            &format!("re-apply the account's change to the row, overwrite the account with {REPAIR_COMMAND}")
+        }
         COLLISION => "change one of the two users",
         PURGED => "delete the row",
         STRAY => "correct the column in [tables] and verify",
@@ -27,33 +29,34 @@ pub(super) fn advice(kind: &str, paths: &[String], is_switched: bool) -> String 
         UNREADABLE if is_switched => "fix the row, the view or the mapping and run `holdfast move settle`",
         _ => "fix the row, the view or the mapping",
     };
-    format!("{fix}, {OR_ACCEPT}")
+    format!("{fix}, {ACCEPT_ADVICE}")
 }
 
-fn after_switch(paths: &[String]) -> String {
-    // With an earlier setup, a path is cut from the description, and other text may follow it.
+fn advice_after_switch(paths: &[String]) -> String {
+    // With the setup of an earlier release, a path is parsed from the problem's description, so
+    // other text may follow it.
     let has = |wanted: &str| paths.iter().any(|path| path.split(';').next() == Some(wanted));
     let to_accept: Vec<&String> = paths.iter().filter(|path| *path != CODE).collect();
-    if has(NO_ACCOUNT) {
+    if has(NO_ACCOUNT_PATH) {
         "the row has no account; create the account, or delete the row after `SET holdfast_move.putting_back = on`"
             .to_owned()
     } else if has(FIELD) {
         format!(
-            "one side lacks a ban of the other; correct the account, put_back or the view, and run {REPAIR}"
+            "one side lacks a ban of the other; correct the account, put_back or the view, and run {REPAIR_COMMAND}"
         )
     } else if has(EXPIRE_TIME) {
         format!(
             "the row would stay banned after the restriction ends; wait until then; or, if your service honours a \
              column for the end, let put_back write that instead of the flag, map it to restriction_ends.CODE with \
-             the row's code, and run {REPAIR}"
+             the row's code, and run {REPAIR_COMMAND}"
         )
     } else if !to_accept.is_empty() && to_accept.iter().all(|path| is_acceptable(path)) {
         format!(
-            "fix put_back or the view and run {REPAIR}; if the source cannot store this, accept the loss with \
+            "fix put_back or the view and run {REPAIR_COMMAND}; if the source cannot store this, accept the loss with \
              --accept ID, or for all users with the setting `accept = {to_accept:?}` and a restart of `run`"
         )
     } else {
-        format!("fix put_back or the view and run {REPAIR}, {OR_ACCEPT}")
+        format!("fix put_back or the view and run {REPAIR_COMMAND}, {ACCEPT_ADVICE}")
     }
 }
 

@@ -13,7 +13,7 @@ pub(crate) enum Cause {
     ViewFails,
     /// The account is [merged](crate::merged) into another.
     Merged,
-    /// The row was readable at the switch, and no longer is.
+    /// The row could be converted at the switch, but has become unreadable since.
     BecameUnreadable,
     /// Another account has a passkey of the row. That rejects the whole row.
     PasskeyTaken,
@@ -39,7 +39,8 @@ impl Cause {
     }
 }
 
-/// SQL expressions for these columns of `holdfast_move.problems`, which earlier setups lack.
+/// SQL expressions for the machine-readable columns of `holdfast_move.problems`, which the setups
+/// of earlier releases lack.
 pub(crate) struct Facts {
     pub(crate) cause: String,
     pub(crate) paths: &'static str,
@@ -56,7 +57,7 @@ impl Facts {
     }
 
     pub(crate) async fn of(db: &Client) -> Attempt<Self> {
-        Ok(match Setup::of(db).await? {
+        Ok(match Setup::detect(db).await? {
             Setup::Current => Facts::stored(),
             Setup::Release4 | Setup::Release5 => released::facts(),
         })

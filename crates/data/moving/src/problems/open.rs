@@ -7,16 +7,17 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
 
 use super::advice::advice;
-use super::{Cause, DIFFERS, Facts, MAY_BE_NEWER, NO_RETRY, Problem, retry_collisions};
-use crate::{Attempt, POLL, refusal};
+use super::{Cause, DIFFERS, Facts, NO_RETRY, Problem, STALE_ROW_WARNING, retry_collisions};
+use crate::{Attempt, POLL_INTERVAL, refusal};
 
-/// How many problems a report lists. The table has all.
-const SHOWN_MAX: i64 = 50;
+/// The most problems that a report lists. The table `holdfast_move.problems` has all of them.
+const SHOWN_PROBLEMS_MAX: i64 = 50;
 
 /// How long a problem may take to end by itself, as the collision in a swap of addresses does.
-const TRANSIENT_MAX: Duration = Duration::from_secs(2);
+const TRANSIENT_DURATION_MAX: Duration = Duration::from_secs(2);
 
-/// Open problems. Where a function takes `accept`, those paths are accepted for all users.
+/// The problems that are not accepted. In the methods, `accept` lists the field paths that are
+/// accepted for all users.
 pub(crate) struct OpenProblems {
     pub(crate) count: u64,
     pub(crate) first: Vec<Problem>,
@@ -29,7 +30,7 @@ impl OpenProblems {
     }
 
     /// The open problems that were first found no later than `time`.
-    async fn found_by(db: &Client, accept: &[String], time: SystemTime) -> Attempt<Self> {
+    async fn found_until(db: &Client, accept: &[String], time: SystemTime) -> Attempt<Self> {
         let is_accepted = Facts::of(db).await?.is_accepted();
         let condition = format!("NOT {is_accepted} AND (find_time > $2) IS NOT TRUE");
         OpenProblems::select(db, &condition, &[&accept, &time]).await
@@ -53,10 +54,10 @@ impl OpenProblems {
         let facts = Facts::of(db).await?;
         let sql = format!(
             "SELECT user_id, kind, detail || CASE WHEN {} AND try_time = {NO_RETRY}
-                    THEN '; {MAY_BE_NEWER}' ELSE '' END,
+                    THEN '; {STALE_ROW_WARNING}' ELSE '' END,
                     count(*) OVER (), coalesce({}, '{{}}'),
                     (SELECT phase IN ('opening', 'switched', 'closing') FROM holdfast_move.state)
-             FROM holdfast_move.problems WHERE {condition} ORDER BY user_id LIMIT {SHOWN_MAX}",
+             FROM holdfast_move.problems WHERE {condition} ORDER BY user_id LIMIT {SHOWN_PROBLEMS_MAX}",
             facts.is_uncopied(),
             facts.paths
         );
@@ -73,22 +74,22 @@ impl OpenProblems {
 
     /// The problems that are open now, and stay open after `run` has handled all queued changes.
     /// `catch_up` waits for that.
-    pub(crate) async fn lasting(
+    pub(crate) async fn persistent(
         db: &Client,
         accept: &[String],
         catch_up: impl AsyncFn() -> Attempt<()>,
     ) -> Attempt<Self> {
         catch_up().await?;
         let now = db.query_one("SELECT now()", &[]).await?.get(0);
-        let end = Instant::now() + TRANSIENT_MAX;
-        let mut open = OpenProblems::found_by(db, accept, now).await?;
+        let end = Instant::now() + TRANSIENT_DURATION_MAX;
+        let mut open = OpenProblems::found_until(db, accept, now).await?;
         let mut is_last = false;
         while open.count > 0 && !is_last {
             is_last = Instant::now() >= end;
-            tokio::time::sleep(4 * POLL).await;
+            tokio::time::sleep(4 * POLL_INTERVAL).await;
             retry_collisions(db).await?;
             catch_up().await?;
-            open = OpenProblems::found_by(db, accept, now).await?;
+            open = OpenProblems::found_until(db, accept, now).await?;
         }
         Ok(open)
     }

@@ -15,7 +15,7 @@ use holdfast_sinks::{Acknowledger, Error, ErrorKind, Trouble};
 use holdfast_wire::convert::changes;
 
 use super::PeriodicChecks;
-use super::rewind::{LastChange, SILENCE_MAX};
+use super::rewind::{FEED_IDLE_MAX, LastChange};
 use crate::importer::Importer;
 use crate::problems::{self, OpenProblems};
 use crate::put_back::{self, PutBack};
@@ -24,7 +24,7 @@ use crate::released::{InactiveUpdate, Setup};
 use crate::session::Session;
 use crate::state::{Phase, State};
 use crate::view::User;
-use crate::{Attempt, POLL, message_with_hint, protected, withheld};
+use crate::{Attempt, POLL_INTERVAL, message_with_hint, protected, withheld};
 
 /// A batch of the feed is full once it has this many messages, of about 256 KiB at most, and this
 /// many changes. Under steady traffic a message has one change, and a few per commit would lag.
@@ -53,7 +53,7 @@ pub(crate) fn has_reached(cursor: &[u8], goal: &[u8]) -> bool {
 }
 
 impl Session<'_> {
-    pub(crate) async fn backward(&self, state: &State) -> Attempt<()> {
+    pub(crate) async fn replicate_to_source(&self, state: &State) -> Attempt<()> {
         self.store_conversion_id().await?;
         if self.setup == Setup::Current {
             Box::pin(self.complete_list(state)).await?;
@@ -61,11 +61,11 @@ impl Session<'_> {
         if state.phase == Phase::Switched {
             self.queue_differing_bans().await?;
         }
-        let acknowledger = self.migration.register().await?;
+        let acknowledger = self.migration.register_consumer().await?;
         let ended = tokio::select! {
             biased;
             error = Box::pin(acknowledger.run()) => Err(error.into()),
-            ended = Box::pin(self.follow(state, &acknowledger)) => ended,
+            ended = Box::pin(self.follow_feed(state, &acknowledger)) => ended,
         };
         match ended {
             Err(Trouble::Lasting(Error {
@@ -85,7 +85,7 @@ impl Session<'_> {
         }
     }
 
-    async fn follow(&self, first: &State, acknowledger: &Acknowledger) -> Attempt<()> {
+    async fn follow_feed(&self, first: &State, acknowledger: &Acknowledger) -> Attempt<()> {
         let Session { db, migration, .. } = self;
         let mut put_back = PutBack::prepare(db, &migration.settings).await?;
         let mut comparer = Importer::new(migration, None);
@@ -107,15 +107,16 @@ impl Session<'_> {
             if state.epoch != first.epoch || state.is_overdue {
                 return Ok(());
             }
-            if checks.is_due() && !Box::pin(checks.passes(self, &state)).await? {
+            if checks.is_due() && !Box::pin(checks.run_checks(self, &state)).await? {
                 return Ok(());
             }
             let has_all = (state.cursor.as_ref().zip(goal.as_ref()))
                 .is_some_and(|(cursor, goal)| has_reached(cursor, goal));
-            // A return first puts all changes back, so that no row is compared while it lags.
+            // During a return, all changes are passed to `put_back` first, so that no row is
+            // compared while it lags behind its account.
             if has_all || goal.is_none() {
-                let entries = self.entries().await?;
-                self.compare(&mut comparer, &(&entries.changed | &entries.doubted), &state)
+                let entries = self.read_queue().await?;
+                self.compare_users(&mut comparer, &(&entries.changed | &entries.doubted), &state)
                     .await?;
                 entries.delete(db).await?;
                 if entries.is_full() {
@@ -125,8 +126,8 @@ impl Session<'_> {
             if has_all {
                 return Box::pin(self.complete_return(state)).await;
             }
-            if let Ok(Some(message)) = tokio::time::timeout(POLL, feed.next()).await {
-                if last_response.elapsed() > SILENCE_MAX {
+            if let Ok(Some(message)) = tokio::time::timeout(POLL_INTERVAL, feed.next()).await {
+                if last_response.elapsed() > FEED_IDLE_MAX {
                     self.require_no_rewind(&state).await?;
                 }
                 last_response = Instant::now();
@@ -139,12 +140,13 @@ impl Session<'_> {
                     all.changes.extend(message.changes);
                     (all.cursor, all.complete_time) = (message.cursor, message.complete_time);
                 }
-                Box::pin(self.commit(&mut put_back, &mut comparer, &state, all, acknowledger)).await?;
+                Box::pin(self.commit_changes(&mut put_back, &mut comparer, &state, all, acknowledger))
+                    .await?;
             }
         }
     }
 
-    async fn commit(
+    async fn commit_changes(
         &self,
         put_back: &mut PutBack,
         comparer: &mut Importer<'_>,
@@ -166,7 +168,7 @@ impl Session<'_> {
             .map(LastChange::of_change);
         let protected = self.protected(&message.changes).await?;
         self.treat_settled_as_snapshot(&mut message.changes, &protected);
-        Box::pin(self.keep_differing(comparer, &mut message.changes)).await?;
+        Box::pin(self.keep_differing_fields(comparer, &mut message.changes)).await?;
         let withheld = self.withhold(&mut message.changes, &protected);
         let reasons = self.restrict_revived(&withheld, &protected).await?;
         self.add_purged_merges(&mut message.changes, &withheld).await?;
@@ -174,7 +176,7 @@ impl Session<'_> {
             .map(|change| self.user_of(change))
             .collect();
         let [changed, withheld] = [&message.changes, &withheld].map(|changes| self.reopening_users(changes));
-        let inactive_update = InactiveUpdate::of(self, &message.changes);
+        let inactive_update = InactiveUpdate::from_changes(self, &message.changes);
         let calls = Box::pin(put_back.arguments(self, message.changes)).await?;
         db.batch_execute(put_back::BEGIN).await?;
         let sql = "UPDATE holdfast_move.state SET feed_cursor = $2, complete_time = $3::text::timestamptz
@@ -184,7 +186,7 @@ impl Session<'_> {
         }
         put_back.call(db, &calls).await?;
         match self.setup {
-            Setup::Current => protected::change(db, &reasons, &ids).await?,
+            Setup::Current => protected::update_entries(db, &reasons, &ids).await?,
             Setup::Release5 => inactive_update.store(db).await?,
             Setup::Release4 => {}
         }
@@ -205,7 +207,7 @@ impl Session<'_> {
 
     /// Limits the changes of a snapshot to the fields that differ, and drops those of equal
     /// accounts.
-    async fn keep_differing(
+    async fn keep_differing_fields(
         &self,
         comparer: &mut Importer<'_>,
         changes: &mut Vec<v1::AccountChange>,
@@ -231,7 +233,8 @@ impl Session<'_> {
                     }
                     _ if matches!(users[&id], User::Unreadable(..)) => put_back::all_fields(change),
                     None => return false,
-                    // All else is equal, and only the row has this identifier.
+                    // Skip the change: the only difference is an identifier that the row has and
+                    // the account cannot get.
                     Some(result) if result.reason() == v1::Reason::IdentifierUnavailable => return false,
                     Some(result) if result.reason() == v1::Reason::AccountDiffers => problems::fields(result),
                     Some(_) => put_back::all_fields(change),

@@ -13,7 +13,7 @@ use holdfast_formats::providers::Converted;
 use tokio::time::Instant;
 
 use super::PeriodicChecks;
-use super::rewind::{LastChange, SILENCE_MAX};
+use super::rewind::{FEED_IDLE_MAX, LastChange};
 use crate::importer::Importer;
 use crate::problems::{self, COLLISION, OpenProblems, Problem};
 use crate::queue;
@@ -21,19 +21,19 @@ use crate::released::Setup;
 use crate::session::Session;
 use crate::state::{self, Phase, State};
 use crate::view::{Page, User, Users};
-use crate::{Attempt, POLL, catalog, hidden, message_with_hint, protected, realm, refusal};
+use crate::{Attempt, POLL_INTERVAL, catalog, hidden, message_with_hint, protected, realm, refusal};
 
 /// The times of the last minute's deletions, for `deletions_per_minute_max`.
 #[derive(Default)]
-pub(super) struct Deletions(VecDeque<Instant>);
+pub(super) struct RecentDeletions(VecDeque<Instant>);
 
-struct Forward<'s> {
+struct ForwardReplicator<'s> {
     session: &'s Session<'s>,
     writer: Importer<'s>,
     /// When the writer last got results.
     last_response: Option<Instant>,
     comparer: Importer<'s>,
-    deletions: &'s mut Deletions,
+    deletions: &'s mut RecentDeletions,
     /// The page that the next round stores.
     page: Option<Page>,
     next_page_time: Instant,
@@ -43,10 +43,14 @@ struct Forward<'s> {
 }
 
 impl Session<'_> {
-    pub(super) async fn forward(&self, generation: u64, deletions: &mut Deletions) -> Attempt<()> {
+    pub(super) async fn replicate_to_realm(
+        &self,
+        generation: u64,
+        deletions: &mut RecentDeletions,
+    ) -> Attempt<()> {
         self.store_conversion_id().await?;
         self.require_no_rewind(&State::read(self.db).await?).await?;
-        let mut forward = Forward {
+        let mut forward = ForwardReplicator {
             session: self,
             writer: Importer::new(self.migration, Some(generation)),
             comparer: Importer::new(self.migration, None),
@@ -67,14 +71,14 @@ impl Session<'_> {
             }
             if checks.is_due() {
                 let realm = self.migration.own_realm(&state).await?;
-                if realm::is_switched(&realm) || !Box::pin(checks.passes(self, &state)).await? {
+                if realm::is_switched(&realm) || !Box::pin(checks.run_checks(self, &state)).await? {
                     return Ok(());
                 }
                 realm::require_deletion_grace(&realm)?;
                 problems::retry(self.db).await?;
             }
-            if !Box::pin(forward.round(&state)).await? {
-                tokio::time::sleep(POLL).await;
+            if !Box::pin(forward.import_next_batch(&state)).await? {
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }
@@ -117,7 +121,7 @@ impl Session<'_> {
         });
         let holders: Vec<String> = holders.collect();
         if !holders.is_empty() {
-            problem.detail = problems::with_losses(Some(holders.join(", ")), user);
+            problem.detail = problems::detail_with_losses(Some(holders.join(", ")), user);
         }
         Ok(deleted)
     }
@@ -153,16 +157,16 @@ impl Session<'_> {
     }
 }
 
-impl Forward<'_> {
+impl ForwardReplicator<'_> {
     /// Handles one batch of the queue and one page of the copy. Returns whether more work is
     /// waiting.
-    async fn round(&mut self, state: &State) -> Attempt<bool> {
+    async fn import_next_batch(&mut self, state: &State) -> Attempt<bool> {
         let Session {
             db, view, migration, ..
         } = self.session;
-        let entries = self.session.entries().await?;
+        let entries = self.session.read_queue().await?;
         self.session
-            .compare(&mut self.comparer, &entries.doubted, state)
+            .compare_users(&mut self.comparer, &entries.doubted, state)
             .await?;
         let is_copied = self.page.as_ref().is_some_and(|page| page.last.is_none());
         let Page { mut users, last } = self.page.take().unwrap_or_default();
@@ -181,7 +185,7 @@ impl Forward<'_> {
                 false => Ok(None),
             }
         };
-        let ((), next) = futures::try_join!(Box::pin(self.store(state, &users)), next_page)?;
+        let ((), next) = futures::try_join!(Box::pin(self.import_users(state, &users)), next_page)?;
         entries.delete(db).await?;
         if copied > 0 || is_copied {
             self.copied += copied;
@@ -198,13 +202,13 @@ impl Forward<'_> {
     }
 
     /// Makes the accounts equal to these users, or stores why that is not possible.
-    async fn store(&mut self, state: &State, users: &Users) -> Attempt<()> {
+    async fn import_users(&mut self, state: &State, users: &Users) -> Attempt<()> {
         // This check is skipped while the stream is active, because a node throttles imports while
         // it serves reads.
         if !users.is_empty()
             && self
                 .last_response
-                .is_none_or(|last_response| last_response.elapsed() > SILENCE_MAX)
+                .is_none_or(|last_response| last_response.elapsed() > FEED_IDLE_MAX)
         {
             self.session.require_no_rewind(state).await?;
         }
@@ -307,7 +311,7 @@ impl Forward<'_> {
             if now.is_overdue {
                 return state.abort(db, now.timeout_reason()).await;
             }
-            if Box::pin(self.round(&now)).await? {
+            if Box::pin(self.import_next_batch(&now)).await? {
                 continue;
             }
             if !std::mem::replace(&mut has_retried, true) {
@@ -316,7 +320,7 @@ impl Forward<'_> {
                 break;
             } else {
                 state::note(db, "a standby has not received the fence").await?;
-                tokio::time::sleep(POLL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         let mut obstacles = self
@@ -334,12 +338,12 @@ impl Forward<'_> {
         if !obstacles.is_empty() {
             return state.abort(db, obstacles.join("; ")).await;
         }
-        migration.register().await?;
+        migration.register_consumer().await?;
         let end = migration.end_of_feed().await?;
         let sql = "UPDATE holdfast_move.state SET complete_time = $1::text::timestamptz";
         db.execute(sql, &[&end.complete_time.map(time_text)]).await?;
         if self.session.setup == Setup::Current {
-            protected::declare_complete(db, &state).await?;
+            protected::mark_list_complete(db, &state).await?;
         }
         (state.cursor, state.note) = (Some(end.cursor.to_vec()), None);
         state.enter(db, Phase::Opening, None).await

@@ -20,17 +20,18 @@ use crate::session::Session;
 use crate::view::Users;
 
 /// How many histories of accounts are read at once.
-const READS_MAX: usize = 16;
+const HISTORY_READS_MAX: usize = 16;
 
 /// The pending changes of one account.
 #[derive(Default)]
-struct Pending {
+struct PendingChanges {
     fields: BTreeSet<String>,
-    /// Whether one creates, deletes or merges the account, which can affect every field.
+    /// Whether a pending change creates, deletes or merges the account, which can affect every
+    /// field.
     has_lifecycle: bool,
 }
 
-impl Pending {
+impl PendingChanges {
     fn affects(&self, path: &str) -> bool {
         self.has_lifecycle || self.fields.contains(problems::field_of(path))
     }
@@ -38,8 +39,9 @@ impl Pending {
 
 impl Session<'_> {
     /// Removes from `results` the differences that changes after `complete_time` may explain, and
-    /// returns those users. One whose stored problem must stay as it is also leaves `users`.
-    pub(super) async fn ignore_pending(
+    /// returns the IDs of those users. If a user's stored problem must stay unchanged, the user is
+    /// also removed from `users`.
+    pub(super) async fn ignore_lag_differences(
         &self,
         users: &mut Users,
         results: &mut Results,
@@ -58,8 +60,9 @@ impl Session<'_> {
         let accept = &self.migration.settings.accept;
         differing
             .retain(|id, paths| kept.contains_key(id) || paths.iter().any(|path| !accept.contains(path)));
-        let histories = stream::iter(differing.keys()).map(|id| Box::pin(self.pending(id, complete_time)));
-        let all: Vec<Pending> = histories.buffered(READS_MAX).try_collect().await?;
+        let histories =
+            stream::iter(differing.keys()).map(|id| Box::pin(self.pending_changes(id, complete_time)));
+        let all: Vec<PendingChanges> = histories.buffered(HISTORY_READS_MAX).try_collect().await?;
         let mut lagging = BTreeSet::new();
         for ((id, mut paths), pending) in differing.into_iter().zip(all) {
             if !paths.iter().any(|path| pending.affects(path)) {
@@ -87,7 +90,8 @@ impl Session<'_> {
     }
 
     /// The problems of these users that a partial comparison must not replace, because they are
-    /// accepted or their rows were never copied. Returns whether the latter holds, and the paths.
+    /// accepted or their rows were never copied. For each, returns whether the row was never
+    /// copied, and the differing paths.
     async fn problems_to_keep(&self, ids: &[&String]) -> Attempt<BTreeMap<String, (bool, Vec<String>)>> {
         let facts = Facts::of(self.db).await?;
         let (is_uncopied, paths) = (facts.is_uncopied(), facts.paths);
@@ -102,14 +106,14 @@ impl Session<'_> {
             .collect())
     }
 
-    async fn pending(&self, id: &str, complete_time: Timestamp) -> Attempt<Pending> {
+    async fn pending_changes(&self, id: &str, complete_time: Timestamp) -> Attempt<PendingChanges> {
         let migration = self.migration;
         let mut request = v1::ListAccountChangesRequest {
             name: format!("{}/accounts/{id}", migration.realm),
             ..Default::default()
         };
         let is_later = |at: Timestamp| (at.seconds, at.nanos) > (complete_time.seconds, complete_time.nanos);
-        let mut pending = Pending::default();
+        let mut pending = PendingChanges::default();
         loop {
             let page = match migration
                 .client

@@ -18,14 +18,15 @@ use crate::state::State;
 
 /// After this long without a message, a stream may have reconnected to a rewound cluster. An idle
 /// feed has a message every 5 s.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(6);
+pub(super) const FEED_IDLE_MAX: Duration = Duration::from_secs(6);
 
 /// The last change that was replicated, in either direction.
 #[derive(PartialEq)]
 pub(super) struct LastChange {
     name: String,
     revision: u64,
-    /// Empty before the switch. Only the move writes then, so the revision identifies the change.
+    /// The time of the change. Empty before the switch, when only the move writes, so that the
+    /// revision identifies the change.
     time: String,
 }
 
@@ -75,10 +76,10 @@ impl Session<'_> {
     /// Fails with a transient error if the cluster has been rewound.
     pub(crate) async fn require_no_rewind(&self, state: &State) -> Attempt<()> {
         let is_there = match LastChange::stored(state) {
-            Some(witness) => Box::pin(self.has(&witness)).await?,
+            Some(witness) => Box::pin(self.cluster_has_change(&witness)).await?,
             None => true,
         };
-        match is_there && !Box::pin(self.would_skip(state)).await? {
+        match is_there && !Box::pin(self.cursor_skips_change(state)).await? {
             true => Ok(()),
             false => self.report_rewind().await,
         }
@@ -97,13 +98,14 @@ impl Session<'_> {
         self.db.batch_execute(&sql).await?;
         let why = "Holdfast has gone back in time, as after a start from a disk snapshot; `holdfast move verify` \
                    names the users that differ";
-        // `run` reports only the first failure of an outage, which was the restart.
+        // Warn here, because `run` reports only the first failure of an outage, and that was the
+        // cluster's restart.
         (self.migration.notify)(&format!("warning: {why}"));
         Err(Trouble::Passing(why.to_owned()))
     }
 
     /// Whether the cluster has this change. Also `true` if its history no longer reaches that far.
-    async fn has(&self, witness: &LastChange) -> Attempt<bool> {
+    async fn cluster_has_change(&self, witness: &LastChange) -> Attempt<bool> {
         let (migration, name) = (self.migration, &witness.name);
         let request = v1::GetAccountRequest {
             name: name.clone(),
@@ -144,12 +146,12 @@ impl Session<'_> {
     }
 
     /// Whether resuming from the cursor would skip a change that is later than `complete_time`.
-    async fn would_skip(&self, state: &State) -> Attempt<bool> {
+    async fn cursor_skips_change(&self, state: &State) -> Attempt<bool> {
         let (Some(cursor @ [_, ..]), Some(time)) = (state.cursor.as_deref(), &state.complete_time) else {
             return Ok(false);
         };
         let time = json::time(time).map_err(Error::invalid)?;
-        let first_from = |start| Box::pin(self.first_after(start, time));
+        let first_from = |start| Box::pin(self.first_change_after(start, time));
         match first_from(Start::StartTime(time)).await {
             Ok(None) => Ok(false),
             Ok(first) => Ok(first != first_from(Start::Cursor(cursor.to_vec().into())).await?),
@@ -163,7 +165,7 @@ impl Session<'_> {
     }
 
     /// The first change of a stream that is later than `time`, if there is one yet.
-    async fn first_after(&self, start: Start, time: Timestamp) -> Attempt<Option<LastChange>> {
+    async fn first_change_after(&self, start: Start, time: Timestamp) -> Attempt<Option<LastChange>> {
         let end = self.migration.end_of_feed().await?.cursor;
         let mut watch = self.migration.watch_from(Some(start)).await?;
         let is_later = |at: Timestamp| (at.seconds, at.nanos) > (time.seconds, time.nanos);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use holdfast_types::{AccountId, Restriction};
 
-use super::{Action, Step, add_stricter};
+use super::{Action, Step, add_stricter_restrictions};
 
 #[derive(Clone, Default)]
 pub(crate) struct MemberState {
@@ -47,7 +47,7 @@ impl GroupState {
             .iter()
             .filter(|(part, _)| self.last_survivor(part) == self.last_survivor(id))
         {
-            add_stricter(&mut all, &part.restrictions);
+            add_stricter_restrictions(&mut all, &part.restrictions);
         }
         all
     }
@@ -59,7 +59,7 @@ impl GroupState {
     }
 
     /// Applies a step as it really happened, spared or not.
-    pub(crate) fn apply_actual(&mut self, owner: &AccountId, step: &Step) {
+    pub(crate) fn apply_step(&mut self, owner: &AccountId, step: &Step) {
         if let Action::Write {
             restrictions,
             survivor,
@@ -72,7 +72,7 @@ impl GroupState {
     }
 
     /// Applies a step unless it is spared. Each account keeps its own restrictions in a merge.
-    pub(crate) fn apply_unspared(&mut self, owner: &AccountId, step: &Step) {
+    pub(crate) fn apply_unless_spared(&mut self, owner: &AccountId, step: &Step) {
         match &step.action {
             Action::Merge(survivor) => {
                 self.member(owner).merge = (!step.is_spared).then(|| (survivor.clone(), step.number));
@@ -102,15 +102,15 @@ impl GroupState {
         let theirs = &mut self.member(&survivor).restrictions;
         brought.retain(|one| theirs.iter().any(|other| other.code == one.code));
         theirs.retain(|one| !brought.contains(one));
-        add_stricter(&mut self.member(id).restrictions, &brought);
+        add_stricter_restrictions(&mut self.member(id).restrictions, &brought);
     }
 
     /// Adds the final restrictions of the `replaced` cluster, as a restore of this state does.
     pub(crate) fn inherit_restrictions(&mut self, replaced: &GroupState) {
         for (owner, theirs) in replaced.0.iter().filter(|(_, one)| !one.restrictions.is_empty()) {
-            // The owner gets them even if it is merged here, because the restore may have undone
-            // that merge as disputed.
-            add_stricter(&mut self.member(owner).restrictions, &theirs.restrictions);
+            // The owner gets the restrictions even if it is merged in this state, because the
+            // restore may have undone that merge as disputed.
+            add_stricter_restrictions(&mut self.member(owner).restrictions, &theirs.restrictions);
             for part in replaced
                 .0
                 .keys()
@@ -118,7 +118,7 @@ impl GroupState {
             {
                 let holder = self.last_survivor(part).clone();
                 if holder != *self.last_survivor(owner) {
-                    add_stricter(&mut self.member(&holder).restrictions, &theirs.restrictions);
+                    add_stricter_restrictions(&mut self.member(&holder).restrictions, &theirs.restrictions);
                 }
             }
         }

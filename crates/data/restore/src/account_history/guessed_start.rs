@@ -14,7 +14,7 @@ use super::{AccountHistory, Action, GroupState, MergeGroup, SharedRealm};
 impl AccountHistory {
     /// The restrictions that a successor's restore may have given the account. `None` if the
     /// successor's log has already changed them.
-    pub(super) fn guess_start(
+    pub(super) fn guess_initial_restrictions(
         &self,
         realm: &SharedRealm,
         id: &AccountId,
@@ -29,11 +29,11 @@ impl AccountHistory {
             }
         }
         // The account may also have the restrictions of an account that it was merged with.
-        let group = MergeGroup::of(std::slice::from_ref(id), |id| self.steps(&realm.value, id))?;
+        let group = MergeGroup::from_accounts(std::slice::from_ref(id), |id| self.steps(&realm.value, id))?;
         let now = group.final_state(
             &group.initial_state(restored)?,
             &self.starts[..self.log],
-            GroupState::apply_actual,
+            GroupState::apply_step,
         );
         all.extend(now.restrictions(id));
         Ok(Some(all))
@@ -41,9 +41,10 @@ impl AccountHistory {
 }
 
 impl RestrictionDiff<'_> {
-    /// Adds the steps of an entry before which a restore may have re-applied any of `guessed`.
+    /// Records the steps of a log entry, given that a restore may have re-applied any of the
+    /// `guessed` restrictions before it.
     pub(super) fn store_with_guess(&self, guessed: &[Restriction]) -> Result<(), EngineError> {
-        let maybe_lifted = self.lifted_from(guessed);
+        let maybe_lifted = self.lifted_codes(guessed);
         // The entry has changed some restriction. If there is only one candidate, the entry made
         // that change, not the restore.
         let is_unambiguous = self.changed().count() == 1 && maybe_lifted.is_empty();
@@ -57,18 +58,19 @@ impl RestrictionDiff<'_> {
             }
             has_set |= !authors.is_empty();
             named += usize::from(!authors.is_empty() && !new.actor.is_empty());
-            self.store_set(new, authors)?;
+            self.store_set_step(new, authors)?;
         }
-        // A call that adds a restriction in its own name seldom lifts another. A restore may have.
+        // A request that adds a restriction under its own actor seldom lifts another one, so
+        // attribute the lifting to the restore.
         if self.has_merge || named == self.authors.len() {
             return Ok(());
         }
-        let lifted = self.lifted_from(&self.old);
+        let lifted = self.lifted_codes(&self.old);
         // An entry without a visible change has lifted a restriction that a restore had re-applied.
         // With several candidates, none is recorded, so sparing brings back too many, not too few.
         match lifted.is_empty() && !has_set && maybe_lifted.len() == 1 {
-            true => self.store_lifts(&maybe_lifted),
-            false => self.store_lifts(&lifted),
+            true => self.store_lift_steps(&maybe_lifted),
+            false => self.store_lift_steps(&lifted),
         }
     }
 }

@@ -11,14 +11,14 @@ use holdfast_storage::engine::EngineError;
 use holdfast_types::{AccountId, Restriction};
 
 use super::group_state::{GroupState, MemberState};
-use super::{Action, Claim, RestorePoint, Step, add_stricter};
+use super::{Action, Claim, RestorePoint, Step, add_stricter_restrictions};
 
 /// The steps of an account, and of all accounts that later merges connect with it.
 pub(crate) struct MergeGroup(BTreeMap<AccountId, Vec<Step>>);
 
 impl MergeGroup {
     /// Follows the merges from these accounts. `steps_of` reads the steps of one account.
-    pub(crate) fn of(
+    pub(crate) fn from_accounts(
         ids: &[AccountId],
         steps_of: impl Fn(&AccountId) -> Result<Vec<Step>, EngineError>,
     ) -> Result<Self, EngineError> {
@@ -49,14 +49,16 @@ impl MergeGroup {
 
     /// The step that removed an identifier from one of these accounts, unless one of the `holders`
     /// got it back. A step that is not spared takes precedence.
-    pub(crate) fn removal(&self, claim: &Claim, holders: &[AccountId]) -> Option<&Step> {
+    pub(crate) fn removal_step(&self, claim: &Claim, holders: &[AccountId]) -> Option<&Step> {
         let last = |with_spared: bool| {
             let all = self
                 .0
                 .iter()
                 .flat_map(|(id, own)| own.iter().map(move |step| (id, step)));
             let changes = all.filter_map(|(id, step)| {
-                let adds = step.adds(claim).filter(|adds| !adds || holders.contains(id))?;
+                let adds = step
+                    .adds_identifier(claim)
+                    .filter(|adds| !adds || holders.contains(id))?;
                 (with_spared || !step.is_spared).then_some((step, adds))
             });
             // If one entry removes and adds the identifier, it has only moved, so the addition
@@ -91,8 +93,8 @@ impl MergeGroup {
         Ok(first)
     }
 
-    /// The group after the first log and the logs of the successors with these `starts`. `follow`
-    /// applies one step.
+    /// The group's state after the restored cluster's log and the logs of its successors, which
+    /// were restored to `starts`. `follow` applies one step.
     pub(crate) fn final_state(
         &self,
         first: &GroupState,
@@ -144,7 +146,7 @@ impl MergeGroup {
         let spared = || self.steps().filter(|step| step.is_spared);
         let has_spared_merge = spared().any(|step| matches!(step.action, Action::Merge(_)));
         let is_mistake = |one: &Restriction| {
-            let mut set = spared().filter_map(|step| step.sets(&one.code));
+            let mut set = spared().filter_map(|step| step.restriction_set(&one.code));
             has_spared_merge || set.any(|set| (set.expire_time, &set.actor) == (one.expire_time, &one.actor))
         };
         // The rows can be more complete than the steps, as after a gap. So a restriction in a row
@@ -152,10 +154,11 @@ impl MergeGroup {
         let mut all = Vec::from_iter(real.iter().filter(|one| !is_mistake(one)).cloned());
         if spared().next().is_some() {
             let mut replayed = self
-                .final_state(first, starts, GroupState::apply_unspared)
+                .final_state(first, starts, GroupState::apply_unless_spared)
                 .restrictions(id);
-            replayed.retain(|one| has_spared_merge || spared().any(|step| step.is_about(&one.code)));
-            add_stricter(&mut all, &replayed);
+            replayed
+                .retain(|one| has_spared_merge || spared().any(|step| step.changes_restriction(&one.code)));
+            add_stricter_restrictions(&mut all, &replayed);
         }
         all
     }

@@ -11,8 +11,8 @@ use holdfast_storage::schema::{account, change};
 use holdfast_types::{AccountId, Credential, Family, Millis, Realm, RealmNumber, RowKind};
 
 use super::{
-    AccountHistory, AccountNotes, Action, Author, Claim, SharedRealm, has_same_secret, is_still_accepted,
-    use_times,
+    AccountHistory, AccountNotes, Action, Author, Claim, SharedRealm, code_use_times, has_same_secret,
+    is_still_accepted,
 };
 use crate::log_reader::Sink;
 use crate::support::damaged;
@@ -273,7 +273,7 @@ impl AccountHistory {
 
     /// Updates [`AccountNotes::unseen`]: the restored credentials that the current log's cluster
     /// never had.
-    fn note_unseen(&self, realm: &SharedRealm, id: &AccountId) -> Result<(), EngineError> {
+    fn note_unseen_credentials(&self, realm: &SharedRealm, id: &AccountId) -> Result<(), EngineError> {
         let before = self.notes(&realm.value, id)?.unseen;
         let mut unseen = before.clone();
         unseen.retain(|(_, time)| *time > self.fork);
@@ -296,11 +296,11 @@ impl AccountHistory {
 
     /// Updates [`AccountNotes::unmoved`]: the credentials from merges that the current log's
     /// cluster lacks.
-    fn note_unmoved(&self, realm: &SharedRealm, id: &AccountId) -> Result<(), EngineError> {
+    fn note_unmoved_credentials(&self, realm: &SharedRealm, id: &AccountId) -> Result<(), EngineError> {
         let mut parts = BTreeMap::new();
         for step in self.steps(&realm.value, id)? {
             if let Action::Absorb(part) = &step.action {
-                *parts.entry(part.clone()).or_insert(false) |= self.has_happened(&step);
+                *parts.entry(part.clone()).or_insert(false) |= self.is_in_current_history(&step);
             }
         }
         if parts.is_empty() {
@@ -347,10 +347,10 @@ impl AccountHistory {
         if row.is_empty() && (writes.events.is_empty() || self.is_merged_again(realm, id, writes)?) {
             return Ok(());
         }
-        self.note_unseen(realm, id)?;
+        self.note_unseen_credentials(realm, id)?;
         let is_first = self.log > 0 && self.notes(&realm.value, id)?.written_in != self.log;
         if is_first || writes.has_merge() {
-            self.note_unmoved(realm, id)?;
+            self.note_unmoved_credentials(realm, id)?;
         }
         if is_first && !writes.has_merge() {
             self.update_notes(&realm.value, id, |notes| notes.written_in = self.log)?;
@@ -382,7 +382,7 @@ impl AccountHistory {
                         .map(|one| one.id.to_string()),
                 );
             }
-            let uses = before.iter().map(|one| (one.id.to_string(), use_times(one)));
+            let uses = before.iter().map(|one| (one.id.to_string(), code_use_times(one)));
             used.extend(uses.filter(|(id, times)| ids.contains(id) && !times.is_empty()));
         }
         let authors = Vec::from_iter(writes.events_changing("credentials").map(author));
@@ -402,7 +402,7 @@ impl AccountHistory {
 
 impl Sink for AccountHistory {
     fn meta(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let view = self.view_with(Family::Meta, key)?;
+        let view = self.view_with_row(Family::Meta, key)?;
         view.map_or(Ok(None), |view| view.get(Family::Meta, key))
     }
 

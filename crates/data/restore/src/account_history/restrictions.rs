@@ -50,10 +50,10 @@ impl AccountHistory {
             has_merge,
         };
         let mut guessed = None;
-        if !self.knows_starts() {
-            guessed = self.guess_start(realm, &account.id)?;
-        } else if let Some(start) = self.at_start(&realm.value, &account.id)? {
-            diff.begin_at(start)?;
+        if !self.has_all_start_records() {
+            guessed = self.guess_initial_restrictions(realm, &account.id)?;
+        } else if let Some(start) = self.initial_restrictions(&realm.value, &account.id)? {
+            diff.diff_with_start(start)?;
         }
         let after = &account.restrictions;
         diff.old
@@ -66,9 +66,9 @@ impl AccountHistory {
 }
 
 impl RestrictionDiff<'_> {
-    /// Compares with the stored start of a successor. What its restore has re-applied becomes a
-    /// step without an author.
-    fn begin_at(&mut self, start: Vec<Restriction>) -> Result<(), EngineError> {
+    /// Compares with the restrictions in a successor's start record. A restriction that its restore
+    /// has re-applied becomes a step without an author.
+    fn diff_with_start(&mut self, start: Vec<Restriction>) -> Result<(), EngineError> {
         for reapplied in self.changed().filter(|one| start.contains(one)) {
             self.add_step(&reapplied.code, Some(reapplied), false, Vec::new())?;
         }
@@ -79,13 +79,13 @@ impl RestrictionDiff<'_> {
     fn store(&self) -> Result<(), EngineError> {
         for (new, own_authors) in self.newly_set() {
             match own_authors.is_empty() {
-                true => self.store_set(new, self.authors.to_vec())?,
-                false => self.store_set(new, own_authors)?,
+                true => self.store_set_step(new, self.authors.to_vec())?,
+                false => self.store_set_step(new, own_authors)?,
             }
         }
         match self.has_merge {
             true => Ok(()),
-            false => self.store_lifts(&self.lifted_from(&self.old)),
+            false => self.store_lift_steps(&self.lifted_codes(&self.old)),
         }
     }
 
@@ -108,19 +108,19 @@ impl RestrictionDiff<'_> {
 
     /// The codes of the restrictions in `earlier` that were still in force, and that the account
     /// lacks after the entry.
-    pub(super) fn lifted_from(&self, earlier: &[Restriction]) -> BTreeSet<String> {
+    pub(super) fn lifted_codes(&self, earlier: &[Restriction]) -> BTreeSet<String> {
         let in_force = earlier.iter().filter(|one| one.is_in_force(self.time));
         let is_gone = |code: &String| self.account.restrictions.iter().all(|one| one.code != *code);
         in_force.map(|one| one.code.clone()).filter(is_gone).collect()
     }
 
-    pub(super) fn store_set(&self, new: &Restriction, authors: Vec<Author>) -> Result<(), EngineError> {
+    pub(super) fn store_set_step(&self, new: &Restriction, authors: Vec<Author>) -> Result<(), EngineError> {
         let mut replaced = self.old.iter().filter(|one| one.code == new.code);
         let is_shorter = replaced.any(|one| !covers_restriction(&self.account.restrictions, one));
         self.add_step(&new.code, Some(new), is_shorter, authors)
     }
 
-    pub(super) fn store_lifts(&self, codes: &BTreeSet<String>) -> Result<(), EngineError> {
+    pub(super) fn store_lift_steps(&self, codes: &BTreeSet<String>) -> Result<(), EngineError> {
         let mut codes = codes.iter();
         codes.try_for_each(|code| self.add_step(code, None, true, self.authors.to_vec()))
     }

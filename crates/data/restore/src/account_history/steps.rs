@@ -75,12 +75,12 @@ impl Step {
     }
 
     /// Whether this step changes the restriction with this code.
-    pub(crate) fn is_about(&self, wanted: &str) -> bool {
+    pub(crate) fn changes_restriction(&self, wanted: &str) -> bool {
         matches!(&self.action, Action::Restrict { code, .. } if code == wanted)
     }
 
     /// Whether this step adds the identifier or removes it. `None`: it does neither.
-    pub(crate) fn adds(&self, claim: &Claim) -> Option<bool> {
+    pub(crate) fn adds_identifier(&self, claim: &Claim) -> Option<bool> {
         match &self.action {
             Action::ChangeIdentifiers { added, .. } if added.contains(claim) => Some(true),
             Action::ChangeIdentifiers { removed, .. } if removed.contains(claim) => Some(false),
@@ -89,7 +89,7 @@ impl Step {
     }
 
     /// The restriction with this code, if this step has set it.
-    pub(crate) fn sets(&self, wanted: &str) -> Option<&Restriction> {
+    pub(crate) fn restriction_set(&self, wanted: &str) -> Option<&Restriction> {
         match &self.action {
             Action::Restrict { code, after, .. } if code == wanted => after.as_ref(),
             _ => None,
@@ -127,7 +127,7 @@ impl AccountHistory {
     }
 
     /// Whether a step is part of the history of the cluster whose log is being read.
-    pub(super) fn has_happened(&self, step: &Step) -> bool {
+    pub(super) fn is_in_current_history(&self, step: &Step) -> bool {
         let now = RestorePoint {
             log: self.log,
             index: u64::MAX,

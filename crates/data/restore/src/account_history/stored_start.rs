@@ -27,7 +27,7 @@ enum StartEntry {
         restrictions: Vec<Restriction>,
     },
     OpenEnd {
-        open_end: OpenEnd,
+        open_end: IncompleteLogEnd,
     },
 }
 
@@ -38,7 +38,7 @@ impl StartEntry {
 }
 
 /// A cluster whose archive may have been incomplete, and the index of the last entry that was read.
-pub(crate) type OpenEnd = (String, u64);
+pub(crate) type IncompleteLogEnd = (String, u64);
 
 /// The restrictions that an account began with in each successor, in the order of the logs.
 type StartsByLog = Vec<(usize, Vec<Restriction>)>;
@@ -51,8 +51,9 @@ impl AccountHistory {
         })
     }
 
-    /// Adds an entry from the start of the successor with this log. Earlier logs must come first.
-    pub(crate) fn note_start(&mut self, log: usize, json: &[u8]) -> Result<(), EngineError> {
+    /// Adds an entry from the start record of the successor whose log has the number `log`. The
+    /// records of earlier successors must be added first.
+    pub(crate) fn add_start_entry(&mut self, log: usize, json: &[u8]) -> Result<(), EngineError> {
         let (key, restrictions) = match serde_json::from_slice(json).map_err(damaged)? {
             StartEntry::Account { key, restrictions } => (key, restrictions),
             StartEntry::OpenEnd { open_end } => {
@@ -67,9 +68,9 @@ impl AccountHistory {
         self.put(Family::Audit, key.into(), json.into())
     }
 
-    /// Notes the last entry of a log. A start is no longer valid if the log has grown since it was
-    /// stored.
-    pub(crate) fn note_end(&mut self, cluster_id: &str, index: u64) {
+    /// Notes the last index of a cluster's log. A start record is no longer valid if that log has
+    /// grown since the record was stored.
+    pub(crate) fn note_log_end(&mut self, cluster_id: &str, index: u64) {
         for (log, (cluster, seen)) in &self.open_ends {
             if cluster == cluster_id && index > *seen {
                 self.stored_starts = self.stored_starts.min(log - 1);
@@ -77,13 +78,14 @@ impl AccountHistory {
         }
     }
 
-    /// Whether all successors up to the one whose log is being read have stored their starts.
-    pub(super) fn knows_starts(&self) -> bool {
+    /// Whether all successors up to the one whose log is being read have a start record.
+    pub(super) fn has_all_start_records(&self) -> bool {
         self.log <= self.stored_starts
     }
 
-    /// The restrictions of an account, if a restore has set them and no log entry since.
-    pub(super) fn at_start(
+    /// The restrictions of an account, if a restore has set them and no later log entry has changed
+    /// them.
+    pub(super) fn initial_restrictions(
         &self,
         realm: &Realm,
         id: &AccountId,
@@ -97,11 +99,12 @@ impl AccountHistory {
         Ok((!steps.iter().any(is_written)).then_some(restrictions))
     }
 
-    /// Stores the start of the new cluster in `view`. The open end is its first entry.
+    /// Writes the start record of the new cluster, whose state is `view`. `open_end` becomes the
+    /// record's first entry.
     pub(crate) async fn store_start(
         &self,
         view: &Arc<dyn View>,
-        open_end: Option<OpenEnd>,
+        open_end: Option<IncompleteLogEnd>,
         writer: &mut StartWriter<'_>,
     ) -> Result<(), BackupError> {
         if let Some(open_end) = open_end {
@@ -125,7 +128,7 @@ impl AccountHistory {
                 let Some(last) = keys.last() else { break };
                 after = Bound::Excluded(last.clone());
                 for key in keys {
-                    for entry in self.entries_for(view, &key)? {
+                    for entry in self.start_entries_for(view, &key)? {
                         writer.add(entry.encode()?).await?;
                     }
                 }
@@ -136,7 +139,7 @@ impl AccountHistory {
 
     /// The entries for the account with this key, and for its survivors, which receive its
     /// restrictions.
-    fn entries_for(&self, view: &Arc<dyn View>, key: &[u8]) -> Result<Vec<StartEntry>, EngineError> {
+    fn start_entries_for(&self, view: &Arc<dyn View>, key: &[u8]) -> Result<Vec<StartEntry>, EngineError> {
         let owner = account::decode_key(key)?;
         let is_same = |realm: &&SharedRealm| account::key(&realm.value, &owner.id) == key;
         let Some(realm) = self.realms.get(&owner.realm).filter(is_same) else {

@@ -25,7 +25,7 @@ pub(crate) struct Exemption {
     is_separated: bool,
     /// The account's last survivor, or the subject itself.
     person: Subject,
-    /// The deletion that the entries still give that person.
+    /// The pending deletion that the remaining ledger entries still give `person`.
     deletion: Option<Deletion>,
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct Exemption {
 pub(crate) struct StatesBeforeSparing(Vec<(RowView, FinalStates)>);
 
 impl StatesBeforeSparing {
-    pub(crate) fn of(view: &Arc<dyn View>, later: &LaterErasures) -> Result<Self, EngineError> {
+    pub(crate) fn read(view: &Arc<dyn View>, later: &LaterErasures) -> Result<Self, EngineError> {
         let mut all = Vec::new();
         for realm in unpurged_realms(&**view)? {
             let final_states = FinalStates::read(&**view, &realm.value, later, Vec::new())?;
@@ -117,6 +117,7 @@ pub(super) fn entries(exemptions: &[Exemption], rows: &RowView) -> Result<Vec<Er
         entries.push(Erasure::Spared(one.subject.clone()));
         deletions.extend(deletion.map(|_| Erasure::of_deletion(one.subject.clone(), deletion, false)));
     }
-    // Sparing also ends a deletion, even that of a merged account, so these come last.
+    // A `Spared` entry also ends a deletion, even that of a merged account, so the deletion entries
+    // come last.
     Ok([entries, deletions].concat())
 }

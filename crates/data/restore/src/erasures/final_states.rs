@@ -47,8 +47,8 @@ pub(super) struct FinalState {
     /// Whether a rule for retention has requested its deletion.
     pub(super) is_by_rule: bool,
     pub(super) is_spared: bool,
-    /// Whether the last entry about its deletion is a new one that spares it or undoes the
-    /// deletion.
+    /// Whether the last ledger entry about the deletion is missing from the restored state, and
+    /// spares the subject or undoes the deletion.
     is_deletion_cancelled: bool,
     /// The account's holds in the restored state, if other accounts were merged into it.
     pub(super) stored_holds: Vec<(CaseId, Option<Millis>)>,
@@ -66,8 +66,8 @@ impl FinalState {
         self.change.deletion = (!planted!("spared-stays-pending")).then_some(None);
     }
 
-    /// Applies the next entry. One that is not new is already in the restored state, so it only
-    /// overrules earlier entries.
+    /// Applies the next ledger entry. Unless `is_new`, the restored state already has the entry, so
+    /// it only overrules earlier entries.
     fn apply_entry(&mut self, entry: &Entry, is_new: bool) {
         self.time = entry.stamp.millis();
         self.is_deletion_cancelled = match entry.erasure {
@@ -225,7 +225,7 @@ impl FinalStates {
         is_new: bool,
         history: &Arc<LedgerHistory>,
     ) {
-        let mut covered = self.merges.parts(history, account, entry.stamp);
+        let mut covered = self.merges.accounts_merged_into(history, account, entry.stamp);
         let is_about_deletion = matches!(
             entry.erasure,
             Erasure::Deleted { .. } | Erasure::Undeleted(_) | Erasure::Spared(_)
@@ -234,7 +234,7 @@ impl FinalStates {
             self.merges.disputed.contains(part) && !(is_about_deletion && self.has_own_erasure(part, account))
         });
         match &entry.erasure {
-            Erasure::Held { case, .. } if self.merges.disputed_parts(account).next().is_some() => {
+            Erasure::Held { case, .. } if self.merges.disputed_accounts(account).next().is_some() => {
                 self.holds
                     .entry(account.clone())
                     .or_default()
@@ -255,7 +255,7 @@ impl FinalStates {
             Erasure::Deleted { .. } | Erasure::Purged { .. } => {
                 covered.retain(|part| !self.merges.is_undone(part, account));
             }
-            Erasure::Spared(_) => covered.extend(self.sharing_with(account)),
+            Erasure::Spared(_) => covered.extend(self.accounts_sharing_erasure(account)),
             _ => {}
         }
         self.note_request(account, &entry.erasure);
@@ -293,12 +293,12 @@ impl FinalStates {
             .is_some_and(|own| own.is_none() || Some(own) != self.requests.get(survivor))
     }
 
-    fn sharing_with(&self, survivor: &AccountId) -> Vec<AccountId> {
+    fn accounts_sharing_erasure(&self, survivor: &AccountId) -> Vec<AccountId> {
         let shares = |part: &&AccountId| {
             self.shared.get(*part) == Some(survivor) && !self.has_own_erasure(part, survivor)
         };
         self.merges
-            .disputed_parts(survivor)
+            .disputed_accounts(survivor)
             .filter(shares)
             .cloned()
             .collect()
@@ -343,7 +343,9 @@ impl FinalStates {
 
     /// Spares a subject at this time, together with the accounts that inherit its erasure.
     pub(super) fn spare(&mut self, subject: Subject, now: Millis) {
-        let parts = subject.as_ref().map(|account| self.sharing_with(account));
+        let parts = subject
+            .as_ref()
+            .map(|account| self.accounts_sharing_erasure(account));
         for subject in parts.into_iter().flatten().map(Some).chain([subject]) {
             let final_state = self.all.entry(subject).or_default();
             final_state.spare();
@@ -351,7 +353,7 @@ impl FinalStates {
         }
     }
 
-    pub(super) fn of_accounts(&self) -> impl Iterator<Item = (&AccountId, &FinalState)> {
+    pub(super) fn account_states(&self) -> impl Iterator<Item = (&AccountId, &FinalState)> {
         self.all
             .iter()
             .filter_map(|(subject, final_state)| Some((subject.as_ref()?, final_state)))
@@ -387,7 +389,7 @@ impl FinalStates {
     /// holds also cover the accounts that were merged into it.
     pub(super) fn changes(&self) -> BTreeMap<AccountId, (Millis, Reinstatement)> {
         let kept = || {
-            self.of_accounts()
+            self.account_states()
                 .filter(|(_, final_state)| final_state.purged.is_none())
         };
         let own = kept()

@@ -28,7 +28,7 @@ struct MergeEvent {
 }
 
 impl MergeEvent {
-    fn counts_in(&self, history: &LedgerHistory) -> bool {
+    fn applies_in(&self, history: &LedgerHistory) -> bool {
         history.has(&self.history, self.number)
             || (self.survivor.is_none() && history.knows(&self.history, self.number))
     }
@@ -87,10 +87,13 @@ impl Merges {
         }
         for (entry, history, is_earlier) in read {
             for account in accounts_of(&entry.erasure) {
-                let mut found = merges.disputed_by(entry, history, account);
-                // The state lacks these merges, and no new entry has them.
-                let parts = merges.parts(history, account, entry.stamp).into_iter();
-                found.extend(parts.filter(|part| merges.was_left_out(part, history, entry.stamp, later)));
+                let mut found = merges.note_disputes(entry, history, account);
+                // Also dispute the merges that an earlier restore skipped: the state lacks them,
+                // and no new ledger entry has them.
+                let parts = merges
+                    .accounts_merged_into(history, account, entry.stamp)
+                    .into_iter();
+                found.extend(parts.filter(|part| merges.is_merge_skipped(part, history, entry.stamp, later)));
                 merges.disputed.extend(found.into_iter().filter(|_| !is_earlier));
             }
             if let (Erasure::MergeUndone(account), false) = (&entry.erasure, is_earlier) {
@@ -125,7 +128,7 @@ impl Merges {
     }
 
     /// Notes which merges an entry about this account disputes, and returns their merged accounts.
-    fn disputed_by(
+    fn note_disputes(
         &mut self,
         entry: &Entry,
         history: &Arc<LedgerHistory>,
@@ -157,7 +160,7 @@ impl Merges {
 
     /// Whether an account is merged in this history by an entry that an earlier restore has read,
     /// and the state's own history has not merged it likewise.
-    fn was_left_out(
+    fn is_merge_skipped(
         &self,
         account: &AccountId,
         history: &LedgerHistory,
@@ -175,7 +178,7 @@ impl Merges {
             .events
             .get(account)?
             .iter()
-            .rfind(|one| one.stamp <= at && one.counts_in(history))?;
+            .rfind(|one| one.stamp <= at && one.applies_in(history))?;
         let is_separated = last
             .disputes
             .iter()
@@ -184,7 +187,7 @@ impl Merges {
     }
 
     /// The accounts that were merged into this one, directly or not, in a history at this time.
-    pub(super) fn parts(
+    pub(super) fn accounts_merged_into(
         &self,
         history: &LedgerHistory,
         account: &AccountId,
@@ -213,11 +216,11 @@ impl Merges {
         // A merge from before the ledger began has no entry.
         let merge = events.iter().rfind(is_merge);
         let mut since = events.iter().rev().take_while(|one| !is_merge(one));
-        since.any(|one| one.survivor.is_none() && merge.is_none_or(|merge| merge.counts_in(&one.history)))
+        since.any(|one| one.survivor.is_none() && merge.is_none_or(|merge| merge.applies_in(&one.history)))
     }
 
     /// The accounts of disputed merges into this one, in any history.
-    pub(super) fn disputed_parts(&self, account: &AccountId) -> impl Iterator<Item = &AccountId> {
+    pub(super) fn disputed_accounts(&self, account: &AccountId) -> impl Iterator<Item = &AccountId> {
         self.ever_merged
             .get(account)
             .into_iter()

@@ -62,7 +62,7 @@ impl<'r> RealmWriter<'r> {
         repeated: &mut Reapplied,
     ) -> Result<(), ReplayFailure> {
         let mut concerned = final_states.merges.disputed.clone();
-        for (account, final_state) in final_states.of_accounts() {
+        for (account, final_state) in final_states.account_states() {
             if final_state.is_erased() || final_state.change.holds.values().any(Option::is_some) {
                 concerned.extend(final_states.merged_accounts(account));
             }
@@ -79,7 +79,7 @@ impl<'r> RealmWriter<'r> {
             }
         }
         for account in &concerned {
-            self.finish_move(account).await?;
+            self.finish_item_move(account).await?;
             let rows = self.rows();
             let own = rows
                 .account_header(account)?
@@ -100,13 +100,13 @@ impl<'r> RealmWriter<'r> {
                 if is_merged_in_the_end && !final_states.merges.undone.contains(&merged) {
                     continue;
                 }
-                self.finish_move(&survivor).await?;
-                self.finish_move(&merged).await?;
+                self.finish_item_move(&survivor).await?;
+                self.finish_item_move(&merged).await?;
                 if self
                     .execute(&merged, Operation::Lifecycle(Lifecycle::UndoMerge), Millis(0))
                     .await?
                 {
-                    self.finish_move(&merged).await?;
+                    self.finish_item_move(&merged).await?;
                     final_states.separate(&merged, &survivor);
                     repeated.separated += 1;
                 } else if !is_merged_in_the_end {
@@ -184,7 +184,7 @@ impl<'r> RealmWriter<'r> {
             }
             Edit::Withdraw(account, key) => {
                 if let Some(holder) = accounts::find_person(&self.rows(), &account)?
-                    && !self.is_overruled(&holder.id, key, time)?
+                    && !self.has_later_consent(&holder.id, key, time)?
                 {
                     let operation = Operation::Privacy(Privacy::WithdrawAgain(key));
                     repeated.keys += u64::from(self.execute(&holder.id, operation, time).await?);
@@ -203,7 +203,7 @@ impl<'r> RealmWriter<'r> {
                 }
                 repeated.count(before.deletion, change.deletion.unwrap_or(before.deletion));
                 let has_holds = !change.holds.is_empty();
-                self.finish_move(&before.id).await?;
+                self.finish_item_move(&before.id).await?;
                 let changed = self
                     .execute(&before.id, Operation::Privacy(Privacy::Reinstate(change)), time)
                     .await?;
@@ -222,7 +222,8 @@ impl<'r> RealmWriter<'r> {
                 repeated.count(self.realm.value.deletion, deletion);
             }
             Edit::Note(entry) => {
-                // The entry would tell the next restore that the account is not merged.
+                // Skip an `Undeleted` entry for a merged account, because it would tell the next
+                // restore that the account is not merged.
                 if let Erasure::Undeleted(Some(account)) = &entry
                     && self
                         .rows()
@@ -239,7 +240,7 @@ impl<'r> RealmWriter<'r> {
     }
 
     /// Whether `key` stands for a whole purpose, to which `holder` has consented after this time.
-    fn is_overruled(
+    fn has_later_consent(
         &self,
         holder: &AccountId,
         key: PurposeKeyId,
@@ -251,9 +252,9 @@ impl<'r> RealmWriter<'r> {
         Ok(latest.is_some_and(|one| one.is_granted && one.time > time))
     }
 
-    /// Finishes moving an account's items after a merge. Until then, it can be neither purged nor
-    /// separated.
-    async fn finish_move(&mut self, account: &AccountId) -> Result<(), ReplayFailure> {
+    /// Finishes moving an account's items after a merge. Until then, the account can be neither
+    /// purged nor unmerged.
+    async fn finish_item_move(&mut self, account: &AccountId) -> Result<(), ReplayFailure> {
         loop {
             let log_clock = self.state.state().stamp.millis();
             let Some((from, edit)) =

@@ -22,7 +22,7 @@ pub(super) fn edits(later: &LaterErasures, realm: &Realm, merges: &Merges) -> Ve
         {
             let parts = accounts
                 .iter()
-                .flat_map(|one| merges.parts(later.history_of(entry), one, entry.stamp));
+                .flat_map(|one| merges.accounts_merged_into(later.history_of(entry), one, entry.stamp));
             let covered: BTreeSet<_> = parts.chain(accounts.iter().cloned()).collect();
             edits.extend(
                 covered

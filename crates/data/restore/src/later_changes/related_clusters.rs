@@ -23,7 +23,7 @@ use crate::support::local_error;
 impl LaterChanges<'_> {
     /// Finds the logs of related clusters. Returns whether one has entries that no earlier restore
     /// of this state has read.
-    pub(super) async fn find_relatives(&mut self) -> Result<bool, BackupError> {
+    pub(super) async fn find_related_logs(&mut self) -> Result<bool, BackupError> {
         let (kin, stages) = (&self.preflight.kin, ledger::stages(&*self.view)?.value);
         let answers = kin.lineage.decisions(&stages);
         let mut ids = BTreeSet::from_iter(stages.logs.keys().chain(answers.keys()));
@@ -53,7 +53,7 @@ impl LaterChanges<'_> {
     }
 
     /// Compares the state with each related log, and stores how far all logs were read.
-    pub(super) async fn read_relatives(
+    pub(super) async fn read_related_logs(
         &mut self,
         state: &mut Amending,
         erasure_replay: Option<&ErasureReplay<'_>>,
@@ -64,7 +64,7 @@ impl LaterChanges<'_> {
         for log in mem::take(&mut self.relatives) {
             (self.history, self.logs, self.starts) = (None, vec![log], Vec::new());
             Box::pin(self.read_new_files(host)).await?;
-            Box::pin(self.compare(state, erasure_replay, changes, host)).await?;
+            Box::pin(self.report_differences(state, erasure_replay, changes, host)).await?;
             let of = |flaw| format!("cluster {}: {flaw}", self.logs[0].cluster_id());
             changes.unknown.extend(self.logs[0].problems.iter().map(of));
             read.append(&mut self.logs);

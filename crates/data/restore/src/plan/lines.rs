@@ -16,7 +16,7 @@ use crate::later_changes::LaterChanges;
 use crate::options::RestoreHost;
 use crate::preflight::Preflight;
 use crate::report::Changes;
-use crate::sparing::{LedgerEvent, PlanLine, lifecycle_event, lines_of, name_of};
+use crate::sparing::{LedgerEvent, PlanLine, erasure_lines, lifecycle_event, name_of};
 use crate::support::damaged;
 
 /// The key of an account has this many bytes before its id.
@@ -25,7 +25,7 @@ const KEY_PREFIX_BYTES: usize = 8;
 impl Preflight<'_> {
     /// Calls `take` with each line, except those of restrictions that have expired by `now`.
     /// Returns how complete the lines are.
-    pub(super) async fn each_line(
+    pub(super) async fn visit_lines(
         &self,
         host: &mut dyn RestoreHost,
         now: Millis,
@@ -60,7 +60,7 @@ impl Preflight<'_> {
             }
         }
         for (name, events) in of_realms {
-            let mut lines = lines_of(&name, events, &[]).into_iter();
+            let mut lines = erasure_lines(&name, events, &[]).into_iter();
             lines.try_for_each(|(line, _)| take(line))?;
         }
         let view = history.view();
@@ -139,16 +139,18 @@ fn lines_of_row(
     let Some(realm) = history.realms.get(&account.realm) else {
         return Ok(Vec::new());
     };
-    if history.is_new(owner)? {
+    if history.is_new_account(owner)? {
         return Ok(Vec::new());
     }
     let name = name_of(&realm.value, Some(&account.id));
     if family == Family::Due {
         let events = serde_json::from_slice(value).map_err(damaged)?;
-        let lines = lines_of(&name, events, &history.steps(&realm.value, &account.id)?);
+        let lines = erasure_lines(&name, events, &history.steps(&realm.value, &account.id)?);
         return Ok(lines.into_iter().map(|(line, _)| line).collect());
     }
     let step = Step::decode(value)?;
     let has_ended = matches!(&step.action, Action::Restrict { after: Some(one), lifts: false, .. } if !one.is_in_force(now));
-    Ok(Vec::from_iter(PlanLine::of(name, &step).filter(|_| !has_ended)))
+    Ok(Vec::from_iter(
+        PlanLine::from_step(name, &step).filter(|_| !has_ended),
+    ))
 }

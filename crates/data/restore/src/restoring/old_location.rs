@@ -11,7 +11,8 @@ use crate::options::{Origin, RestoreHost};
 use crate::preflight::Preflight;
 
 impl Preflight<'_> {
-    /// `view` and `state` are those of the old cluster, before any change is re-applied.
+    /// Completes the ledger and the log archive in the old cluster's backup location. `view` and
+    /// `state` are the old cluster's, before any change is re-applied.
     pub(super) async fn complete_old_location(
         &self,
         view: &dyn View,

@@ -34,7 +34,11 @@ pub(crate) fn lifecycle_event(erasure: &Erasure) -> Option<(Option<&AccountId>, 
 
 /// The lines for the entries about one account or realm, oldest first. Each comes with the
 /// positions of its entries in `events`.
-pub(crate) fn lines_of(name: &str, events: Vec<LedgerEvent>, steps: &[Step]) -> Vec<(PlanLine, Vec<usize>)> {
+pub(crate) fn erasure_lines(
+    name: &str,
+    events: Vec<LedgerEvent>,
+    steps: &[Step],
+) -> Vec<(PlanLine, Vec<usize>)> {
     let mut events = Vec::from_iter(events.into_iter().enumerate());
     events.sort_by_key(|(_, (_, time))| *time);
     let mut lines: Vec<(PlanLine, Vec<usize>)> = Vec::new();
@@ -90,7 +94,7 @@ impl Sparing {
         if self.is_empty() {
             return Ok(Default::default());
         }
-        let unspared = StatesBeforeSparing::of(view, later)?;
+        let unspared = StatesBeforeSparing::read(view, later)?;
         let (mut dropped, mut kept) = (BTreeSet::new(), Vec::new());
         for realm in realm::all(&**view) {
             let rows = RowView::new(view.clone(), Arc::new(realm?));
@@ -110,7 +114,7 @@ impl Sparing {
             }
             for (id, (positions, events)) in subjects {
                 let name = name_of(rows.realm(), id);
-                let lines = lines_of(&name, events, &steps(id)?);
+                let lines = erasure_lines(&name, events, &steps(id)?);
                 match self.spared_entries(&rows, id, &lines)? {
                     Some(spared) => dropped.extend(spared.into_iter().map(|at| positions[at])),
                     None => kept.push(name),

@@ -18,7 +18,8 @@ pub(super) struct RowChanges {
 }
 
 impl RowChanges {
-    /// `states`: only accounts in these states have a row. Empty: all that are not purged.
+    /// Computes the rows to write and to delete. Only accounts in `states` have a row. If it is
+    /// empty, all accounts that are not purged have one.
     pub(super) fn new(changes: Vec<v1::AccountChange>, states: &[v1::AccountState]) -> Result<Self, Error> {
         let mut accounts = BTreeMap::new();
         for change in changes {

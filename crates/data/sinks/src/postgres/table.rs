@@ -10,7 +10,7 @@ use crate::outage::Trouble;
 /// The table with the cursors of all copies in the same schema.
 const CURSOR_TABLE: &str = "holdfast_cursors";
 
-/// PostgreSQL cuts off longer names.
+/// The maximum length of an SQL identifier. PostgreSQL truncates longer names.
 const NAME_BYTES_MAX: usize = 63;
 
 /// Name and type of each column, and its value from `a`, which is the account's JSON.

@@ -155,7 +155,7 @@ impl Log {
                 }
                 self.0.push(("undo", after));
             }
-            run.finish(number, &outcome, &BTreeMap::new());
+            run.record_outcome(number, &outcome, &BTreeMap::new());
         }
         let mut changes = plans.iter().flat_map(|plan| &plan.edit.changes);
         changes.any(|change| change.outcome != Outcome::Done)

@@ -6,7 +6,7 @@ use super::{Clients, Settings, Versioning, no_retries};
 
 /// The setting that chooses each kind of credentials. Left to itself, object_store would ask the
 /// machine's metadata address whenever a variable is missing.
-const CREDENTIALS: [(Key, &str); 5] = [
+const CREDENTIAL_SETTINGS: [(Key, &str); 5] = [
     (Key::Token, "bearer_token"),
     (Key::AccessKey, "access_key"),
     (Key::SasKey, "sas_token"),
@@ -20,7 +20,7 @@ pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, Str
         return Err("AZURE_STORAGE_ACCOUNT_NAME is not set".into());
     }
     let named = settings.get("CREDENTIAL_TYPE").filter(|kind| *kind != "auto");
-    let implied = CREDENTIALS
+    let implied = CREDENTIAL_SETTINGS
         .iter()
         .find(|(key, _)| has(key))
         .map(|(_, kind)| *kind);
@@ -43,7 +43,7 @@ pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, Str
     Ok(Clients {
         client: settings.client(builder.with_config(Key::CredentialType, kind).build())?,
         basic_client: None,
-        versions: settings.versions_or(Versioning::Reported),
+        versions: settings.versioning_or(Versioning::Reported),
         credentials_hint: "",
     })
 }

@@ -5,7 +5,7 @@ use object_store::gcp::GoogleCloudStorageBuilder;
 use super::{Clients, Settings, Versioning, no_retries};
 
 /// With none of these variables, object_store would ask the machine's metadata server.
-const CREDENTIALS: [&str; 5] = [
+const CREDENTIAL_VARS: [&str; 5] = [
     "APPLICATION_CREDENTIALS",
     "SERVICE_ACCOUNT",
     "SERVICE_ACCOUNT_PATH",
@@ -14,7 +14,7 @@ const CREDENTIALS: [&str; 5] = [
 ];
 
 pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, String> {
-    if !CREDENTIALS.iter().any(|name| settings.has(name)) && !settings.is_on("USE_METADATA_SERVER") {
+    if !CREDENTIAL_VARS.iter().any(|name| settings.has(name)) && !settings.is_enabled("USE_METADATA_SERVER") {
         return Err(
             "there are no credentials; set GOOGLE_APPLICATION_CREDENTIALS to the key file of a service account, or \
              GOOGLE_USE_METADATA_SERVER=true for the account of this machine or pod"
@@ -22,7 +22,7 @@ pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, Str
         );
     }
     if let Some(file) = settings.get("APPLICATION_CREDENTIALS") {
-        refuse_other_types(file.trim())?;
+        check_credential_type(file.trim())?;
     }
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_url(url)
@@ -35,13 +35,14 @@ pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, Str
         client: settings.client(builder.build())?,
         basic_client: None,
         // Every answer names a generation, also in a bucket without versions.
-        versions: settings.versions_or(Versioning::RuledOut),
+        versions: settings.versioning_or(Versioning::RuledOut),
         credentials_hint: "",
     })
 }
 
-/// object_store reads only two types of credentials. It reports a file that cannot be read at all.
-fn refuse_other_types(file: &str) -> Result<(), String> {
+/// Refuses a credentials file unless it has one of the two types that object_store supports.
+/// object_store itself reports an unreadable file.
+fn check_credential_type(file: &str) -> Result<(), String> {
     let content = std::fs::read(file).unwrap_or_default();
     let content: serde_json::Value = serde_json::from_slice(&content).unwrap_or_default();
     match content["type"].as_str() {

@@ -5,7 +5,7 @@ use object_store::aws::{AmazonS3Builder, Checksum};
 use super::{Clients, Settings, Versioning, no_retries};
 
 /// With none of these variables, the credentials are those of the machine's role.
-const CREDENTIALS: [&str; 5] = [
+const CREDENTIAL_VARS: [&str; 5] = [
     "ACCESS_KEY_ID",
     "WEB_IDENTITY_TOKEN_FILE",
     "CONTAINER_CREDENTIALS_RELATIVE_URI",
@@ -13,18 +13,18 @@ const CREDENTIALS: [&str; 5] = [
     "SKIP_SIGNATURE",
 ];
 /// Variables with which Amazon's tools find credentials in files. object_store reads no such files.
-const PROFILES: [&str; 3] = ["PROFILE", "DEFAULT_PROFILE", "SHARED_CREDENTIALS_FILE"];
+const PROFILE_VARS: [&str; 3] = ["PROFILE", "DEFAULT_PROFILE", "SHARED_CREDENTIALS_FILE"];
 
 pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, String> {
-    let uses_machine_role = !CREDENTIALS.iter().any(|name| settings.has(name));
-    if uses_machine_role && let Some(name) = PROFILES.iter().find(|name| settings.has(name)) {
+    let uses_machine_role = !CREDENTIAL_VARS.iter().any(|name| settings.has(name));
+    if uses_machine_role && let Some(name) = PROFILE_VARS.iter().find(|name| settings.has(name)) {
         return Err(format!(
             "AWS_{name} is set, but Holdfast reads no profiles; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, as \
              `aws configure export-credentials --format env` prints them, or unset it to use the machine's role"
         ));
     }
-    // object_store would use the machine's role instead.
-    let mut named = CREDENTIALS.iter().filter(|name| settings.has(name));
+    // object_store would ignore incomplete credentials, and use the machine's role instead.
+    let mut named = CREDENTIAL_VARS.iter().filter(|name| settings.has(name));
     if named.all(|name| *name == "CONTAINER_CREDENTIALS_FULL_URI")
         && !uses_machine_role
         && !settings.has("CONTAINER_AUTHORIZATION_TOKEN_FILE")

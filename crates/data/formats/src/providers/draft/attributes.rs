@@ -1,5 +1,5 @@
-//! The fields of a user that become attributes. Those of unknown meaning are examined first, down
-//! to each value in their lists and objects.
+//! Turns the fields of a user into attributes. Fields of unknown meaning are first checked for
+//! secrets, including each value in their lists and objects.
 
 use holdfast_accounts::limits::{ATTRIBUTES_MAX, STRINGS_MAX};
 use serde_json::Value;
@@ -40,13 +40,13 @@ impl AccountDraft {
                 return fields
                     .try_for_each(|(field, value)| self.add_field(&format!("{name}.{field}"), value));
             }
-            (None, value) => self.add_unknown(name, name, value),
+            (None, value) => self.add_unknown_field(name, name, value),
         };
         taken.map_err(|why| format!("{name}: {why}"))
     }
 
     /// Adds a field of unknown meaning as an attribute, after removing any secrets from it.
-    pub(super) fn add_unknown(
+    pub(super) fn add_unknown_field(
         &mut self,
         name: &str,
         attribute: &str,

@@ -177,7 +177,7 @@ impl AccountDraft {
 
     /// Adds a value that says whether the user has a second factor.
     pub(in crate::providers) fn add_factor_flag(&mut self, field: &str, text: &str) {
-        // The column may be the list of the factors.
+        // The column may hold a JSON list of the user's second factors, here an empty one.
         if matches!(text, "[]" | "{}") {
             return;
         }

@@ -194,7 +194,7 @@ fn a_draft_has_counts_but_no_values_and_is_read_back() {
 
     let text = text.replace("= \"undecided\"", "= \"ignore\"");
     let mapping = Mapping::parse("m", &text).unwrap();
-    // What the draft ignores gets no remark.
+    // A column that the drafted mapping ignores gets no remark.
     let without_remarks = |user| Converted {
         remarks: Vec::new(),
         ..user

@@ -1,5 +1,5 @@
-//! Reads JSON objects that are not one per line: in arrays, in lists of users, or simply one after
-//! the other.
+//! Reads JSON objects that are not one per line: objects in arrays, in lists of users, or
+//! concatenated.
 
 use super::{Record, Records, UnparsedRecord};
 use crate::Error;

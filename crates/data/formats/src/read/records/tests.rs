@@ -242,7 +242,7 @@ fn users_are_found_in_a_larger_object() {
 "#;
     let two = owned_positions(&[(1, 5, "a"), (2, 6, "b"), (3, 8, "?")]);
     assert_eq!(user_positions(realm, Service::Keycloak), two);
-    // Everything on one line, in an array of realms, and pages one after the other.
+    // The users are on one line, in an array of realms, or in concatenated pages.
     let line = r#"[{"realm":"a","users":[{"id":"a"}]},{"users":[]},{"id":"b"}]"#;
     assert_eq!(
         user_positions(line, Service::Keycloak),

@@ -12,7 +12,8 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate, X509Version};
 
-/// Checks that the server has the key of its certificate, and what [`Trust`] asks for.
+/// Verifies that the server has the private key of its certificate, and that the certificate
+/// satisfies [`Trust`].
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) algorithms: WebPkiSupportedAlgorithms,
@@ -51,7 +52,11 @@ impl Trust {
     }
 
     /// Whether a CA in the user's file has signed an X.509 version 1 certificate.
-    fn has_signed(&self, certificate: &X509Certificate<'_>, algorithms: &WebPkiSupportedAlgorithms) -> bool {
+    fn has_signed_v1(
+        &self,
+        certificate: &X509Certificate<'_>,
+        algorithms: &WebPkiSupportedAlgorithms,
+    ) -> bool {
         let mut named = self.named.iter().filter_map(|der| parse_certificate(der).ok());
         named.any(|issuer| {
             let is_self_signed = issuer.subject() == issuer.issuer();
@@ -105,7 +110,7 @@ impl ServerCertVerifier for Verifier {
         if trust.named.contains(der) {
             check_validity_period(&certificate, now)?;
         } else if certificate.version() == X509Version::V1 {
-            if !trust.has_signed(&certificate, &self.algorithms) {
+            if !trust.has_signed_v1(&certificate, &self.algorithms) {
                 return Err(CertificateError::UnknownIssuer.into());
             }
             check_validity_period(&certificate, now)?;
