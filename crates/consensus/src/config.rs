@@ -25,7 +25,7 @@ pub struct PeerAddresses {
 }
 
 impl PeerAddresses {
-    /// Whether both have the same addresses.
+    /// Whether `self` and `other` have the same peer, client and admin addresses.
     pub fn same_ports(&self, other: &Self) -> bool {
         (&self.peer, &self.client, &self.admin) == (&other.peer, &other.client, &other.admin)
     }

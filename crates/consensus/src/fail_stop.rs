@@ -46,8 +46,8 @@ impl FailStop {
         Box::new(FailStopView { view, fatal })
     }
 
-    /// Returns an error if the node has failed. It must then write nothing, whatever the cause of
-    /// the failure.
+    /// Returns an error if the node has failed. A failed node must write nothing, whatever the
+    /// cause of the failure.
     fn unless_failed(&self) -> Result<(), EngineError> {
         match self.fatal.reason() {
             Some(message) => {

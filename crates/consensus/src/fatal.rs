@@ -98,7 +98,7 @@ impl FatalSink {
                 return reason;
             }
             if receiver.changed().await.is_err() {
-                // This cannot happen, because the sender is in `self`.
+                // Waiting cannot fail, because `self` holds the channel's sender.
                 std::future::pending::<()>().await;
             }
         }

@@ -8,7 +8,8 @@ use crate::apply::Raft;
 use crate::log::store::LogStore;
 use crate::network::peers::Peers;
 
-/// The shared parts. The failures that must stop the node go to [`Peers::fatal`].
+/// The components that a group's tasks share. Failures that must stop the node go to
+/// [`Peers::fatal`].
 pub(crate) struct GroupParts {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,

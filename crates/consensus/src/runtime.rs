@@ -525,7 +525,7 @@ mod tests {
         put(1);
         put(2);
         assert_eq!(shared.take().await, Some(vec![1, 2]));
-        // A server that waits gets all items that arrive next, and other servers get none of them.
+        // A waiting consumer gets all items that arrive next, and other consumers get none of them.
         let second = tokio::spawn({
             let shared = shared.clone();
             async move { shared.take_after_others().await }
@@ -535,7 +535,7 @@ mod tests {
         assert!(shared.take_waiting().is_empty(), "another server waits for them");
         put(4);
         assert_eq!(second.await.unwrap(), Some(vec![3, 4]));
-        // A waiting server that is dropped does not block the others.
+        // A waiting consumer that is dropped does not block the others.
         let gone = tokio::spawn({
             let shared = shared.clone();
             async move { shared.take().await }

@@ -11,7 +11,7 @@ use crate::type_config::LogId;
 pub struct Leadership {
     /// The newest term seen.
     pub term: u64,
-    /// Its leader, if known.
+    /// The leader of the newest term, if known.
     pub leader: Option<NodeId>,
     /// Whether this node is the leader. It may have been deposed without knowing it yet.
     pub is_me: bool,
@@ -72,7 +72,7 @@ impl LogPosition {
 }
 
 /// A membership id as text: "term-index", or empty before the first.
-pub(crate) fn show_id(id: Option<&LogId>) -> String {
+pub(crate) fn format_id(id: Option<&LogId>) -> String {
     id.map_or_else(String::new, |id| LogPosition::of(id).to_string())
 }
 
@@ -113,7 +113,7 @@ pub enum MemberRole {
 pub struct MemberStatus {
     /// The node.
     pub id: NodeId,
-    /// Whether its vote counts.
+    /// Whether the member's vote counts.
     pub role: MemberRole,
     /// The member's addresses.
     pub addresses: PeerAddresses,
@@ -121,9 +121,9 @@ pub struct MemberStatus {
     pub location: Location,
     /// The last log index that the member is known to have stored. Known only to the leader.
     pub matched: Option<u64>,
-    /// Time since its last answer, milliseconds. Known only to the leader.
+    /// Time since the member's last answer, milliseconds. Known only to the leader.
     pub last_heard_ms: Option<u64>,
-    /// The snapshot being sent to it, if it needs one. Known only to the leader.
+    /// The snapshot being sent to the member, if it needs one. Known only to the leader.
     pub snapshot: Option<SnapshotStatus>,
 }
 
@@ -131,9 +131,9 @@ pub struct MemberStatus {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotStep {
-    /// The leader is sending it.
+    /// The leader is sending the snapshot.
     Sending,
-    /// The member has received all of it and is replacing its state with it.
+    /// The member has received the whole snapshot and is replacing its state with it.
     Installing,
 }
 
@@ -156,11 +156,11 @@ pub struct SnapshotStatus {
 pub struct GroupStatus {
     /// This node.
     pub node_id: NodeId,
-    /// Its role.
+    /// This node's Raft role.
     pub role: Role,
-    /// The newest term it has seen.
+    /// The newest term that this node has seen.
     pub term: u64,
-    /// The node it voted for in that term, and whether that node won.
+    /// The node that this node voted for in the newest term, and whether that node won.
     pub vote: String,
     /// The leader, if known.
     pub leader: Option<NodeId>,
@@ -180,7 +180,7 @@ pub struct GroupStatus {
     pub members: Vec<MemberStatus>,
     /// The id of the membership, as "term-index"; empty before the first.
     pub membership_id: String,
-    /// Whether that membership is known to be committed, so that no new leader can undo it.
+    /// Whether the membership is known to be committed, so that no new leader can undo it.
     pub membership_committed: bool,
     /// The sets of voters. A majority of each must agree. There is one set, or two while a
     /// membership change is half done.

@@ -40,7 +40,7 @@ pub(crate) fn command_trace_ids(command: &Command) -> Vec<String> {
     let events: Vec<Bytes> = match &command.body {
         // All events of a mutation are of one request.
         Body::Mutate(mutation) => mutation.events.first().cloned().into_iter().collect(),
-        Body::Sequenced(sequenced) => sequenced.decode_rows().filter_map(event_in).collect(),
+        Body::Sequenced(sequenced) => sequenced.decode_rows().filter_map(change_event_in).collect(),
         Body::Tick
         | Body::SetClock { .. }
         | Body::ExpireRequests { .. }
@@ -57,7 +57,7 @@ pub(crate) fn command_trace_ids(command: &Command) -> Vec<String> {
 }
 
 /// The record of a change event, if the row is one.
-fn event_in(row: Result<SequencedRow, UnreadableRows>) -> Option<Bytes> {
+fn change_event_in(row: Result<SequencedRow, UnreadableRows>) -> Option<Bytes> {
     match row {
         Ok((Family::Change, _, Some(value))) => Some(envelope::decode(&value).ok()?.body),
         _ => None,
@@ -74,7 +74,7 @@ fn entry_trace_ids(entry: &LogEntry) -> Vec<String> {
 
 /// The trace parent for a message with these entries: that of the newest change among them. Its
 /// parent id is the log index.
-pub(crate) fn entries_parent(entries: &[LogEntry]) -> String {
+pub(crate) fn entries_trace_parent(entries: &[LogEntry]) -> String {
     let newest = entries
         .iter()
         .rev()

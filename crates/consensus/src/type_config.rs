@@ -12,7 +12,7 @@ use crate::config::PeerAddresses;
 use crate::runtime::Runtime;
 
 openraft::declare_raft_types!(
-    /// The list of these types, as openraft expects it.
+    /// The types that Holdfast plugs into openraft.
     pub(crate) TypeConfig:
         D = EncodedCommand,
         R = ApplyReply,

@@ -55,14 +55,14 @@ async fn a_replaced_row_leaves_the_disks_of_an_idle_cluster() {
         assert_eq!(cluster.group(id).purge_log_through(index), Ok(()));
     }
     cluster.write("bob", "marley").await;
-    cluster.assert_equal().await;
+    cluster.assert_states_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_is_still_kept_for_an_absent_member_and_for_the_archive() {
     let mut cluster = Cluster::bootstrap(|config| config.is_log_archived = true).await;
     cluster.write("ada", "lovelace").await;
-    cluster.assert_equal().await;
+    cluster.assert_states_equal().await;
     let (leader, _) = cluster.leader().await;
     let absent = leader % 3 + 1;
     cluster.crash(absent).await;
@@ -75,5 +75,5 @@ async fn the_log_is_still_kept_for_an_absent_member_and_for_the_archive() {
     assert_eq!(group.status().purged, None);
     cluster.start(absent).await;
     purge_until(&group, index, Ok(())).await;
-    cluster.assert_equal().await;
+    cluster.assert_states_equal().await;
 }

@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use crate::support::{CLUSTER, Cluster, Node, put, soon};
 
-fn defaults(_: &mut ConsensusConfig) {}
+fn default_config(_: &mut ConsensusConfig) {}
 
 fn short_log(config: &mut ConsensusConfig) {
     config.log_entries_kept = 20;
@@ -24,7 +24,7 @@ fn short_log(config: &mut ConsensusConfig) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survives_crashes_of_a_follower_and_of_the_leader() {
-    let mut cluster = Cluster::bootstrap(defaults).await;
+    let mut cluster = Cluster::bootstrap(default_config).await;
     let (leader, term) = cluster.leader().await;
     let follower = leader % 3 + 1;
 
@@ -73,7 +73,7 @@ async fn survives_crashes_of_a_follower_and_of_the_leader() {
     cluster.write("after", "failover").await;
     cluster.start(leader).await;
     assert_eq!(cluster.read(leader, "after").await.as_deref(), Some("failover"));
-    cluster.assert_equal().await;
+    cluster.assert_states_equal().await;
 
     // All nodes lose power at once.
     for id in 1..=3 {
@@ -85,7 +85,7 @@ async fn survives_crashes_of_a_follower_and_of_the_leader() {
     for id in 1..=3 {
         assert_eq!(cluster.read(id, "after").await.as_deref(), Some("failover"));
     }
-    cluster.assert_equal().await;
+    cluster.assert_states_equal().await;
     for node in cluster.nodes.values() {
         assert_eq!(node.fatal().reason(), None);
     }
@@ -93,7 +93,7 @@ async fn survives_crashes_of_a_follower_and_of_the_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn proposals_are_pinned_to_their_term() {
-    let cluster = Cluster::bootstrap(defaults).await;
+    let cluster = Cluster::bootstrap(default_config).await;
     let (leader, term) = cluster.leader().await;
     let stale = cluster
         .group(leader)
@@ -113,7 +113,7 @@ async fn proposals_are_pinned_to_their_term() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_minority_neither_reads_nor_writes() {
-    let mut cluster = Cluster::bootstrap(defaults).await;
+    let mut cluster = Cluster::bootstrap(default_config).await;
     let (leader, term) = cluster.leader().await;
     cluster.write("k", "v").await;
     for id in (1..=3).filter(|id| *id != leader) {
@@ -136,7 +136,7 @@ async fn a_minority_neither_reads_nor_writes() {
 /// The followers are a quorum, so they apply entries that the leader's disk has not taken yet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_on_a_slow_leader_includes_what_a_follower_has_shown() {
-    let cluster = Cluster::bootstrap(defaults).await;
+    let cluster = Cluster::bootstrap(default_config).await;
     let (leader, _) = cluster.leader().await;
     cluster.nodes[&leader]
         .disk
@@ -228,12 +228,12 @@ async fn members_are_added_and_removed() {
     cluster.nodes.remove(&leader);
     cluster.write("without", "it").await;
     assert_eq!(cluster.read(4, "without").await.as_deref(), Some("it"));
-    cluster.assert_equal().await;
+    cluster.assert_states_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_hands_over_on_request_and_when_its_disk_is_stuck() {
-    let cluster = Cluster::bootstrap(defaults).await;
+    let cluster = Cluster::bootstrap(default_config).await;
     let (leader, _) = cluster.leader().await;
     let to = leader % 3 + 1;
     cluster.write("k", "v").await;
@@ -291,12 +291,12 @@ async fn a_leader_hands_over_on_request_and_when_its_disk_is_stuck() {
         !matches!(result, Err(ProposeError::NotAppended { .. })),
         "{result:?}"
     );
-    cluster.assert_equal().await;
+    cluster.assert_states_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_sync_stops_the_node() {
-    let cluster = Cluster::bootstrap(defaults).await;
+    let cluster = Cluster::bootstrap(default_config).await;
     let (leader, term) = cluster.leader().await;
     cluster.nodes[&leader]
         .disk
@@ -349,7 +349,7 @@ async fn the_state_of_a_newer_release_is_not_called_damaged() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn directories_and_peers_of_other_clusters_are_refused() {
     let mut node = Node::new(1);
-    node.start(defaults).await;
+    node.start(default_config).await;
     let start = |cluster_id, node_id| {
         let engine: Arc<dyn Engine> = Arc::new(node.disk.open().unwrap());
         let fatal = FatalSink::new();
@@ -376,7 +376,7 @@ async fn directories_and_peers_of_other_clusters_are_refused() {
         .start(|config| config.cluster_id = ClusterId(Uuid::from_u128(7)))
         .await;
     let mut node = Node::new(1);
-    node.start(defaults).await;
+    node.start(default_config).await;
     let members = [(1, node.addresses.clone()), (2, stranger.addresses.clone())].into();
     node.group().initialize(members).await.unwrap();
     let read = node
@@ -391,8 +391,8 @@ async fn directories_and_peers_of_other_clusters_are_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_data_ignores_candidates_that_do_not_know_its_directory() {
     let (mut one, mut two) = (Node::new(1), Node::new(2));
-    one.start(defaults).await;
-    two.start(defaults).await;
+    one.start(default_config).await;
+    two.start(default_config).await;
     let unknown = PeerAddresses {
         directory: None,
         ..two.addresses.clone()
@@ -411,7 +411,7 @@ async fn a_node_without_data_ignores_candidates_that_do_not_know_its_directory()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wiped_node_is_refused_under_its_old_id() {
-    let mut cluster = Cluster::bootstrap(defaults).await;
+    let mut cluster = Cluster::bootstrap(default_config).await;
     let (leader, _) = cluster.leader().await;
     let follower = leader % 3 + 1;
     cluster.write("k", "v").await;
@@ -432,7 +432,7 @@ async fn a_wiped_node_is_refused_under_its_old_id() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wiped_node_does_not_vote_for_a_candidate_it_never_contacted() {
-    let mut cluster = Cluster::bootstrap(defaults).await;
+    let mut cluster = Cluster::bootstrap(default_config).await;
     let (leader, _) = cluster.leader().await;
     let (follower, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     cluster.write("k", "v").await;
@@ -458,7 +458,7 @@ async fn a_wiped_node_does_not_vote_for_a_candidate_it_never_contacted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_removed_itself_makes_no_more_changes() {
-    let mut cluster = Cluster::bootstrap(defaults).await;
+    let mut cluster = Cluster::bootstrap(default_config).await;
     let (leader, _) = cluster.leader().await;
     let other = leader % 3 + 1;
     let group = cluster.group(leader).clone();
@@ -474,7 +474,7 @@ async fn a_leader_that_removed_itself_makes_no_more_changes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_read_fails_when_its_node_stops() {
-    let mut cluster = Cluster::bootstrap(defaults).await;
+    let mut cluster = Cluster::bootstrap(default_config).await;
     let (leader, _) = cluster.leader().await;
     let left = leader % 3 + 1;
     cluster.crash(leader).await;
@@ -515,7 +515,7 @@ async fn restore_older_copy(cluster: &mut Cluster, node: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_restored_from_an_older_copy_stops_only_its_own_node() {
-    let mut cluster = Cluster::bootstrap(defaults).await;
+    let mut cluster = Cluster::bootstrap(default_config).await;
     let (leader, term) = cluster.leader().await;
     let follower = leader % 3 + 1;
     restore_older_copy(&mut cluster, follower).await;
@@ -539,7 +539,7 @@ async fn a_directory_restored_from_an_older_copy_stops_only_its_own_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_restored_from_an_older_copy_cannot_help_elect_a_leader() {
-    let mut cluster = Cluster::bootstrap(defaults).await;
+    let mut cluster = Cluster::bootstrap(default_config).await;
     let (leader, _) = cluster.leader().await;
     let (follower, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     restore_older_copy(&mut cluster, follower).await;
@@ -569,7 +569,7 @@ async fn a_node_restored_from_an_older_copy_cannot_help_elect_a_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_hands_over_when_its_engine_stops_writes() {
-    let cluster = Cluster::bootstrap(defaults).await;
+    let cluster = Cluster::bootstrap(default_config).await;
     let (leader, term) = cluster.leader().await;
     cluster.write("k", "v").await;
     let stall = |stall| {
@@ -596,19 +596,20 @@ async fn a_leader_hands_over_when_its_engine_stops_writes() {
         !matches!(result, Err(ProposeError::NotAppended { .. })),
         "{result:?}"
     );
-    cluster.assert_equal().await;
+    cluster.assert_states_equal().await;
 }
 
 /// The voters that would remain must store an entry before the change begins. Answering heartbeats
 /// is not enough.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_that_would_cost_the_quorum_is_refused() {
-    let mut cluster = Cluster::bootstrap(defaults).await;
+    let mut cluster = Cluster::bootstrap(default_config).await;
     let (leader, term) = cluster.leader().await;
     let (follower, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     let index = cluster.write("k", "v").await;
     let group = cluster.group(leader).clone();
-    // The write needed only one follower. One that is behind would be refused for that reason.
+    // The write needed only one follower, so wait for the other. Otherwise the change could be
+    // refused only because that follower lags.
     let has_it = |member: &MemberStatus| member.id == leader || member.matched >= Some(index);
     while !group.status().members.iter().all(has_it) {
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -660,7 +661,7 @@ async fn a_change_that_would_cost_the_quorum_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unfinished_membership_change_can_be_reverted_without_its_majority() {
-    let mut cluster = Cluster::bootstrap(defaults).await;
+    let mut cluster = Cluster::bootstrap(default_config).await;
     let (leader, term) = cluster.leader().await;
     let (follower, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     cluster.write("k", "v").await;
@@ -700,7 +701,7 @@ async fn an_unfinished_membership_change_can_be_reverted_without_its_majority() 
         .configure(|faults| faults.sync_delay = Duration::ZERO);
     cluster.start(third).await;
     assert_eq!(cluster.read(third, "after").await.as_deref(), Some("it"));
-    cluster.assert_equal().await;
+    cluster.assert_states_equal().await;
     for node in cluster.nodes.values() {
         assert_eq!(node.fatal().reason(), None);
     }
@@ -708,7 +709,7 @@ async fn an_unfinished_membership_change_can_be_reverted_without_its_majority() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_not_handed_to_a_node_that_does_not_answer() {
-    let mut cluster = Cluster::bootstrap(defaults).await;
+    let mut cluster = Cluster::bootstrap(default_config).await;
     let (leader, term) = cluster.leader().await;
     let (follower, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     cluster.write("k", "v").await;
@@ -725,7 +726,7 @@ async fn leadership_is_not_handed_to_a_node_that_does_not_answer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_node_reports_a_leader_when_the_quorum_is_lost() {
-    let mut cluster = Cluster::bootstrap(defaults).await;
+    let mut cluster = Cluster::bootstrap(default_config).await;
     let (leader, _) = cluster.leader().await;
     let (follower, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     cluster.write("k", "v").await;
@@ -733,7 +734,7 @@ async fn no_node_reports_a_leader_when_the_quorum_is_lost() {
     assert_eq!(cluster.group(leader).confirmed_leader(), Some(leader));
     assert_eq!(cluster.group(follower).confirmed_leader(), Some(leader));
     cluster.crash(third).await;
-    // First the leader and then the follower is left alone.
+    // First the leader is the only running node, and then the follower is.
     for (left, gone) in [(leader, follower), (follower, leader)] {
         cluster.crash(gone).await;
         let until = soon();

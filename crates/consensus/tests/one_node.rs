@@ -164,7 +164,8 @@ async fn two_groups_share_a_writer_and_its_syncs() {
             proposals.push(node.put(group, &format!("row {n} of group {group}")));
         }
     }
-    // By then, all of them wait for the writer, even if the machine pauses for half a second.
+    // After this sleep, all proposals wait for the log writer, even if the machine pauses for half
+    // a second.
     tokio::time::sleep(Duration::from_millis(800)).await;
     assert!(
         node.groups

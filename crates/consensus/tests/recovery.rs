@@ -17,7 +17,7 @@ use holdfast_types::{ClusterId, Family, Millis, ShardId};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::support::{CLUSTER, Cluster, account, encoded, put, soon};
+use crate::support::{CLUSTER, Cluster, account, encode_mutation, put, soon};
 
 const SHARD: ShardId = ShardId(0);
 
@@ -44,7 +44,7 @@ async fn the_last_node_becomes_a_new_cluster_with_its_whole_log() {
     let deadline = Instant::now() + Duration::from_secs(1);
     let (first, second) = futures::join!(
         group.propose(sequenced, term, deadline),
-        group.propose(encoded(entry), term, deadline),
+        group.propose(encode_mutation(entry), term, deadline),
     );
     assert!(first.is_err() && second.is_err());
 

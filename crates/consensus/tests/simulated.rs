@@ -95,7 +95,7 @@ async fn leader(members: &BTreeMap<NodeId, Member>, except: Option<NodeId>) -> (
 }
 
 /// Proposes `range` one by one, and retries each until it is committed. Returns the log indexes.
-async fn write(
+async fn commit_rows(
     members: &BTreeMap<NodeId, Member>,
     except: Option<NodeId>,
     range: std::ops::Range<u64>,
@@ -116,7 +116,7 @@ async fn write(
     indexes
 }
 
-fn group_of(count: u64) -> BTreeMap<NodeId, Member> {
+fn start_members(count: u64) -> BTreeMap<NodeId, Member> {
     let addresses: BTreeMap<_, _> = (1..=count)
         .map(|id| {
             (
@@ -151,14 +151,14 @@ async fn wait_running(member: &Member) -> Group {
 }
 
 async fn run_failures() -> (Vec<u64>, State) {
-    let members = group_of(3);
-    let mut indexes = write(&members, None, 0..30).await;
+    let members = start_members(3);
+    let mut indexes = commit_rows(&members, None, 0..30).await;
 
     let (first, _, _) = leader(&members, None).await;
     crash(&members[&first]);
-    indexes.extend(write(&members, Some(first), 30..60).await);
+    indexes.extend(commit_rows(&members, Some(first), 30..60).await);
     Handle::current().restart(members[&first].node.id());
-    indexes.extend(write(&members, None, 60..90).await);
+    indexes.extend(commit_rows(&members, None, 60..90).await);
 
     let (_, group, _) = leader(&members, None).await;
     let deadline = Instant::now() + Duration::from_secs(30);
@@ -184,8 +184,8 @@ async fn run_failures() -> (Vec<u64>, State) {
 
 /// How long a follower lags after an absence, for absences of many lengths.
 async fn measure_absence_lags() -> Vec<Duration> {
-    let members = group_of(3);
-    write(&members, None, 0..10).await;
+    let members = start_members(3);
+    commit_rows(&members, None, 0..10).await;
     let (leading, ..) = leader(&members, None).await;
     let follower = &members[&(leading % 3 + 1)];
     let mut lags = Vec::new();
@@ -193,13 +193,13 @@ async fn measure_absence_lags() -> Vec<Duration> {
         crash(follower);
         let since = Instant::now();
         while since.elapsed() < away {
-            write(&members, None, 10..11).await;
+            commit_rows(&members, None, 10..11).await;
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         Handle::current().restart(follower.node.id());
         let group = wait_running(follower).await;
         let back = Instant::now();
-        let index = write(&members, None, 11..12).await[0];
+        let index = commit_rows(&members, None, 11..12).await[0];
         let deadline = back + Duration::from_secs(30);
         group.wait_applied(index, deadline).await.unwrap();
         lags.push(back.elapsed());
@@ -215,8 +215,8 @@ async fn measure_absence_lags() -> Vec<Duration> {
 /// Hands over leadership several times while clients read, and returns the longest time that a read
 /// took.
 async fn measure_handovers() -> Duration {
-    let members = group_of(3);
-    write(&members, None, 0..10).await;
+    let members = start_members(3);
+    commit_rows(&members, None, 0..10).await;
     let longest = Arc::new(Mutex::new(Duration::ZERO));
     for _ in 0..20 {
         let (_, group, _) = leader(&members, None).await;
@@ -246,8 +246,8 @@ async fn measure_handovers() -> Duration {
 /// Lets each of five voters run only in short bursts, as a limit on its CPU time does. Returns by
 /// how much the term rises in a minute.
 async fn count_starved_terms() -> u64 {
-    let members = group_of(5);
-    write(&members, None, 0..10).await;
+    let members = start_members(5);
+    commit_rows(&members, None, 0..10).await;
     let (_, _, first_term) = leader(&members, None).await;
     let until = Instant::now() + Duration::from_secs(60);
     let throttle = |member: &Member| {
@@ -265,7 +265,7 @@ async fn count_starved_terms() -> u64 {
     for throttled in members.values().map(throttle).collect::<Vec<_>>() {
         throttled.await.unwrap();
     }
-    write(&members, None, 10..11).await;
+    commit_rows(&members, None, 10..11).await;
     leader(&members, None).await.2 - first_term
 }
 

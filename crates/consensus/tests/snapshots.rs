@@ -20,7 +20,7 @@ fn short_log(config: &mut ConsensusConfig) {
 
 /// A cluster with one follower that is down and needs entries that the others have purged. Returns
 /// the cluster, the leader and that follower.
-async fn behind_the_purged_log() -> (Cluster, NodeId, NodeId) {
+async fn cluster_with_stale_follower() -> (Cluster, NodeId, NodeId) {
     let mut cluster = Cluster::bootstrap(short_log).await;
     let (leader, _) = cluster.leader().await;
     let follower = leader % 3 + 1;
@@ -51,7 +51,7 @@ async fn wait_for_purges(cluster: &Cluster, nodes: impl Iterator<Item = NodeId>)
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_behind_the_purged_log_gets_a_snapshot() {
-    let (mut cluster, _, follower) = behind_the_purged_log().await;
+    let (mut cluster, _, follower) = cluster_with_stale_follower().await;
     cluster.start(follower).await;
     assert_eq!(
         cluster.read(follower, "k199").await.map(|value| value.len()),
@@ -68,7 +68,7 @@ async fn a_follower_behind_the_purged_log_gets_a_snapshot() {
         assert!(Instant::now() < until, "the status shows no snapshot");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    cluster.assert_equal().await;
+    cluster.assert_states_equal().await;
 
     // The installed state survives, and so do later entries.
     cluster.write("later", "value").await;
@@ -79,12 +79,12 @@ async fn a_follower_behind_the_purged_log_gets_a_snapshot() {
         cluster.read(follower, "k0").await.map(|value| value.len()),
         Some(10_000)
     );
-    cluster.assert_equal().await;
+    cluster.assert_states_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_cannot_read_its_state_is_replaced() {
-    let (mut cluster, leader, follower) = behind_the_purged_log().await;
+    let (mut cluster, leader, follower) = cluster_with_stale_follower().await;
     assert!(cluster.nodes[&leader].disk.flip_bit_in(Family::Account));
     cluster.start(follower).await;
     let fatal = cluster.nodes[&leader].fatal().clone();
@@ -105,7 +105,7 @@ async fn a_leader_that_cannot_read_its_state_is_replaced() {
 /// The snapshot arrives, however long it takes and however much is written meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_installs_slowly_catches_up_under_load() {
-    let (mut cluster, leader, follower) = behind_the_purged_log().await;
+    let (mut cluster, leader, follower) = cluster_with_stale_follower().await;
     let writing = tokio::spawn({
         let (group, term) = (cluster.group(leader).clone(), cluster.leader().await.1);
         async move {
@@ -143,17 +143,18 @@ async fn a_member_that_installs_slowly_catches_up_under_load() {
 
 /// The id of the node that joins.
 const NEW_NODE: NodeId = 4;
-/// The rows in the snapshot for that node. Together they fill all buffers on the way.
+/// The number of rows in the snapshot for the joining node. They fill all network buffers.
 const ROWS: usize = 200;
 const ROW_BYTES: usize = 60_000;
 /// A connection is held up after this many bytes. Only a snapshot has so many.
 const UNBLOCKED_BYTES: usize = 1 << 20;
-/// Longer than it takes to close another connection that answers no pings.
-const PAUSE: Duration = Duration::from_secs(5);
+/// How long the link is stalled: longer than the timeout after which other connections are closed
+/// if they answer no pings.
+const LINK_STALL: Duration = Duration::from_secs(5);
 
 /// A cluster whose leader is in the middle of sending a snapshot to a new node, and the link to
 /// that node, which holds the snapshot up.
-async fn sending_a_snapshot(adjust: fn(&mut ConsensusConfig)) -> (Cluster, Proxy) {
+async fn cluster_sending_snapshot(adjust: fn(&mut ConsensusConfig)) -> (Cluster, Proxy) {
     let mut cluster = Cluster::bootstrap(adjust).await;
     for n in 0..ROWS {
         cluster.write(&format!("k{n}"), &"x".repeat(ROW_BYTES)).await;
@@ -183,15 +184,15 @@ async fn catches_up_at_first_try(cluster: &Cluster, link: &Proxy) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_continues_after_a_pause_of_the_network() {
-    let (cluster, link) = sending_a_snapshot(short_log).await;
-    tokio::time::sleep(PAUSE).await;
+    let (cluster, link) = cluster_sending_snapshot(short_log).await;
+    tokio::time::sleep(LINK_STALL).await;
     link.release();
     assert!(catches_up_at_first_try(&cluster, &link).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_continues_after_the_disk_of_the_receiver_has_stalled() {
-    let (cluster, link) = sending_a_snapshot(|config| {
+    let (cluster, link) = cluster_sending_snapshot(|config| {
         short_log(config);
         config.snapshot_silence_ms_max = 3_000;
         config.snapshot_install_ms_max = 60_000;
@@ -200,14 +201,14 @@ async fn a_snapshot_continues_after_the_disk_of_the_receiver_has_stalled() {
     let disk = &cluster.nodes[&NEW_NODE].disk;
     disk.configure(|faults| faults.sync_stalled = true);
     link.release();
-    tokio::time::sleep(PAUSE).await;
+    tokio::time::sleep(LINK_STALL).await;
     disk.configure(|faults| faults.sync_stalled = false);
     assert!(catches_up_at_first_try(&cluster, &link).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_is_given_up_if_the_disk_of_the_receiver_stalls_for_too_long() {
-    let (cluster, link) = sending_a_snapshot(|config| {
+    let (cluster, link) = cluster_sending_snapshot(|config| {
         short_log(config);
         config.snapshot_silence_ms_max = 1_000;
         config.snapshot_install_ms_max = 1_500;
@@ -237,7 +238,7 @@ fn sent_bytes(cluster: &Cluster, leader: NodeId) -> Option<u64> {
 /// The log is purged far beyond the snapshot, unless the leader keeps it for the member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_continues_after_a_power_cut_of_the_receiver_at_90_percent() {
-    let (mut cluster, link) = sending_a_snapshot(|config| {
+    let (mut cluster, link) = cluster_sending_snapshot(|config| {
         short_log(config);
         config.snapshot_install_ms_max = 60_000;
     })
@@ -260,12 +261,12 @@ async fn a_snapshot_continues_after_a_power_cut_of_the_receiver_at_90_percent() 
         Some("value")
     );
     assert!(link.bytes() < all / 10 * 12, "{} bytes were sent", link.bytes());
-    cluster.assert_equal().await;
+    cluster.assert_states_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_is_too_small_is_refused_before_any_row_is_sent() {
-    let (mut cluster, leader, _) = behind_the_purged_log().await;
+    let (mut cluster, leader, _) = cluster_with_stale_follower().await;
     let node = Node::new(NEW_NODE);
     node.disk
         .configure(|faults| faults.capacity_bytes = Some(3 << 19));

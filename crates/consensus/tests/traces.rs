@@ -31,7 +31,7 @@ impl io::Write for Log {
 }
 
 impl Log {
-    /// Waits for a line that contains all of these.
+    /// Waits for a log line that contains all of `parts`.
     async fn wait_for(&self, parts: &[&str]) {
         let until = soon();
         loop {
@@ -52,7 +52,7 @@ const WRITE_TRACE_ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const READ_TRACE_ID: &str = "5cf92f3577b34da6a3ce929d0e0e4737";
 const TRANSFER_TRACE_ID: &str = "6df92f3577b34da6a3ce929d0e0e4738";
 
-fn parent(trace_id: &str) -> String {
+fn trace_parent(trace_id: &str) -> String {
     format!("00-{trace_id}-00f067aa0ba902b7-01")
 }
 
@@ -60,7 +60,7 @@ fn parent(trace_id: &str) -> String {
 #[tokio::test(start_paused = true)]
 async fn a_trace_is_found_on_every_member() {
     // Tokio jumps to its next timer whenever it looks at the sockets, even if a message has
-    // arrived. This timer is always near.
+    // arrived. This task keeps a timer due soon, so that the jumps stay small.
     tokio::spawn(async {
         loop {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -77,10 +77,10 @@ async fn a_trace_is_found_on_every_member() {
     // decide for all whether it is wanted. That thread may belong to another test.
     let _second = Dispatch::new(NoSubscriber::new());
     let _only_on_this_thread = dispatcher::set_default(&Dispatch::new(subscriber));
-    follow_requests(&log).await;
+    check_traced_requests(&log).await;
 }
 
-async fn follow_requests(log: &Log) {
+async fn check_traced_requests(log: &Log) {
     let cluster = Cluster::bootstrap(|_: &mut ConsensusConfig| {}).await;
     let (leader, term) = cluster.leader().await;
     let follower = leader % 3 + 1;
@@ -126,7 +126,7 @@ async fn follow_requests(log: &Log) {
     }
 
     let read = cluster.group(follower).read_barrier(soon());
-    traced(parent(READ_TRACE_ID), read).await.unwrap();
+    traced(trace_parent(READ_TRACE_ID), read).await.unwrap();
     log.wait_for(&[
         READ_TRACE_ID,
         "read_index",
@@ -137,7 +137,7 @@ async fn follow_requests(log: &Log) {
     let transfer = cluster
         .group(leader)
         .transfer_leadership(Some(follower), &[], soon());
-    traced(parent(TRANSFER_TRACE_ID), transfer).await.unwrap();
+    traced(trace_parent(TRANSFER_TRACE_ID), transfer).await.unwrap();
     log.wait_for(&[
         TRANSFER_TRACE_ID,
         "transfer_leader",

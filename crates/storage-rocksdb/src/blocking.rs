@@ -1,6 +1,6 @@
 //! Keeps the async runtime's threads free while RocksDB waits for the disk.
 //!
-//! Rows that requests need are read on dedicated threads ([`Readers`]). Any other call that may
+//! Rows that requests need are read on dedicated threads ([`ReaderPool`]). Any other call that may
 //! block first moves its thread's tasks to another thread. Otherwise a slow disk would also delay
 //! Raft, and requests that can be served from memory.
 
@@ -49,7 +49,7 @@ pub(crate) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
 ///
 /// All runnable calls queue their reads before any thread is woken, and get their rows together. So
 /// the cache misses of a batch cost one thread switch, not one per call.
-pub(crate) struct Readers {
+pub(crate) struct ReaderPool {
     places: Arc<Semaphore>,
     /// How long recent reads took on average, nanoseconds.
     read_nanos: Arc<AtomicU64>,
@@ -58,24 +58,24 @@ pub(crate) struct Readers {
 }
 
 /// Reads some rows, and returns a closure that delivers them to the caller.
-type ReadJob = Box<dyn FnOnce() -> Delivery + Send>;
-type Delivery = Box<dyn FnOnce() + Send>;
+type ReadJob = Box<dyn FnOnce() -> ResultCallback + Send>;
+type ResultCallback = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
 struct Queue {
-    /// The queued parts, each with its number of reads.
+    /// The queued read jobs, each with its number of reads.
     parts: VecDeque<(ReadJob, usize)>,
     /// The number of reads that are queued or in progress.
     unfinished: usize,
     threads: usize,
-    /// When a part last completed, or when the first thread started.
+    /// When a read job last completed, or when the first thread started.
     progress: Option<Instant>,
     /// Results that await delivery. They are kept here so that another thread can deliver them if
     /// their own thread blocks on its next read.
-    finished: Vec<Delivery>,
+    finished: Vec<ResultCallback>,
 }
 
-fn deliver(queue: &mut MutexGuard<'_, Queue>) {
+fn deliver_results(queue: &mut MutexGuard<'_, Queue>) {
     let finished = std::mem::take(&mut queue.finished);
     if !finished.is_empty() {
         MutexGuard::unlocked(queue, || finished.into_iter().for_each(|give| give()));
@@ -93,16 +93,16 @@ fn run_read_jobs(queue: &Mutex<Queue>) {
         queue.unfinished -= reads;
         let now = *queue.progress.insert(Instant::now());
         if queue.parts.is_empty() || now - since >= WORK_PER_THREAD {
-            deliver(&mut queue);
+            deliver_results(&mut queue);
             since = Instant::now();
         }
     }
     queue.threads -= 1;
 }
 
-/// Wakes the reader threads when dropped, so that no part is left in the queue if its caller is
+/// Wakes the reader threads when dropped, so that no read job is left in the queue if its caller is
 /// cancelled.
-struct WakeOnDrop<'r>(&'r Readers);
+struct WakeOnDrop<'r>(&'r ReaderPool);
 
 impl Drop for WakeOnDrop<'_> {
     fn drop(&mut self) {
@@ -110,9 +110,9 @@ impl Drop for WakeOnDrop<'_> {
     }
 }
 
-impl Readers {
+impl ReaderPool {
     pub(crate) fn new() -> Self {
-        Readers {
+        ReaderPool {
             places: Arc::new(Semaphore::new(READS_MAX)),
             read_nanos: Arc::new(AtomicU64::new(nanos(WORK_PER_THREAD))),
             cores: available_parallelism().map_or(2, usize::from),
@@ -127,7 +127,7 @@ impl Readers {
             return;
         };
         let mut queue = self.queue.lock();
-        deliver(&mut queue);
+        deliver_results(&mut queue);
         let now = Instant::now();
         if queue.threads == 0 {
             queue.progress = Some(now);
@@ -222,11 +222,11 @@ mod tests {
 
     use super::*;
 
-    fn on_two_cores(read_nanos: u64) -> Readers {
-        Readers {
+    fn two_core_readers(read_nanos: u64) -> ReaderPool {
+        ReaderPool {
             read_nanos: Arc::new(read_nanos.into()),
             cores: 2,
-            ..Readers::new()
+            ..ReaderPool::new()
         }
     }
 
@@ -252,14 +252,14 @@ mod tests {
             *item
         };
         assert_eq!(
-            on_two_cores(1_000_000).read_all(&items, read).await.unwrap(),
+            two_core_readers(1_000_000).read_all(&items, read).await.unwrap(),
             items
         );
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_backlog_of_quick_reads_gets_one_thread_for_each_core() {
-        let readers = on_two_cores(20_000);
+        let readers = two_core_readers(20_000);
         let threads = readers.read_all(&[(); 4_000], |()| std::thread::current().id());
         let threads = std::collections::HashSet::<_>::from_iter(threads.await.unwrap());
         assert!(threads.len() <= 2, "{}", threads.len());
@@ -267,7 +267,7 @@ mod tests {
 
     #[tokio::test]
     async fn quick_reads_go_on_while_all_threads_are_stalled() {
-        let (readers, disk) = (on_two_cores(20_000), Arc::new(tokio::sync::RwLock::new(())));
+        let (readers, disk) = (two_core_readers(20_000), Arc::new(tokio::sync::RwLock::new(())));
         let stall = disk.clone().write_owned().await;
         let stalled = readers.read_all(&[(); 50], move |()| drop(disk.blocking_read()));
         let quick = async {
@@ -282,7 +282,7 @@ mod tests {
 
     #[tokio::test]
     async fn quick_reads_of_several_requests_share_a_thread() {
-        let readers = Readers::new();
+        let readers = ReaderPool::new();
         readers.read_nanos.store(1_000, Ordering::Relaxed);
         let thread = |_: &()| std::thread::current().id();
         let (first, second) = tokio::join!(readers.read_all(&[()], thread), readers.read_all(&[()], thread));
@@ -291,7 +291,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_reads_of_a_caller_that_leaves_do_not_stay_in_the_queue() {
-        let (readers, (sender, done)) = (Readers::new(), mpsc::channel());
+        let (readers, (sender, done)) = (ReaderPool::new(), mpsc::channel());
         let mut reading = Box::pin(readers.read_all(&[()], move |()| sender.send("read")));
         let polled = std::future::poll_fn(|context| Poll::Ready(reading.as_mut().poll(context))).await;
         assert!(polled.is_pending());
@@ -308,14 +308,14 @@ mod tests {
     async fn a_caller_may_have_more_reads_than_there_are_places() {
         let items: Vec<usize> = (0..2 * READS_MAX).collect();
         assert_eq!(
-            Readers::new().read_all(&items, |item| *item).await.unwrap(),
+            ReaderPool::new().read_all(&items, |item| *item).await.unwrap(),
             items
         );
     }
 
     #[tokio::test]
     async fn quick_reads_share_a_thread() {
-        let readers = Readers::new();
+        let readers = ReaderPool::new();
         readers.read_nanos.store(1_000, Ordering::Relaxed);
         let threads = readers.read_all(&[(); 32], |()| std::thread::current().id());
         let threads = threads.await.unwrap();

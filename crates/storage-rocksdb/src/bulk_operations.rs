@@ -119,7 +119,7 @@ pub(crate) fn clear(core: &Core, family: Family) -> Result<(), EngineError> {
         return Ok(());
     }
     core.db
-        .recreate(family, &core.tuning.family(family))
+        .recreate(family, &core.tuning.family_options(family))
         .map_err(|error| core.failure_state.stop_rocks("clearing a family", &error))
 }
 

@@ -6,7 +6,7 @@ use holdfast_types::Family;
 use parking_lot::RwLock;
 
 use crate::ballast::Ballast;
-use crate::blocking::Readers;
+use crate::blocking::ReaderPool;
 use crate::failure_state::FailureState;
 use crate::families::{Handle, Store};
 use crate::kept::KeptDirectories;
@@ -22,7 +22,7 @@ pub(crate) struct Core {
     /// Writers share this lock. An ingest holds it exclusively, because no batch may be written
     /// during it.
     pub(crate) writers: RwLock<()>,
-    pub(crate) readers: Readers,
+    pub(crate) readers: ReaderPool,
     pub(crate) mark: SyncMark,
     /// The size of the log files at the last [`list_files`](crate::usage::list_files).
     pub(crate) wal_bytes: AtomicU64,

@@ -46,7 +46,7 @@ pub(crate) fn store_exists(db: &Path, synced_through: u64) -> Result<bool, Engin
     }
 }
 
-/// Turns RocksDB's error on opening an existing store into ours.
+/// Converts RocksDB's error on opening an existing store into an [`EngineError`].
 pub(crate) fn open_error(db: &Path, error: &rocksdb::Error) -> EngineError {
     let said = error.as_ref();
     let gone = says_file_missing(said);
@@ -79,7 +79,7 @@ pub(crate) struct OpenFailure {
 }
 
 impl OpenFailure {
-    /// For a store that RocksDB did not open.
+    /// Builds the failure from the error with which RocksDB refused to open the store.
     pub(crate) fn from_rocks(db: &Path, error: &rocksdb::Error) -> Self {
         let file = damaged_path(db, error.as_ref());
         OpenFailure {
@@ -107,7 +107,7 @@ pub(crate) fn check_live_files(path: &Path, db: &Db) -> Result<(), OpenFailure> 
         let found = match fs::metadata(&file) {
             Ok(found) => found.len(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                // A compaction may have replaced it since the listing.
+                // A compaction may have replaced the file since the listing.
                 if !files()?.contains_key(&name) {
                     continue;
                 }

@@ -19,7 +19,7 @@ use holdfast_types::Family;
 use parking_lot::RwLock;
 
 use crate::ballast::Ballast;
-use crate::blocking::Readers;
+use crate::blocking::ReaderPool;
 use crate::database::Core;
 use crate::diagnosis;
 use crate::errors::read_damage;
@@ -85,7 +85,7 @@ impl RocksEngine {
         let kept = KeptDirectories::find(layout.root())?;
         let ballast = Ballast::new(layout.ballast(), options.ballast_bytes);
         adjust_ballast_at_start(&ballast, layout.root())?;
-        let mark = SyncMark::open(&layout.mark())?;
+        let mark = SyncMark::open(&layout.sync_mark_path())?;
         let tuning = Tuning::new(options.memory_budget_bytes);
         let db = open_rocks(&layout, &tuning, mark.sequence())?;
         layout.empty_ingest_directory()?;
@@ -103,7 +103,7 @@ impl RocksEngine {
             tuning,
             failure_state: FailureState::new(layout.damage_note()),
             writers: RwLock::default(),
-            readers: Readers::new(),
+            readers: ReaderPool::new(),
             mark,
             wal_bytes: 0.into(),
             ballast,
@@ -133,7 +133,7 @@ impl RocksEngine {
     /// For tests of fail-stop: the next sync fails as if the operating system had reported an
     /// error.
     pub fn fail_next_sync(&self) {
-        self.syncer.fail_next();
+        self.syncer.fail_next_sync();
     }
 
     /// Deletes the ballast, for an operator who needs the space now, and returns the number of
@@ -218,11 +218,11 @@ fn open_rocks(layout: &Layout, tuning: &Tuning, synced_through: u64) -> Result<D
             });
         }
         // `wal_gap` needs a directory without logs, and the ingest directory never contains any.
-        wal_gap::close(&path, &layout.ingest(), synced_through)?;
+        wal_gap::truncate_after_gap(&path, &layout.ingest(), synced_through)?;
     }
     let open = || {
         let db = tuning
-            .database(!exists)
+            .database_options(!exists)
             .and_then(|options| Db::open_cf_descriptors(&options, &path, tuning.families()))
             .map_err(|error| diagnosis::OpenFailure::from_rocks(&path, &error))?;
         diagnosis::check_live_files(&path, &db)?;
@@ -297,7 +297,7 @@ impl Engine for RocksEngine {
     }
 
     fn usage(&self) -> Result<Usage, EngineError> {
-        usage::record(&self.core)
+        usage::measure_and_publish(&self.core)
     }
 
     fn stall(&self) -> Stall {

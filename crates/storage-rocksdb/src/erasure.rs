@@ -73,7 +73,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
         let tuning = Tuning::new(0);
-        let options = tuning.database(true).unwrap();
+        let options = tuning.database_options(true).unwrap();
         let db = Db::open_cf_descriptors(&options, path, tuning.families()).unwrap();
         let accounts = &db.cf_handle(Family::Account.name()).unwrap();
         db.put_cf(accounts, "ada", "lovelace".repeat(100)).unwrap();

@@ -21,7 +21,7 @@ const DISK_FULL_REMEDY: &str = "The disk is full, or its quota is used up, but t
 pub(crate) fn with_remedy(message: String) -> String {
     if says_disk_full(&message) {
         format!("{message}. {DISK_FULL_REMEDY}")
-    } else if let Some(remedy) = open_files::remedy(&message) {
+    } else if let Some(remedy) = open_files::limit_remedy(&message) {
         format!("{message}. {remedy}")
     } else {
         message

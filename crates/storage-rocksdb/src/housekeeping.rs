@@ -13,7 +13,7 @@ use crate::{erasure, open_files, syncer, usage};
 
 /// How often the size of the cache is adjusted.
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
-/// Number of ticks in a round. The file system and RocksDB are queried once per round.
+/// Number of ticks between two queries of the file system and RocksDB (one *round*).
 const TICKS_PER_ROUND: u32 = 20;
 /// Number of rounds in an hour. Old files are checked, and warnings are repeated, once an hour.
 const ROUNDS_PER_HOUR: u64 = 720;
@@ -40,10 +40,10 @@ impl Housekeeping {
             };
             while (0..TICKS_PER_ROUND).all(tick) {
                 let files = usage::list_files(&core);
-                run_round(&core);
+                run_periodic_tasks(&core);
                 report_background_errors(&core, &mut errors);
                 if round.is_multiple_of(ROUNDS_PER_HOUR) {
-                    report_files(files);
+                    warn_of_open_file_limit(files);
                     compact_old_tables(&core);
                 }
                 round += 1;
@@ -68,10 +68,10 @@ impl Drop for Housekeeping {
 
 /// Failures are logged and do not stop the engine, because the stored rows do not depend on metrics
 /// or the ballast.
-fn run_round(core: &Core) {
-    match usage::record(core) {
+fn run_periodic_tasks(core: &Core) {
+    match usage::measure_and_publish(core) {
         Ok(usage) => {
-            core.kept.release_costly(&usage, SystemTime::now());
+            core.kept.release_costly_views(&usage, SystemTime::now());
             adjust_ballast(core, usage.disk_free_bytes.unwrap_or(u64::MAX));
         }
         Err(error) => tracing::warn!(%error, "cannot measure the storage engine's usage"),
@@ -93,8 +93,8 @@ fn report_background_errors(core: &Core, before: &mut u64) {
     }
 }
 
-fn report_files(listed: Result<u64, EngineError>) {
-    match listed.map(open_files::shortage) {
+fn warn_of_open_file_limit(listed: Result<u64, EngineError>) {
+    match listed.map(open_files::limit_warning) {
         Ok(None) => {}
         Ok(Some(shortage)) => tracing::warn!("{shortage}"),
         Err(error) => tracing::warn!(%error, "cannot count the storage engine's files"),

@@ -32,13 +32,14 @@ use crate::database::Core;
 use crate::engine::RocksEngine;
 use crate::families::{Db, Handle};
 use crate::file_system::{disk_at, sync_directory};
-use crate::scan::{READAHEAD_BYTES, successor};
+use crate::scan::{READAHEAD_BYTES, next_key};
 
 /// The directory of all kept views, in the data directory.
 pub(crate) const KEPT_VIEWS: &str = "kept";
 /// The file that says that a view is complete.
 const MARKER_FILE: &str = "KEPT";
-/// A view is read in the order of its keys, so it needs about one table per level at a time.
+/// The limit on open files per view. A view is read in key order, so it needs about one table per
+/// level at a time.
 const OPEN_FILES_MAX: i32 = 48;
 
 /// The directories of the kept views.
@@ -65,13 +66,13 @@ impl KeptDirectories {
             disk_total_bytes: Some(disk.total_bytes),
             ..Usage::default()
         };
-        kept.release_costly(&usage, SystemTime::now());
+        kept.release_costly_views(&usage, SystemTime::now());
         Ok(kept)
     }
 
     /// Releases the views that are idle too long or pin too much space, and deletes incomplete
     /// views left by a crash.
-    pub(crate) fn release_costly(&self, usage: &Usage, now: SystemTime) {
+    pub(crate) fn release_costly_views(&self, usage: &Usage, now: SystemTime) {
         // Creating a view holds the lock while it waits for a flush. If so, skip this round.
         let Some(mut opened) = self.opened.try_lock() else {
             return;
@@ -81,8 +82,8 @@ impl KeptDirectories {
             let name = directory.file_name().to_string_lossy().into_owned();
             let mark = directory.path().join(MARKER_FILE);
             if opened.contains_key(&name) {
-                // At worst, the view is released too early.
-                let _ = touch(&mark, now);
+                // A failure is ignored: at worst, the view is released too early.
+                let _ = set_modified_time(&mark, now);
             }
             let idle = match fs::metadata(&mark).and_then(|mark| mark.modified()) {
                 // The clock may have been set back.
@@ -103,7 +104,7 @@ impl KeptDirectories {
     }
 
     /// Calls `look` with the directory of all views, while none is created or released.
-    pub(crate) fn while_unchanged<T>(&self, look: impl FnOnce(&Path) -> T) -> T {
+    pub(crate) fn with_views_locked<T>(&self, look: impl FnOnce(&Path) -> T) -> T {
         let _opened = self.opened.lock();
         look(&self.root)
     }
@@ -148,13 +149,13 @@ fn entries(directory: &Path) -> impl Iterator<Item = fs::DirEntry> + use<> {
     fs::read_dir(directory).into_iter().flatten().flatten()
 }
 
-fn touch(mark: &Path, now: SystemTime) -> io::Result<()> {
+fn set_modified_time(mark: &Path, now: SystemTime) -> io::Result<()> {
     File::options().write(true).open(mark)?.set_modified(now)
 }
 
 fn open(core: &Arc<Core>, opened: &mut OpenViews, name: &str) -> io::Result<Option<Box<dyn View>>> {
     let directory = core.kept.root.join(name);
-    match touch(&directory.join(MARKER_FILE), SystemTime::now()) {
+    match set_modified_time(&directory.join(MARKER_FILE), SystemTime::now()) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other?,
     }
@@ -259,11 +260,11 @@ impl View for KeptView {
         };
         let lower = match from {
             Bound::Included(key) => key.to_vec(),
-            Bound::Excluded(key) => successor(key),
+            Bound::Excluded(key) => next_key(key),
             Bound::Unbounded => Vec::new(),
         };
         let upper = match to {
-            Bound::Included(key) => Some(successor(key)),
+            Bound::Included(key) => Some(next_key(key)),
             Bound::Excluded(key) => Some(key.to_vec()),
             Bound::Unbounded => None,
         };
@@ -321,7 +322,7 @@ mod tests {
                 disk_total_bytes: Some(1 << 40),
                 ..Usage::default()
             };
-            kept.release_costly(&usage, now);
+            kept.release_costly_views(&usage, now);
             let mut names: Vec<_> = entries(&kept.root).map(|view| view.file_name()).collect();
             names.sort();
             names

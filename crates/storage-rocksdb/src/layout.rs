@@ -98,12 +98,12 @@ impl Layout {
         self.ingest().join("entering.sst")
     }
 
-    /// The synced-through mark.
-    pub(crate) fn mark(&self) -> PathBuf {
+    /// The path of the file that records how far the write-ahead log was synced.
+    pub(crate) fn sync_mark_path(&self) -> PathBuf {
         mark_file(&self.root)
     }
 
-    /// The ballast.
+    /// The path of the ballast file, which reserves disk space.
     pub(crate) fn ballast(&self) -> PathBuf {
         self.root.join("ballast")
     }
@@ -278,7 +278,7 @@ fn unusable_error(message: String) -> EngineError {
 mod tests {
     use super::*;
 
-    fn refused(root: &Path) -> String {
+    fn open_error_text(root: &Path) -> String {
         Layout::open(root).unwrap_err().to_string()
     }
 
@@ -286,7 +286,7 @@ mod tests {
     fn a_directory_can_be_open_only_once() {
         let root = tempfile::tempdir().unwrap();
         let first = Layout::open(root.path()).unwrap();
-        let message = refused(root.path());
+        let message = open_error_text(root.path());
         assert!(
             message.contains(&format!("this process itself ({})", std::process::id())),
             "{message}"
@@ -309,9 +309,9 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         drop(Layout::open(root.path()).unwrap());
         fs::write(root.path().join("FORMAT"), "holdfast-data 2\n").unwrap();
-        assert!(refused(root.path()).contains("newer release (format 2, this release knows 1)"));
+        assert!(open_error_text(root.path()).contains("newer release (format 2, this release knows 1)"));
         fs::write(root.path().join("FORMAT"), "holdfast-").unwrap();
-        assert!(refused(root.path()).contains("does not contain a format version"));
+        assert!(open_error_text(root.path()).contains("does not contain a format version"));
     }
 
     #[test]
@@ -325,9 +325,9 @@ mod tests {
             .unwrap()
             .raise(7)
             .unwrap();
-        assert!(refused(root.path()).contains("synced shows that data was stored here"));
+        assert!(open_error_text(root.path()).contains("synced shows that data was stored here"));
         fs::create_dir(root.path().join("db")).unwrap();
-        assert!(refused(root.path()).contains("FORMAT is missing, but there is a store beside it"));
+        assert!(open_error_text(root.path()).contains("FORMAT is missing, but there is a store beside it"));
     }
 
     #[test]
@@ -338,6 +338,6 @@ mod tests {
 
         let root = tempfile::tempdir().unwrap();
         fs::write(root.path().join("thesis.tex"), "").unwrap();
-        assert!(refused(root.path()).contains("it contains thesis.tex"));
+        assert!(open_error_text(root.path()).contains("it contains thesis.tex"));
     }
 }

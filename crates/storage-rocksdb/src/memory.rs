@@ -78,7 +78,7 @@ mod tests {
         (size.bytes + (1 << 19)) >> 20
     }
 
-    fn half_of(budget_mib: usize) -> CacheSize {
+    fn half_budget_cache(budget_mib: usize) -> CacheSize {
         CacheSize {
             process_bytes_max: Some(budget_mib << 20),
             ..CacheSize::new(budget_mib << 19)
@@ -87,14 +87,14 @@ mod tests {
 
     #[test]
     fn the_cache_gives_way_and_comes_back() {
-        let mut size = half_of(512);
+        let mut size = half_budget_cache(512);
         let sizes = [100, 250, 500, 200, 100].map(|other| settled_mib(&mut size, other));
         assert_eq!(sizes, [256, 198, 128, 248, 256]);
     }
 
     #[test]
     fn a_small_cache_and_one_without_a_limit_keep_their_size() {
-        assert_eq!(settled_mib(&mut half_of(90), 500), 45);
+        assert_eq!(settled_mib(&mut half_budget_cache(90), 500), 45);
         assert_eq!(settled_mib(&mut CacheSize::new(256 << 20), 5_000), 256);
     }
 

@@ -23,11 +23,11 @@ pub(crate) fn open_tables_max() -> i32 {
 }
 
 /// What to tell an operator if a store with this many tables and blob files cannot keep them open.
-pub(crate) fn shortage(files: u64) -> Option<String> {
-    shortage_under(limit(), files)
+pub(crate) fn limit_warning(files: u64) -> Option<String> {
+    limit_warning_for(limit(), files)
 }
 
-fn shortage_under(limit: u64, files: u64) -> Option<String> {
+fn limit_warning_for(limit: u64, files: u64) -> Option<String> {
     (files > limit / 2).then(|| {
         format!(
             "reads are slow, because the store cannot keep its {files} files open: the limit on open files is {limit}, and \
@@ -38,7 +38,7 @@ fn shortage_under(limit: u64, files: u64) -> Option<String> {
 }
 
 /// What to do about this failure of the operating system, if the process had too many open files.
-pub(crate) fn remedy(message: &str) -> Option<String> {
+pub(crate) fn limit_remedy(message: &str) -> Option<String> {
     // "Too many open files in system" refers to the system-wide limit instead.
     let is_reached = says_too_many_files(message) && !message.contains("files in system");
     is_reached.then(|| {
@@ -61,8 +61,8 @@ mod tests {
 
     #[test]
     fn a_store_with_too_many_files_names_the_limit() {
-        assert_eq!(shortage_under(1_024, 512), None);
-        let said = shortage_under(1_024, 513).unwrap();
+        assert_eq!(limit_warning_for(1_024, 512), None);
+        let said = limit_warning_for(1_024, 513).unwrap();
         assert!(said.contains("is 1024, and should be at least 2052"), "{said}");
     }
 

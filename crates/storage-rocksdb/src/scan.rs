@@ -24,7 +24,7 @@ const AHEAD_BYTES: usize = 256 * 1024;
 pub(crate) const READAHEAD_BYTES: usize = 256 << 10;
 
 /// The smallest key above this one.
-pub(crate) fn successor(key: &[u8]) -> Vec<u8> {
+pub(crate) fn next_key(key: &[u8]) -> Vec<u8> {
     [key, b"\0"].concat()
 }
 
@@ -63,11 +63,11 @@ impl<'v> Scan<'v> {
             family,
             lower: match from {
                 Bound::Included(key) => Some(key.to_vec()),
-                Bound::Excluded(key) => Some(successor(key)),
+                Bound::Excluded(key) => Some(next_key(key)),
                 Bound::Unbounded => None,
             },
             upper: match to {
-                Bound::Included(key) => Some(successor(key)),
+                Bound::Included(key) => Some(next_key(key)),
                 Bound::Excluded(key) => Some(key.to_vec()),
                 Bound::Unbounded => None,
             },
@@ -82,7 +82,7 @@ impl<'v> Scan<'v> {
     }
 
     /// Configures the scan for a single read of all rows, without filling the block cache.
-    pub(crate) fn once(self) -> Self {
+    pub(crate) fn without_cache_fill(self) -> Self {
         Scan {
             stride: AHEAD_ROWS,
             fills_cache: false,
@@ -119,7 +119,7 @@ impl<'v> Scan<'v> {
         Some(rows)
     }
 
-    fn step(&mut self) -> Result<Option<Row>, rocksdb::Error> {
+    fn next_row(&mut self) -> Result<Option<Row>, rocksdb::Error> {
         match (&mut self.rows, self.direction) {
             (None, _) => self.rows = self.open(),
             (Some(rows), Direction::Forward) => rows.next(),
@@ -137,7 +137,7 @@ impl<'v> Scan<'v> {
 
     /// Converts the result of an iterator step into the scan's next item. Anything but a row ends
     /// the scan.
-    fn item(&mut self, step: Result<Option<Row>, rocksdb::Error>) -> Option<Result<Row, EngineError>> {
+    fn scan_item(&mut self, step: Result<Option<Row>, rocksdb::Error>) -> Option<Result<Row, EngineError>> {
         self.is_over = !matches!(step, Ok(Some(_)));
         let failed = |error| self.core.failure_state.stop_rocks("scanning rows", &error);
         step.map_err(failed).transpose()
@@ -146,7 +146,7 @@ impl<'v> Scan<'v> {
     /// Restarts the iterator after the last row, this time with disk reads allowed.
     fn allow_disk_reads(&mut self) {
         match (self.last.take(), self.direction) {
-            (Some(last), Direction::Forward) => self.lower = Some(successor(&last)),
+            (Some(last), Direction::Forward) => self.lower = Some(next_key(&last)),
             (Some(last), Direction::Backward) => self.upper = Some(last.to_vec()),
             (None, _) => {}
         }
@@ -157,11 +157,11 @@ impl<'v> Scan<'v> {
     fn read_ahead(&mut self) {
         let mut bytes = 0;
         while !self.is_over && self.ahead.len() < self.stride && bytes < AHEAD_BYTES {
-            let step = self.step();
+            let step = self.next_row();
             if let Ok(Some((key, value))) = &step {
                 bytes += key.len() + value.len();
             }
-            let item = self.item(step);
+            let item = self.scan_item(step);
             self.ahead.extend(item);
         }
         self.stride = (self.stride * 4).min(AHEAD_ROWS);
@@ -173,13 +173,13 @@ impl Iterator for Scan<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.stride == 0 && !self.is_over {
-            match self.step() {
+            match self.next_row() {
                 Err(error) if error.kind() == ErrorKind::Incomplete => self.allow_disk_reads(),
                 step => {
                     if let Ok(Some((key, _))) = &step {
                         self.last = Some(key.clone());
                     }
-                    return self.item(step);
+                    return self.scan_item(step);
                 }
             }
         }

@@ -166,7 +166,7 @@ mod tests {
     fn texts_are_found_that_a_plain_search_misses() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name| directory.path().join(name);
-        let options = Tuning::new(0).family(Family::Search);
+        let options = Tuning::new(0).family_options(Family::Search);
         let mut table = SstFileWriter::create(&options);
         table.open(path("7.sst")).unwrap();
         table.put("lovelace-ada", "babbage".repeat(100)).unwrap();

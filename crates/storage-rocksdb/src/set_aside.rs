@@ -26,7 +26,7 @@ pub(crate) const DAMAGED_DATA: &str = "damaged";
 const PENDING_ID_FILE: &str = "REBUILT.new";
 /// The entries that are not moved aside.
 const UNMOVED_ENTRIES: [&str; 4] = ["LOCK", "lost+found", PENDING_ID_FILE, DAMAGED_DATA];
-/// The large parts of the damaged data.
+/// The subdirectories that hold most of the damaged data.
 const STORE_DIRECTORIES: [&str; 4] = ["db", "ingest", "staged", crate::kept::KEPT_VIEWS];
 
 /// The damaged data that was set aside in a data directory, if there is any.
@@ -81,14 +81,14 @@ impl SetAside {
             writeln!(planned, "{new_id}")?;
             planned.sync_all()?;
             sync_directory(&self.root)?;
-            self.finish()
+            self.finish_move()
         };
         begin().map_err(|error| self.error(&error))
     }
 
     /// Moves the damaged data, and then makes the planned id the new one. The directory must be
     /// locked.
-    fn finish(&self) -> io::Result<()> {
+    fn finish_move(&self) -> io::Result<()> {
         if read_line(&self.root.join(PENDING_ID_FILE))?.is_none() {
             // Another process has already finished the move.
             return Ok(());
@@ -114,14 +114,14 @@ impl SetAside {
         // An incomplete file is from a crash before anything was moved.
         if read(PENDING_ID_FILE)?.is_some() {
             let _lock = layout::lock(&self.root)?;
-            self.finish().map_err(|error| self.error(&error))?;
+            self.finish_move().map_err(|error| self.error(&error))?;
         }
         read(NEW_ID_FILE)
     }
 
     /// The size of the damaged data, bytes.
     pub fn bytes(&self) -> Result<u64, EngineError> {
-        size(&self.directory()).map_err(|error| self.error(&error))
+        total_bytes(&self.directory()).map_err(|error| self.error(&error))
     }
 
     /// Deletes the rows of the damaged data if less than `free_bytes_min` is free on the disk, and
@@ -167,7 +167,7 @@ fn read_line(path: &Path) -> io::Result<Option<String>> {
 
 /// The size of a file, or of all files in a directory. A file that disappears during the count has
 /// the size 0.
-fn size(path: &Path) -> io::Result<u64> {
+fn total_bytes(path: &Path) -> io::Result<u64> {
     let gone = |error: io::Error| match error.kind() {
         io::ErrorKind::NotFound => Ok(0),
         _ => Err(error),
@@ -185,7 +185,7 @@ fn size(path: &Path) -> io::Result<u64> {
     };
     let mut bytes = 0;
     for entry in entries {
-        bytes += size(&entry?.path())?;
+        bytes += total_bytes(&entry?.path())?;
     }
     Ok(bytes)
 }
@@ -196,7 +196,7 @@ mod tests {
     use crate::layout::Layout;
 
     /// A data directory with a damaged store of five bytes.
-    fn damaged() -> (tempfile::TempDir, SetAside) {
+    fn damaged_directory() -> (tempfile::TempDir, SetAside) {
         let root = tempfile::tempdir().unwrap();
         drop(Layout::open(root.path()).unwrap());
         fs::create_dir(root.path().join("db")).unwrap();
@@ -208,7 +208,7 @@ mod tests {
 
     #[test]
     fn damaged_data_makes_room_for_an_empty_directory_with_another_id() {
-        let (root, data) = damaged();
+        let (root, data) = damaged_directory();
         assert_eq!((data.new_id().unwrap(), data.exists()), (None, false));
         data.begin("node 4", "a table is damaged").unwrap();
 
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn an_interrupted_move_is_completed_at_the_next_start() {
-        let (root, data) = damaged();
+        let (root, data) = damaged_directory();
         // The process ended while it stored the new id: nothing has moved.
         fs::write(root.path().join(PENDING_ID_FILE), "nod").unwrap();
         assert_eq!((data.new_id().unwrap(), data.exists()), (None, false));
@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn the_damaged_rows_are_deleted_only_if_space_is_short() {
-        let (_root, data) = damaged();
+        let (_root, data) = damaged_directory();
         data.begin("node 4", "a table is damaged").unwrap();
         assert!(!data.make_room(0).unwrap());
         assert!(data.directory().join("db").exists());

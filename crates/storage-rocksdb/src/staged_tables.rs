@@ -25,10 +25,11 @@ use crate::{RocksEngine, bulk_operations};
 const TABLE_EXTENSION: &str = "sst";
 const NOTE_EXTENSION: &str = "note";
 
-/// Larger tables would save few files, and an interrupted load loses those that are being built.
+/// The maximum size of a staged table. Larger ones would save few files, and an interrupted load
+/// loses those that are being built.
 const TABLE_BYTES_MAX: u64 = 256 << 20;
-/// Building a table takes a few times as long as reading its rows. So one sender cannot keep more
-/// threads than this busy.
+/// The maximum number of tables built at once. Building a table takes a few times as long as
+/// reading its rows. So one sender cannot keep more threads than this busy.
 const TABLES_AT_ONCE_MAX: usize = 8;
 
 /// The staging limits for a memory budget. Buffered rows may use a quarter of it, the part reserved
@@ -59,7 +60,7 @@ impl Staging for RocksEngine {
     ) -> Result<(), EngineError> {
         self.blocking("staging a table", move |core| {
             build_table(core, &file(core, number, TABLE_EXTENSION), family, rows)?;
-            in_directory(core, "staging a table", |directory| {
+            in_staging_directory(core, "staging a table", |directory| {
                 let content = [&[family as u8], &note[..]].concat();
                 let mut file = File::create(file(core, number, NOTE_EXTENSION))?;
                 file.write_all(&[&crc32fast::hash(&content).to_be_bytes(), &content[..]].concat())?;
@@ -73,7 +74,7 @@ impl Staging for RocksEngine {
     async fn staged(&self) -> Result<Vec<StagedTable>, EngineError> {
         let operation = "listing staged tables";
         self.blocking(operation, move |core| {
-            in_directory(core, operation, |directory| {
+            in_staging_directory(core, operation, |directory| {
                 let mut tables = Vec::new();
                 for (number, note) in files(directory, NOTE_EXTENSION)? {
                     tables.extend(read_note(number, &note)?);
@@ -87,7 +88,7 @@ impl Staging for RocksEngine {
     async fn discard(&self, from: u64) -> Result<(), EngineError> {
         let operation = "deleting staged tables";
         self.blocking(operation, move |core| {
-            in_directory(core, operation, |directory| {
+            in_staging_directory(core, operation, |directory| {
                 for extension in [NOTE_EXTENSION, TABLE_EXTENSION] {
                     let mut files = files(directory, extension)?;
                     files.retain(|(number, _)| *number >= from);
@@ -126,7 +127,7 @@ fn file(core: &Core, number: u64, extension: &str) -> PathBuf {
 }
 
 /// Does work in the directory of the staged tables. A failure stops the engine.
-fn in_directory<T>(
+fn in_staging_directory<T>(
     core: &Core,
     operation: &'static str,
     work: impl FnOnce(&Path) -> io::Result<T>,
@@ -175,7 +176,7 @@ fn build_table(core: &Core, path: &Path, family: Family, rows: Vec<Row>) -> Resu
     // be overwritten.
     let created = File::create_new(path);
     created.map_err(|error| core.failure_state.stop(io_error("staging a table", path, &error)))?;
-    let options = core.tuning.family(family);
+    let options = core.tuning.family_options(family);
     let mut writer = SstFileWriter::create(&options);
     let mut build = || {
         writer.open(path)?;
@@ -217,7 +218,8 @@ mod tests {
         }
     }
 
-    /// In a higher level or with a sequence number, compaction would write all rows again.
+    /// Ingested tables must land in the last level without a sequence number. Otherwise compaction
+    /// would write all rows again.
     #[tokio::test]
     async fn an_install_links_its_tables_into_the_last_level() {
         use std::os::unix::fs::MetadataExt;

@@ -27,12 +27,12 @@ use crate::errors::{damaged, io_error, with_remedy};
 /// atomically.
 const SLOT_STRIDE: u64 = 4096;
 
-/// Magic 8 bytes, counter 8, sequence 8, CRC-32 of the others 4.
+/// The length of a slot: magic (8 bytes), counter (8), sequence (8), and their CRC-32 (4).
 const SLOT_LEN: usize = 28;
 
 const MAGIC: &[u8; 8] = b"hf-mark1";
 
-/// The mark, open for raising.
+/// The open file that records how far the write-ahead log was synced.
 #[derive(Debug)]
 pub(crate) struct SyncMark {
     file: File,
@@ -68,7 +68,7 @@ impl SyncMark {
         let file = match File::options().read(true).write(true).open(path) {
             Ok(file) => file,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                return Err(unreadable(path, "is missing"));
+                return Err(unreadable_error(path, "is missing"));
             }
             Err(error) => return Err(io_error("opening the synced-through mark", path, &error)),
         };
@@ -80,7 +80,7 @@ impl SyncMark {
                 decode(&bytes)
             })
             .max_by_key(|slot| slot.counter)
-            .ok_or_else(|| unreadable(path, "has no valid slot"))?;
+            .ok_or_else(|| unreadable_error(path, "has no valid slot"))?;
         Ok(Self {
             file,
             last: Mutex::new(last),
@@ -124,7 +124,7 @@ fn mark_io_error(operation: &'static str, error: &std::io::Error) -> EngineError
     }
 }
 
-fn unreadable(path: &Path, what: &str) -> EngineError {
+fn unreadable_error(path: &Path, what: &str) -> EngineError {
     damaged(
         path,
         &format!("{what}, so it is unknown how much of the log must exist"),

@@ -91,7 +91,7 @@ impl Syncer {
     }
 
     /// For tests: see [`crate::RocksEngine::fail_next_sync`].
-    pub(crate) fn fail_next(&self) {
+    pub(crate) fn fail_next_sync(&self) {
         self.fail_next.store(true, Ordering::SeqCst);
     }
 }

@@ -59,11 +59,12 @@ use crate::{erasure, open_files};
 
 const MIB: usize = 1 << 20;
 
-/// With less memory, memtables would be so small that RocksDB would flush all the time.
+/// The minimum memory budget. With less, memtables would be so small that RocksDB would flush all
+/// the time.
 const MEMORY_BUDGET_BYTES_MIN: usize = 32 * MIB;
 
-/// Each shard of the cache has its own lock and its own space. Memtables are charged in pieces of
-/// 256 KiB, which could displace all filters from a small shard.
+/// The minimum size of a cache shard. Each shard has its own lock and its own space. Memtables are
+/// charged in pieces of 256 KiB, which could displace all filters from a small shard.
 const SHARD_BYTES_MIN: usize = 4 * MIB;
 
 /// The size of the tables in the first level after level 0. On a disk that is mounted with
@@ -91,7 +92,7 @@ const LEVEL_0_TABLES_SLOW: i32 = 3 * LEVEL_0_TABLES;
 
 /// The three backlogs for which RocksDB slows down writes: the property, its highest normal value,
 /// and a value just below the limit. The limit for pending compaction is 64 GiB.
-pub(crate) const BACKLOGS: [(&CStr, u64, u64); 3] = [
+pub(crate) const STALL_THRESHOLDS: [(&CStr, u64, u64); 3] = [
     (
         c"rocksdb.num-files-at-level0",
         LEVEL_0_TABLES as u64 + 8,
@@ -187,7 +188,7 @@ impl Tuning {
     }
 
     /// The database's options.
-    pub(crate) fn database(&self, create: bool) -> Result<Options, rocksdb::Error> {
+    pub(crate) fn database_options(&self, create: bool) -> Result<Options, rocksdb::Error> {
         // RocksDB starts a new manifest once the old one has doubled and has reached this size.
         // Erasure compaction pads it up to that point. The `rocksdb` crate has no setter for the
         // first option.
@@ -230,19 +231,19 @@ impl Tuning {
     pub(crate) fn families(&self) -> Vec<ColumnFamilyDescriptor> {
         let mut families = vec![ColumnFamilyDescriptor::new(
             rocksdb::DEFAULT_COLUMN_FAMILY_NAME,
-            self.kind(FamilyKind::Small),
+            self.kind_options(FamilyKind::Small),
         )];
         families.extend(
             Family::ALL
                 .into_iter()
-                .map(|family| ColumnFamilyDescriptor::new(family.name(), self.family(family))),
+                .map(|family| ColumnFamilyDescriptor::new(family.name(), self.family_options(family))),
         );
         families
     }
 
     /// The options of one family. Tables to ingest are built with the same options.
-    pub(crate) fn family(&self, family: Family) -> Options {
-        let mut options = self.kind(FamilyKind::of(family));
+    pub(crate) fn family_options(&self, family: Family) -> Options {
+        let mut options = self.kind_options(FamilyKind::of(family));
         match family {
             Family::RaftLog => {
                 options.set_enable_blob_files(true);
@@ -261,7 +262,7 @@ impl Tuning {
         options
     }
 
-    fn kind(&self, kind: FamilyKind) -> Options {
+    fn kind_options(&self, kind: FamilyKind) -> Options {
         // The blocks of a table that compaction has replaced leave the cache at once. Otherwise its
         // filter and index would keep their priority, and displace those of tables in use. The
         // crate has no method for this option.
@@ -300,11 +301,11 @@ impl Tuning {
             options.set_compression_type(DBCompressionType::None);
             options.set_level_zero_file_num_compaction_trigger(8);
         }
-        options.set_block_based_table_factory(&self.tables(kind));
+        options.set_block_based_table_factory(&self.table_options(kind));
         options
     }
 
-    fn tables(&self, kind: FamilyKind) -> BlockBasedOptions {
+    fn table_options(&self, kind: FamilyKind) -> BlockBasedOptions {
         let mut table = BlockBasedOptions::default();
         table.set_block_cache(&self.cache);
         table.set_cache_index_and_filter_blocks(true);
@@ -361,7 +362,7 @@ mod tests {
     use super::*;
 
     /// The nice values of this process's threads whose names begin with `threads`.
-    fn nice_of(threads: &str) -> Vec<i32> {
+    fn thread_nice_values(threads: &str) -> Vec<i32> {
         let tasks = fs::read_dir("/proc/self/task").expect("Linux has it");
         let stats = tasks.filter_map(|task| fs::read_to_string(task.ok()?.path().join("stat")).ok());
         let found = stats.filter_map(|stat| {
@@ -377,7 +378,7 @@ mod tests {
     fn compaction_has_low_priority_and_flushes_do_not() {
         let directory = tempfile::tempdir().unwrap();
         let tuning = Tuning::new(0);
-        let options = tuning.database(true).unwrap();
+        let options = tuning.database_options(true).unwrap();
         let db = rocksdb::DB::open_cf_descriptors(&options, directory.path(), tuning.families()).unwrap();
         for round in 0..2_u32 {
             for key in 0..100_u32 {
@@ -386,11 +387,11 @@ mod tests {
             db.flush().unwrap();
         }
         db.compact_range(None::<&[u8]>, None::<&[u8]>);
-        let compactions = nice_of("rocksdb:low");
+        let compactions = thread_nice_values("rocksdb:low");
         assert!(compactions.contains(&19), "{compactions:?}");
-        let flushes = nice_of("rocksdb:high");
+        let flushes = thread_nice_values("rocksdb:high");
         assert!(
-            !flushes.is_empty() && flushes.iter().all(|nice| *nice == nice_of("")[0]),
+            !flushes.is_empty() && flushes.iter().all(|nice| *nice == thread_nice_values("")[0]),
             "{flushes:?}"
         );
     }

@@ -17,7 +17,7 @@ use crate::metric_definitions::{
     ROCKSDB_FAMILY_BYTES, ROCKSDB_MEMORY_BYTES, ROCKSDB_PENDING_COMPACTION_BYTES,
     ROCKSDB_RUNNING_COMPACTIONS, ROCKSDB_RUNNING_FLUSHES, ROCKSDB_STALL, ROCKSDB_VIEWS, ROCKSDB_WAL_BYTES,
 };
-use crate::tuning::BACKLOGS;
+use crate::tuning::STALL_THRESHOLDS;
 
 /// The size of the blob files in use.
 const LIVE_BLOB_FILE_SIZE: &CStr = c"rocksdb.live-blob-file-size";
@@ -61,8 +61,8 @@ pub(crate) fn stall(core: &Core) -> Stall {
 pub(crate) fn backlog(core: &Core) -> f64 {
     let mut most = f64::from(stall(core) != Stall::None);
     for family in Family::ALL {
-        for (property, usual, near_stall) in BACKLOGS {
-            // `record` reports properties that cannot be read.
+        for (property, usual, near_stall) in STALL_THRESHOLDS {
+            // `measure_and_publish` reports properties that cannot be read.
             let now = family_property(core, family, property).unwrap_or(0);
             most = most.max(now.saturating_sub(usual) as f64 / (near_stall - usual) as f64);
         }
@@ -76,7 +76,7 @@ pub(crate) fn background_errors(core: &Core) -> u64 {
 }
 
 /// Measures the usage and sets the gauges.
-pub(crate) fn record(core: &Core) -> Result<Usage, EngineError> {
+pub(crate) fn measure_and_publish(core: &Core) -> Result<Usage, EngineError> {
     let usage = measure(core)?;
     for (family, bytes) in &usage.families {
         gauge!(ROCKSDB_FAMILY_BYTES, "family" => family.name()).set(*bytes as f64);
@@ -143,8 +143,8 @@ fn family_property(core: &Core, family: Family, property: &CStr) -> Result<u64, 
 }
 
 /// Notes the size of all log files, including those kept for recycling, and returns the number of
-/// tables and blob files. This takes longer with more data, so callers of [`record`] do not wait
-/// for it.
+/// tables and blob files. This takes longer with more data, so callers of [`measure_and_publish`]
+/// do not wait for it.
 pub(crate) fn list_files(core: &Core) -> Result<u64, EngineError> {
     let directory = core.layout.db();
     let entries = fs::read_dir(&directory).map_err(|error| io_error("listing", &directory, &error))?;

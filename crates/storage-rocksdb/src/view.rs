@@ -75,7 +75,7 @@ impl RocksView {
         self.pinned.borrow_owner()
     }
 
-    fn frozen(&self) -> &ReadSnapshot<'_> {
+    fn snapshot(&self) -> &ReadSnapshot<'_> {
         self.pinned.borrow_dependent()
     }
 
@@ -88,7 +88,7 @@ impl RocksView {
         let core = self.core();
         let value = core
             .db
-            .get_pinned_cf_opt(self.frozen().families.get(family), key, options);
+            .get_pinned_cf_opt(self.snapshot().families.get(family), key, options);
         value.map(|value| value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
@@ -101,7 +101,7 @@ impl RocksView {
     ) -> Scan<'_> {
         let ReadSnapshot {
             snapshot, families, ..
-        } = self.frozen();
+        } = self.snapshot();
         Scan::new(self.core(), snapshot, families.get(family), from, to, direction)
     }
 
@@ -118,14 +118,14 @@ impl RocksView {
     /// Reads a row, blocking the thread if that needs disk I/O.
     fn read_blocking(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.core().failure_state.check()?;
-        let found = self.read(family, key, &self.frozen().options);
+        let found = self.read(family, key, &self.snapshot().options);
         found.map_err(|error| self.core().failure_state.stop_rocks("reading a row", &error))
     }
 }
 
 /// From this many keys on, a batched lookup takes so long, even from memory, that the cost of
 /// moving other tasks to another thread hardly matters.
-const MANY_ROWS: usize = 64;
+const MULTI_GET_ROWS_MIN: usize = 64;
 
 #[async_trait]
 impl View for RocksView {
@@ -142,7 +142,7 @@ impl View for RocksView {
     fn get_at_once(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
         let core = self.core();
         core.failure_state.check()?;
-        match self.read(family, key, &self.frozen().memory_only) {
+        match self.read(family, key, &self.snapshot().memory_only) {
             // In some of its paths, RocksDB returns an empty value for a row that needs a file.
             Ok(Some(value)) if value.is_empty() => Ok(AtOnce::NeedsFile),
             Ok(value) => Ok(AtOnce::Known(value)),
@@ -167,10 +167,10 @@ impl View for RocksView {
         let core = self.core();
         core.failure_state.check()?;
         // RocksDB's batched lookup has no memory-only mode, so small batches use single lookups.
-        if keys.len() < MANY_ROWS {
+        if keys.len() < MULTI_GET_ROWS_MIN {
             return keys.iter().map(|key| self.get(family, key)).collect();
         }
-        let (handle, options) = (self.frozen().families.get(family), &self.frozen().options);
+        let (handle, options) = (self.snapshot().families.get(family), &self.snapshot().options);
         let keys = keys.iter().copied();
         let found = run_blocking(|| core.db.batched_multi_get_cf_opt(handle, keys, false, options));
         found
@@ -200,7 +200,7 @@ impl View for RocksView {
     ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
         self.unless_stopped(
             self.new_scan(family, from, Bound::Unbounded, Direction::Forward)
-                .once(),
+                .without_cache_fill(),
         )
     }
 }

@@ -31,11 +31,12 @@ const BATCH_HEADER_LEN: usize = 12;
 /// A complete batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Batch {
-    /// Its first sequence number.
+    /// The batch's first sequence number.
     pub(crate) first: u64,
-    /// How many sequence numbers it uses. 0: RocksDB wrote this batch to continue after damage.
+    /// How many sequence numbers the batch uses. 0: RocksDB wrote this batch to continue after
+    /// damage.
     pub(crate) count: u32,
-    /// Offset of its end in the file.
+    /// The offset of the batch's end in the file.
     pub(crate) end: u64,
 }
 

@@ -62,7 +62,7 @@ struct Gap {
 
 /// Drops everything after a gap in the log. Fails if synced data is missing. `no_logs` is a
 /// directory without logs.
-pub(crate) fn close(db: &Path, no_logs: &Path, synced_through: u64) -> Result<(), EngineError> {
+pub(crate) fn truncate_after_gap(db: &Path, no_logs: &Path, synced_through: u64) -> Result<(), EngineError> {
     let (in_tables, first_log) =
         read_manifest(db, no_logs).map_err(|error| diagnosis::open_error(db, &error))?;
     let logs = logs_from(db, first_log)?;

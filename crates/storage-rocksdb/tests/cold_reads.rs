@@ -21,7 +21,7 @@ fn value(n: u64) -> Option<Bytes> {
 #[test]
 fn rows_are_read_from_several_tables() {
     const ROWS: u64 = 300;
-    // With several threads, the other tasks move to another one.
+    // On a multi-threaded runtime, a blocking read first moves the other tasks to another thread.
     for mut runtime in [Builder::new_current_thread(), Builder::new_multi_thread()] {
         let root = tempfile::tempdir().unwrap();
         runtime.build().unwrap().block_on(async {

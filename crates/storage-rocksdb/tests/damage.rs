@@ -215,8 +215,8 @@ fn a_lost_table_is_refused() {
     assert_refused(root.path());
 }
 
-/// Three blob files for log entries.
-fn with_large_values() -> tempfile::TempDir {
+/// Creates a store whose log entries are in three blob files.
+fn store_with_blob_files() -> tempfile::TempDir {
     let root = tempfile::tempdir().unwrap();
     let engine = open(root.path()).unwrap();
     for n in 0..3 {
@@ -234,7 +234,7 @@ fn with_large_values() -> tempfile::TempDir {
 /// RocksDB opens a blob file only when it reads a value in it.
 #[test]
 fn a_lost_or_cut_blob_file_is_refused() {
-    let root = with_large_values();
+    let root = store_with_blob_files();
     let kept = root.path().with_extension("blob");
     for blobs in store_files(root.path(), "blob") {
         fs::rename(&blobs, &kept).unwrap();
@@ -250,9 +250,9 @@ fn a_lost_or_cut_blob_file_is_refused() {
 
 #[test]
 fn a_damaged_blob_stops_the_engine_when_it_is_read() {
-    let root = with_large_values();
+    let root = store_with_blob_files();
     for blobs in store_files(root.path(), "blob") {
-        flip_middle(&blobs);
+        flip_middle_bit(&blobs);
     }
     let engine = open(root.path()).unwrap();
     let error = engine.view().get(Family::RaftLog, &key(1)).unwrap_err();
@@ -326,14 +326,15 @@ fn manifest_of(root: &Path) -> std::path::PathBuf {
     find_db_file(root, |name| name.starts_with("MANIFEST-"))
 }
 
-fn flip_middle(path: &Path) {
+fn flip_middle_bit(path: &Path) {
     let mut bytes = fs::read(path).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 0x10;
     fs::write(path, bytes).unwrap();
 }
 
-/// A name, what damages a directory, and words that the message must have.
+/// A test case: its name, a function that damages a directory, and words that the error must
+/// contain.
 type Damage = (&'static str, fn(&Path), &'static [&'static str]);
 
 /// Each kind of damage that is found when a directory is opened.
@@ -388,7 +389,7 @@ const DAMAGES: [Damage; 11] = [
     ),
     (
         "manifest damaged",
-        |root| flip_middle(&manifest_of(root)),
+        |root| flip_middle_bit(&manifest_of(root)),
         &["/db", " is damaged (RocksDB: Corruption: "],
     ),
     (
@@ -495,7 +496,7 @@ proptest! {
         }
     }
 
-    /// The log cut at any length.
+    /// Truncates the write-ahead log at an arbitrary length.
     #[test]
     fn one_cut(at in 0.0..1.0f64) {
         let crashed = crash(false);

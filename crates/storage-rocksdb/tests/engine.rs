@@ -273,7 +273,7 @@ async fn a_kept_view_opens_if_its_manifest_names_a_closed_log() {
         db.put_cf(&db.cf_handle(family.name()).unwrap(), "key", "value")
             .unwrap();
     }
-    // The other family still needs the log that this closes.
+    // This flush closes the write-ahead log file, which the other family still needs.
     db.flush_cf(&db.cf_handle(Family::Search.name()).unwrap())
         .unwrap();
     db.flush_wal(true).unwrap();

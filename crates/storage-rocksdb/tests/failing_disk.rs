@@ -51,7 +51,7 @@ fn nothing_succeeds_after_a_failed_call() {
         assert_stopped(fault, status, &reported);
         let says = reported.failed.iter().any(|failure| failure.contains(message));
         assert!(says, "{fault}: {:?}", reported.failed);
-        check(&stored);
+        check_recovery(&stored);
     }
 }
 
@@ -73,7 +73,7 @@ fn a_failed_ingest_loses_nothing() {
                 .iter()
                 .any(|failure| failure.starts_with("ingest failed")),
         );
-        check(&stored);
+        check_recovery(&stored);
     }
     println!("{ingests} ingests failed");
     assert!(ingests > 0);
@@ -98,7 +98,7 @@ fn a_failed_start_loses_nothing() {
         let (status, reported) = stored.wait(stored.start(&libc, Some(fault)));
         println!("{fault}: {:?}", reported.failed);
         assert_eq!(status.code(), Some(FATAL_EXIT_CODE), "{fault}: {reported:?}");
-        check(&stored);
+        check_recovery(&stored);
     }
 }
 
@@ -120,7 +120,7 @@ fn syncs_fail_under_libfiu() {
         command.arg("-x").arg("-f").arg(&control);
         command.arg(std::env::current_exe().unwrap());
         let mut told = false;
-        let (status, reported) = stored.listen(stored.spawn(command), |child, reported| {
+        let (status, reported) = stored.wait_with_callback(stored.spawn(command), |child, reported| {
             if reported.synced >= 100 && !told {
                 let status = Command::new("fiu-ctrl")
                     .arg("-f")
@@ -151,8 +151,9 @@ fn assert_stopped(fault: &str, status: ExitStatus, reported: &ChildReport) {
     );
 }
 
-/// Once the disk works again, everything that was reported is there.
-fn check(stored: &TestedStore) {
+/// Checks that, once the disk works again, the store has everything that the child reported as
+/// done.
+fn check_recovery(stored: &TestedStore) {
     stored.check();
     for seed in 0..3 {
         stored.lose_power(seed);

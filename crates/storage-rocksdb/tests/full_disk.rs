@@ -56,7 +56,7 @@ fn a_full_disk() {
     }
 }
 
-/// The part of the test above that runs inside the namespace.
+/// The part of the full-disk test that runs inside the user namespace.
 #[test]
 fn inside() {
     let Some(disk) = std::env::var_os("HOLDFAST_TEST_SMALL_DISK") else {
@@ -65,18 +65,18 @@ fn inside() {
     let disk = Path::new(&disk);
     // The second round starts from what the first one left.
     for _ in 0..2 {
-        writes_until_it_is_full(disk);
+        write_until_full(disk);
         resize(disk, 384);
         assert_recovers(disk);
         resize(disk, 160);
     }
     for work in ["flush", "ingest", "checkpoint"] {
-        work_without_room(disk, work);
+        run_on_full_disk(disk, work);
     }
-    a_pass_waits_for_room(disk);
+    check_compaction_waits(disk);
 }
 
-fn a_pass_waits_for_room(disk: &Path) {
+fn check_compaction_waits(disk: &Path) {
     let engine = Arc::new(open(&disk.join("pass")).unwrap());
     (0..20).for_each(|n| write_row(&engine, n).unwrap());
     let mut pass = Pass::begin(engine.clone()).unwrap();
@@ -89,8 +89,9 @@ fn a_pass_waits_for_room(disk: &Path) {
         fs::remove_file(disk.join("greedy")).unwrap();
         let first = pass.step().await.unwrap();
         assert!(matches!(first, Some(Progress::Rewriting { .. })), "{first:?}");
-        // That step has started compactions in the background. They would stop the engine on a disk
-        // that is quite full, so this leaves room for them, but less than a step asks for.
+        // The erasure compaction's step has started compactions in the background. They would stop
+        // the engine on a disk that is quite full, so this leaves room for them, but less than a
+        // step asks for.
         let space = rustix::fs::statvfs(disk).unwrap();
         resize(disk, (space.f_blocks - space.f_bfree) * space.f_frsize / MIB + 10);
         assert_eq!(run(&mut pass).await, Some(Obstacle::NoRoom));
@@ -100,7 +101,7 @@ fn a_pass_waits_for_room(disk: &Path) {
     assert_eq!(count_rows(&engine), 20);
 }
 
-fn writes_until_it_is_full(disk: &Path) {
+fn write_until_full(disk: &Path) {
     let directory = disk.join("data");
     let engine = open(&directory).unwrap();
     assert!(directory.join("ballast").exists());
@@ -117,7 +118,8 @@ fn writes_until_it_is_full(disk: &Path) {
                 }
             }
             // The next start must write what is not flushed. On tmpfs, this loop can get ahead of
-            // the flushes by more than the ballast. These rows are half of it.
+            // the flushes by more than the ballast. So flush whenever the rows fill half of the
+            // ballast.
             if n % 512 == 511
                 && let Err(error) = engine.flush().await
             {
@@ -184,7 +186,7 @@ fn assert_recovers(disk: &Path) {
 
 /// The disk is full when an operation begins that needs space. Sooner or later it fails, and
 /// everything synced is there afterwards.
-fn work_without_room(disk: &Path, work: &str) {
+fn run_on_full_disk(disk: &Path, work: &str) {
     let directory = disk.join("data");
     let engine = open(&directory).unwrap();
     engine.release_ballast().unwrap();
@@ -202,7 +204,7 @@ fn work_without_room(disk: &Path, work: &str) {
             match work {
                 "flush" => drop(engine.flush().await?),
                 "ingest" => {
-                    let rows = (0..20).map(|n| (key(n), Bytes::from(noise(n)))).collect();
+                    let rows = (0..20).map(|n| (key(n), Bytes::from(random_bytes(n)))).collect();
                     ingest_rows(&engine, vec![(Family::Search, rows)]).await?;
                 }
                 _ => engine.checkpoint(&disk.join(format!("copy-{written}"))).await?,
@@ -252,11 +254,11 @@ fn resize(disk: &Path, mib: u64) {
 fn write_row(engine: &RocksEngine, n: u64) -> Result<(), EngineError> {
     let mut batch = Batch::default();
     batch.put(Family::RaftLog, key(n), vec![n as u8; 100]);
-    batch.put(Family::Account, key(n), noise(n));
+    batch.put(Family::Account, key(n), random_bytes(n));
     engine.write(batch).map(drop)
 }
 
-fn noise(n: u64) -> Vec<u8> {
+fn random_bytes(n: u64) -> Vec<u8> {
     let mut random = holdfast_types::SplitMix64::new(n);
     (0..4096).flat_map(|_| random.next_u64().to_be_bytes()).collect()
 }

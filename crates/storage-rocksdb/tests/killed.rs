@@ -42,7 +42,7 @@ fn at_random_moments() {
                 stored.wait(child)
             } else {
                 let mut found = None;
-                stored.listen(child, |child, reported| {
+                stored.wait_with_callback(child, |child, reported| {
                     if reported.found.is_some()
                         && found.get_or_insert_with(Instant::now).elapsed() >= patience
                     {
@@ -55,7 +55,7 @@ fn at_random_moments() {
             stored.lose_power(random.next_u64());
             stored.check_checkpoints(&reported);
         }
-        assert!(stored.safe_batches() > 0, "no batch was synced");
+        assert!(stored.durable_batches() > 0, "no batch was synced");
     }
 }
 
@@ -207,7 +207,7 @@ fn in_the_flush_around_an_ingest() {
             );
             stored.check();
             stored.lose_power(number);
-            synced += stored.safe_batches();
+            synced += stored.durable_batches();
         }
     }
     assert!(synced > 0, "no batch was synced");

@@ -111,8 +111,8 @@ fn crashed_store(recycled: bool) -> CrashedStore {
 }
 
 impl CrashedStore {
-    /// The places to damage, and the kinds of damage there.
-    fn images(&self, below: bool) -> Vec<(u64, Damage<'_>)> {
+    /// The offsets at which to damage the log, each with a kind of damage.
+    fn damage_cases(&self, below: bool) -> Vec<(u64, Damage<'_>)> {
         let mut places = BTreeSet::new();
         for fragment in &self.log.fragments {
             let middle = (fragment.start + fragment.end) / 2;
@@ -151,8 +151,8 @@ impl CrashedStore {
             .count() as u64
     }
 
-    /// A copy in which the log has other contents.
-    fn image(&self, log: &[u8]) -> tempfile::TempDir {
+    /// A copy of the data directory in which the log file has the contents `log`.
+    fn copy_with_log(&self, log: &[u8]) -> tempfile::TempDir {
         let image = memory_directory();
         copy(self.root.path(), image.path());
         fs::write(log_file(image.path()), log).unwrap();
@@ -176,13 +176,13 @@ fn assert_refused(root: &Path, context: &str) {
     }
 }
 
-fn above_the_synced_length(recycled: bool) {
+fn check_unsynced_damage(recycled: bool) {
     let stored = crashed_store(recycled);
     let mut counts = BTreeSet::new();
-    for (at, damage) in stored.images(false) {
+    for (at, damage) in stored.damage_cases(false) {
         let mut log = stored.bytes.clone();
         damage.apply(&mut log, at as usize);
-        let image = stored.image(&log);
+        let image = stored.copy_with_log(&log);
         let engine = open(image.path()).unwrap_or_else(|error| panic!("{damage:?} at {at}: {error}"));
         let kept = load::batches(&engine, &stored.flushed) - stored.flushed.batches();
         assert_eq!(kept, stored.intact_batches(&log), "{damage:?} at {at}");
@@ -199,13 +199,13 @@ fn above_the_synced_length(recycled: bool) {
     );
 }
 
-fn below_the_synced_length(recycled: bool) {
+fn check_synced_damage(recycled: bool) {
     let stored = crashed_store(recycled);
     let mut refused = 0_usize;
-    for (at, damage) in stored.images(true) {
+    for (at, damage) in stored.damage_cases(true) {
         let mut log = stored.bytes.clone();
         damage.apply(&mut log, at as usize);
-        let image = stored.image(&log);
+        let image = stored.copy_with_log(&log);
         if stored.intact_batches(&log) < SYNCED_BATCHES {
             let context = format!("{damage:?} at {at}");
             assert_refused(image.path(), &context);
@@ -224,22 +224,22 @@ fn below_the_synced_length(recycled: bool) {
 
 #[test]
 fn damage_above_the_synced_length_of_a_new_log() {
-    above_the_synced_length(false);
+    check_unsynced_damage(false);
 }
 
 #[test]
 fn damage_above_the_synced_length_of_a_recycled_log() {
-    above_the_synced_length(true);
+    check_unsynced_damage(true);
 }
 
 #[test]
 fn damage_below_the_synced_length_of_a_new_log() {
-    below_the_synced_length(false);
+    check_synced_damage(false);
 }
 
 #[test]
 fn damage_below_the_synced_length_of_a_recycled_log() {
-    below_the_synced_length(true);
+    check_synced_damage(true);
 }
 
 /// An ingest gives its rows higher sequence numbers than batches that are only in the log. The mark
@@ -277,7 +277,8 @@ fn an_ingest_hides_no_missing_batches() {
     }
 }
 
-/// Shows the limit of detection that is described at the top of this file.
+/// Shows that a loss of synced data goes undetected if the power fails before the mark itself is
+/// synced.
 #[test]
 fn the_marks_own_delay() {
     let live = memory_directory();

@@ -112,8 +112,9 @@ fn relative(path: &Path, root: &Path) -> PathBuf {
 }
 
 impl CrashedStore {
-    /// A copy in which the oldest log has other contents or is missing.
-    fn image(&self, oldest: Option<&[u8]>) -> tempfile::TempDir {
+    /// A copy of the data directory in which the oldest log has the contents `oldest`, or is
+    /// missing.
+    fn copy_with_log(&self, oldest: Option<&[u8]>) -> tempfile::TempDir {
         let image = memory_directory();
         copy(self.root.path(), image.path());
         let path = image.path().join(&self.oldest);
@@ -125,7 +126,7 @@ impl CrashedStore {
     }
 
     /// Asserts that the store opens with this many batches from the logs, and can be written to.
-    fn assert_kept(&self, root: &Path, kept: u64, context: &str) {
+    fn assert_batches_kept(&self, root: &Path, kept: u64, context: &str) {
         let batches = self.flushed.batches() + kept;
         for attempt in 0..2 {
             let engine = open(root).unwrap_or_else(|error| panic!("{context}, attempt {attempt}: {error}"));
@@ -161,7 +162,7 @@ fn assert_refused(root: &Path, context: &str) {
     }
 }
 
-fn the_older_log_ends_too_early(recycled: bool, synced: u64) {
+fn check_truncated_older_log(recycled: bool, synced: u64) {
     let stored = crashed_store(recycled, synced, 1);
     let all = stored.written + LATER_BATCHES;
     let mut refused = 0;
@@ -172,7 +173,7 @@ fn the_older_log_ends_too_early(recycled: bool, synced: u64) {
                 continue;
             }
             let context = format!("{damage:?} after batch {batches} of {}", stored.written);
-            let image = stored.image(
+            let image = stored.copy_with_log(
                 damage
                     .map(|damage| {
                         let mut log = stored.bytes.clone();
@@ -186,7 +187,7 @@ fn the_older_log_ends_too_early(recycled: bool, synced: u64) {
                 refused += 1;
             } else {
                 let kept = if batches == stored.written { all } else { batches };
-                stored.assert_kept(image.path(), kept, &context);
+                stored.assert_batches_kept(image.path(), kept, &context);
             }
         }
     }
@@ -195,19 +196,19 @@ fn the_older_log_ends_too_early(recycled: bool, synced: u64) {
 
 #[test]
 fn between_a_new_log_and_a_newer_one() {
-    the_older_log_ends_too_early(false, SYNCED_BATCHES);
+    check_truncated_older_log(false, SYNCED_BATCHES);
 }
 
 #[test]
 fn between_a_recycled_log_and_a_newer_one() {
-    the_older_log_ends_too_early(true, SYNCED_BATCHES);
+    check_truncated_older_log(true, SYNCED_BATCHES);
 }
 
 /// If nothing is synced, even the first sequence number after those in tables may be missing.
 #[test]
 fn between_logs_without_synced_data() {
-    the_older_log_ends_too_early(false, 0);
-    the_older_log_ends_too_early(true, 0);
+    check_truncated_older_log(false, 0);
+    check_truncated_older_log(true, 0);
 }
 
 /// Dropping logs takes several steps, newest log first, and a crash may come after each. Whichever
@@ -215,17 +216,17 @@ fn between_logs_without_synced_data() {
 #[test]
 fn with_any_of_the_later_logs_left() {
     let stored = crashed_store(false, SYNCED_BATCHES, 3);
-    let whole = stored.image(Some(&stored.bytes));
-    stored.assert_kept(whole.path(), stored.written + 3 * LATER_BATCHES, "no gap");
+    let whole = stored.copy_with_log(Some(&stored.bytes));
+    stored.assert_batches_kept(whole.path(), stored.written + 3 * LATER_BATCHES, "no gap");
     for kept in [SYNCED_BATCHES, SYNCED_BATCHES + 1, stored.written - 1] {
         for there in 0..1 << stored.later.len() {
-            let image = stored.image(Some(&stored.bytes[..stored.ends[kept as usize] as usize]));
+            let image = stored.copy_with_log(Some(&stored.bytes[..stored.ends[kept as usize] as usize]));
             for (n, log) in stored.later.iter().enumerate() {
                 if there & (1 << n) == 0 {
                     fs::remove_file(image.path().join(log)).unwrap();
                 }
             }
-            stored.assert_kept(image.path(), kept, &format!("{kept} batches, logs {there:b}"));
+            stored.assert_batches_kept(image.path(), kept, &format!("{kept} batches, logs {there:b}"));
         }
     }
 }

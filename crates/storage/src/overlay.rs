@@ -19,14 +19,14 @@ use crate::engine::{Batch, EngineError, View};
 /// Staged writes on top of a frozen view.
 pub struct Staged<'v> {
     view: &'v dyn View,
-    families: BTreeMap<Family, FamilyStage>,
+    families: BTreeMap<Family, FamilyWrites>,
 }
 
 /// One family's staged writes. Invariant: a row in `rows` is newer than any range that covers it,
 /// because a range delete removes the rows it covers. So a read checks `rows`, then `ranges`, then
 /// `fetched`, then the view.
 #[derive(Default)]
-struct FamilyStage {
+struct FamilyWrites {
     /// Rows that were read from the view in advance.
     fetched: HashMap<Bytes, Option<Bytes>>,
     /// Rows that were written, or deleted (`None`). The map is unordered, and `drain` sorts the
@@ -37,7 +37,7 @@ struct FamilyStage {
 }
 
 impl<'v> Staged<'v> {
-    /// An empty stage.
+    /// Creates an overlay on `view` with no staged writes.
     pub fn new(view: &'v dyn View) -> Self {
         Staged {
             view,
@@ -128,7 +128,7 @@ impl Tables for InOrder {
     }
 }
 
-impl FamilyStage {
+impl FamilyWrites {
     fn range_covers(&self, key: &[u8]) -> bool {
         let below = self
             .ranges
@@ -258,7 +258,7 @@ mod tests {
         }
     }
 
-    fn drained(rows: &Model, batch: Batch) -> Model {
+    fn rows_after_batch(rows: &Model, batch: Batch) -> Model {
         let mut rows = rows.clone();
         for op in batch.ops {
             apply(&mut rows, op);
@@ -293,10 +293,10 @@ mod tests {
                 }
                 prop_assert_eq!(tables.get(Family::Claim, b"elsewhere").unwrap(), None);
             }
-            prop_assert_eq!(drained(&view.0, tables.into_batch()), model.clone());
+            prop_assert_eq!(rows_after_batch(&view.0, tables.into_batch()), model.clone());
             let mut batch = Batch::default();
             in_order.drain(&mut batch);
-            prop_assert_eq!(drained(&view.0, batch), model);
+            prop_assert_eq!(rows_after_batch(&view.0, batch), model);
         }
     }
 }

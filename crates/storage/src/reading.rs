@@ -22,7 +22,7 @@ use crate::engine::{AtOnce, Direction, EngineError, Footprint, Row, View};
 pub const FETCH_BATCH: usize = 32;
 
 /// Most computations read no more rows than this.
-pub(crate) const USUAL_ROWS: usize = 8;
+pub(crate) const ROWS_CAPACITY: usize = 8;
 
 /// The expectation for a row that needs a disk read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,7 +107,7 @@ impl<T> Reading<T> {
     /// Remembers the rows that `read` asks for, so that a later computation finds them.
     pub fn read<R>(&mut self, view: &Arc<dyn View>, read: impl FnOnce(Arc<dyn View>) -> R) -> R {
         if self.rows.is_empty() {
-            self.rows.reserve(USUAL_ROWS);
+            self.rows.reserve(ROWS_CAPACITY);
         }
         let guessing = Arc::new(GuessingView {
             view: view.clone(),
@@ -160,7 +160,8 @@ impl<T> Reading<T> {
         self.rows.is_empty()
     }
 
-    /// Whether some rows must be [fetched](fetch).
+    /// Whether the computation assumed that some rows are absent, which must now be
+    /// [fetched](fetch).
     pub fn has_guesses(&self) -> bool {
         self.rows.iter().any(|read| read.is_guess)
     }
@@ -188,8 +189,8 @@ impl<T> Reading<T> {
     }
 }
 
-/// Replaces the guesses of these readings with the rows of `view`. A reading that has guessed wrong
-/// loses its result.
+/// Reads from `view` the rows that these readings assumed to be absent. A reading loses its result
+/// if such a row exists.
 pub async fn fetch<T>(view: &dyn View, readings: &mut [Reading<T>]) -> Result<(), EngineError> {
     let rows = readings.iter().flat_map(|reading| &reading.rows);
     let guesses = rows.filter(|read| read.is_guess);

@@ -14,13 +14,13 @@ use crate::engine::{EngineError, Row};
 /// A table that is complete and durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StagedTable {
-    /// The number that its writer gave it.
+    /// The number that the writer gave the table.
     pub number: u64,
-    /// The family of its rows.
+    /// The family of the table's rows.
     pub family: Family,
-    /// Its size on the disk.
+    /// The table's size on disk.
     pub disk_bytes: u64,
-    /// What its writer stored with it.
+    /// The metadata that the writer stored with the table.
     pub note: Bytes,
 }
 

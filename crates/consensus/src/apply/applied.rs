@@ -27,7 +27,7 @@ use crate::metric_definitions::RAFT_APPLIED_INDEX;
 use crate::snapshot::incoming::Incoming;
 use crate::type_config::{LogId, StoredMembership};
 
-/// The applied state, for all its readers.
+/// The state machine's applied state, shared with everything that reads it.
 pub(crate) struct Applied {
     pub(super) engine: Arc<dyn Engine>,
     shard: ShardId,
@@ -38,12 +38,13 @@ pub(crate) struct Applied {
     hot: Arc<HotRows>,
     /// The digests that the state had after recent entries.
     pub(super) digests: Mutex<RecentDigests>,
-    /// The digests from the last rehearsal. They are shared with other members, because one suspect
-    /// may have entries that the other lacks.
+    /// The state digests from the last dry run of unapplied entries. They are shared with other
+    /// members, because of two members whose states differ, one may have entries that the other
+    /// lacks.
     rehearsed: Mutex<Vec<StateDigest>>,
     events: Mutex<ChangeCount>,
     log_count: Mutex<LogCount>,
-    /// The last entry that a flush covers.
+    /// The last log entry whose writes are flushed to table files.
     flushed: Mutex<Option<LogId>>,
     pub(crate) doubts: Doubts,
     pub(crate) suspicion: Suspicion,
@@ -159,7 +160,7 @@ impl Applied {
         Ok(())
     }
 
-    /// The last entry that a flush covers.
+    /// The last log entry whose writes are flushed to table files.
     pub(crate) fn flushed(&self) -> Option<LogId> {
         *self.flushed.lock()
     }
@@ -247,10 +248,10 @@ impl Applied {
         let next_index = self.next_index();
         let mut rehearsed = self.rehearsed.lock();
         rehearsed.retain(|digest| digest.index >= next_index);
-        [self.digests.lock().to_compare(), rehearsed.clone()].concat()
+        [self.digests.lock().digest_sample(), rehearsed.clone()].concat()
     }
 
-    /// Keeps the digests that the state will have after committed entries.
+    /// Keeps the digests from a dry run of committed entries that are not applied yet.
     pub(crate) fn note_rehearsed(&self, digests: Vec<StateDigest>) {
         *self.rehearsed.lock() = digests;
     }
@@ -276,7 +277,7 @@ impl Applied {
         let _waiting = WaitGuard::begin();
         while *next.borrow_and_update() <= index {
             if next.changed().await.is_err() {
-                // This cannot happen, because the sender is in `self`.
+                // Waiting cannot fail, because `self` holds the channel's sender.
                 std::future::pending::<()>().await;
             }
         }
@@ -362,7 +363,8 @@ impl StoredState {
         }
     }
 
-    /// Reads everything. Fails if this release does not support the feature level.
+    /// Reads the state, the last applied entry and the membership. Fails if this release does not
+    /// support the feature level.
     pub(crate) fn load(view: &dyn View, shard: ShardId) -> io::Result<Self> {
         let read = |key: &[u8]| view.get(Family::Meta, key).map_err(io::Error::other);
         let state = Self::state(view, shard)?;

@@ -14,15 +14,15 @@ use tokio::sync::{Notify, watch};
 
 use crate::apply::catch_up::WaitGuard;
 
-/// How far the state is in doubt, and how far it is confirmed. Each is a log index plus one, or 0
-/// for none.
+/// The log positions up to which the state is unverified, and up to which another member has
+/// confirmed it. Each is a log index plus one, or 0 for none.
 #[derive(Debug, Default, Clone, Copy)]
 struct DoubtIndexes {
     doubted: u64,
     confirmed: u64,
 }
 
-/// The doubts about the state of this replica.
+/// Tracks whether this replica's state still needs confirmation by another member.
 #[derive(Debug, Default)]
 pub(crate) struct Doubts {
     /// The index after the last entry that was applied at startup, or 0 for none.
@@ -49,7 +49,7 @@ impl Doubts {
         self.marks.borrow().confirmed >= self.start
     }
 
-    /// Puts the state after the entry at `index` in doubt.
+    /// Marks the state after the entry at `index` as needing confirmation by another member.
     pub(crate) fn raise(&self, index: u64) {
         self.marks
             .send_modify(|marks| marks.doubted = marks.doubted.max(index + 1));
@@ -70,7 +70,8 @@ impl Doubts {
         marks.confirmed >= marks.doubted
     }
 
-    /// Waits until the current doubts are settled. Doubts raised later do not prolong the wait.
+    /// Waits until another member has confirmed the current state. Later calls of `raise` do not
+    /// prolong the wait.
     pub(crate) async fn settled(&self) {
         let DoubtIndexes { doubted, confirmed } = *self.marks.borrow();
         if confirmed < doubted {

@@ -26,13 +26,13 @@ use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{Equivalent, OptionsBuilder, Weighter};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Number of lock stripes for the marks.
+/// Number of lock stripes for the table that records when each key was last written.
 const LOCK_STRIPES: usize = 64;
 /// Expected size of a row, for sizing the cache's tables.
 const ROW_BYTES: u64 = 512;
 /// Memory used by a row besides its key and value: two headers and the table entry.
 const OVERHEAD_BYTES: u64 = 192;
-/// A larger row enters the cache only when it is read.
+/// The maximum size of a row that is cached on write. Larger rows are cached only when read.
 const SESSION_BYTES_MAX: usize = 2 << 10;
 /// The fraction of the cache for rows that were read more than once. The rest is for new rows,
 /// which must stay cached until their session is next checked.
@@ -128,7 +128,8 @@ impl Weighter<Key<Box<[u8]>>, HotRow> for RowWeighter {
 pub(crate) struct HotRows {
     rows: Cache<Key<Box<[u8]>>, HotRow, RowWeighter, BuildHasherDefault<IdentityHasher>>,
     marks: Box<[AtomicU64]>,
-    /// Held while a mark is set, and from checking a mark until the row is inserted into the cache.
+    /// Held while a key's write generation is recorded, and from checking that generation until the
+    /// row is inserted into the cache.
     locks: [Mutex<()>; LOCK_STRIPES],
     /// For each family, a generation in which all its keys count as written.
     floors: [AtomicU64; Family::ALL.len()],
@@ -170,7 +171,8 @@ impl HotRows {
         self.last_marked(family, mark_index(family, key))
     }
 
-    /// An upper bound on the generation in which any row with this mark was last written.
+    /// An upper bound on the generation in which any row whose key hashes to the slot `mark` was
+    /// last written.
     fn last_marked(&self, family: Family, mark: u32) -> u64 {
         let mark = self.marks[mark as usize].load(Ordering::Acquire);
         mark.max(self.floor(family).load(Ordering::Acquire))
@@ -181,14 +183,14 @@ impl HotRows {
     pub(crate) fn before_write(&self, batch: &Batch, generation: u64) {
         for op in &batch.ops {
             match op {
-                Op::Put(family, key, value) => self.replace(*family, key, Some(value), generation),
-                Op::Delete(family, key) => self.replace(*family, key, None, generation),
+                Op::Put(family, key, value) => self.replace_row(*family, key, Some(value), generation),
+                Op::Delete(family, key) => self.replace_row(*family, key, None, generation),
                 Op::DeleteRange(family, ..) => self.evict_families(&[*family], generation),
             }
         }
     }
 
-    fn replace(&self, family: Family, key: &[u8], value: Option<&Bytes>, generation: u64) {
+    fn replace_row(&self, family: Family, key: &[u8], value: Option<&Bytes>, generation: u64) {
         let (mark, lock) = self.mark(family, key);
         let _lock = lock.lock();
         mark.store(generation, Ordering::Release);
@@ -307,7 +309,7 @@ impl View for HotView {
     }
 
     fn is_unchanged(&self, rows: &Footprint) -> bool {
-        // Either view may be the older one.
+        // The footprint may come from a view that is older or newer than this one.
         let (both, mut marks) = (rows.generation.min(self.generation), rows.marks.iter());
         marks.all(|(family, mark)| self.hot.last_marked(*family, *mark) <= both)
     }
@@ -445,7 +447,7 @@ mod tests {
         store.write("1");
         assert_eq!(read(&store.view()), "1");
         store.write("2");
-        // Writes of other keys raise every mark.
+        // Writes of many other keys advance the write generation in every hash slot.
         let mut others = Batch::default();
         for key in 0..HOT_ROW_MARKS * 8 {
             others.delete(Family::Request, key.to_be_bytes().to_vec());

@@ -42,7 +42,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 
 use crate::apply::applied::{Applied, StoredState};
 use crate::apply::recent_digests::RecentDigests;
-use crate::disk::codec::{self, Installing, InstallingTables};
+use crate::disk::codec::{self, InstallingTables, LegacyInstallMarker};
 use crate::disk::keys;
 use crate::fatal::FatalSink;
 use crate::log::store::LogStore;
@@ -70,7 +70,7 @@ enum EntryContent {
 }
 
 impl EntryContent {
-    fn of(entry: LogEntry) -> io::Result<Self> {
+    fn decode_entry(entry: LogEntry) -> io::Result<Self> {
         let index = entry.log_id.index;
         Ok(match entry.payload {
             Payload::Blank => EntryContent::Blank,
@@ -129,7 +129,7 @@ struct BatchResult {
     /// reason is nearly always that its leader lost an entry. It may also be that this replica
     /// differs from the leader's.
     other_state: bool,
-    /// The index of the last such command that another node proposed.
+    /// The index of the last sequenced command from another node that had no effect.
     skipped: Option<u64>,
     /// The index of the last sequenced command from another node that took effect. This proves that
     /// the two nodes had the same state.
@@ -193,7 +193,7 @@ impl StateMachine {
     /// The state in memory is then ahead of the stored rows, so nothing can be applied afterwards.
     pub(crate) fn digest_after(&mut self, entries: Vec<LogEntry>) -> io::Result<[u8; 16]> {
         let entries = entries.into_iter().map(|entry| (entry, None)).collect();
-        self.execute(entries, &mut Batch::default())?;
+        self.execute_entries(entries, &mut Batch::default())?;
         Ok(self.stored.state.digest)
     }
 
@@ -211,7 +211,7 @@ impl StateMachine {
         };
         let started = Instant::now();
         let mut batch = Batch::default();
-        let executed = self.execute(entries, &mut batch)?;
+        let executed = self.execute_entries(entries, &mut batch)?;
         batch.put(
             Family::Meta,
             layout::state_key(self.shard),
@@ -232,7 +232,7 @@ impl StateMachine {
             reached!("apply.silent-after-failure");
             return Err(io::Error::other(reason));
         }
-        // Raise the doubt before publishing, so that no reader sees the new state without it.
+        // Mark the state as unconfirmed before publishing it, so that no reader trusts it.
         if let Some(index) = executed.skipped
             && !planted!("state-used-without-confirmation")
         {
@@ -270,14 +270,14 @@ impl StateMachine {
 
     /// Executes entries on the applied state, and adds the rows that they write to `batch`. The
     /// replies may be sent once these are written.
-    fn execute(
+    fn execute_entries(
         &mut self,
         entries: Vec<EntryResponder<TypeConfig>>,
         batch: &mut Batch,
     ) -> io::Result<BatchResult> {
         let entries = entries
             .into_iter()
-            .map(|(entry, responder)| Ok((entry.log_id, EntryContent::of(entry)?, responder)))
+            .map(|(entry, responder)| Ok((entry.log_id, EntryContent::decode_entry(entry)?, responder)))
             .collect::<io::Result<Vec<_>>>()?;
         if !entries.iter().any(|(_, content, _)| content.reads_rows()) {
             let mut rows = InOrder::default();
@@ -347,7 +347,7 @@ impl StateMachine {
             // members store it.
             EntryContent::Blank => {
                 if planted!("request-record-forgotten-after-leader-change") {
-                    tables.delete_range(Family::Request, bytes::Bytes::new(), keys::above_all());
+                    tables.delete_range(Family::Request, bytes::Bytes::new(), keys::key_above_all());
                 }
                 if planted!("change-event-dropped-at-leader-change") {
                     let last = layout::change_key(self.shard, index.saturating_sub(1), 0);
@@ -379,7 +379,7 @@ impl StateMachine {
 
     /// Stages the rows of a snapshot, and returns the number of tables. Only openraft's test suite
     /// passes a snapshot without a network.
-    async fn stage(&self, view: Box<dyn View>) -> Result<u64, EngineError> {
+    async fn stage_rows(&self, view: Box<dyn View>) -> Result<u64, EngineError> {
         let mut stager = Stager::resume(self.engine.clone(), "a view").await?;
         let mut walk = RowWalk::new(view, self.shard);
         while let Some((family, rows)) = walk.next_chunk()? {
@@ -388,11 +388,11 @@ impl StateMachine {
         stager.finish().await
     }
 
-    async fn install(&mut self, meta: &SnapshotMeta, tables: u64) -> io::Result<()> {
+    async fn install_staged(&mut self, meta: &SnapshotMeta, tables: u64) -> io::Result<()> {
         // openraft may have truncated the log before this install. Wait until the truncation is
         // written. Otherwise a crash could keep the install and lose the truncation.
         self.log.wait_all_written().await?;
-        let snapshot = Installing {
+        let snapshot = LegacyInstallMarker {
             last_log_id: meta.last_log_id,
             membership: meta.last_membership.clone(),
         };
@@ -400,9 +400,9 @@ impl StateMachine {
             InstallingTables { snapshot, tables },
             &self.shared.incoming.progress,
         );
-        let marked = install::mark(&*self.engine, self.shard, &mark, progress).await;
+        let marked = install::write_install_marker(&*self.engine, self.shard, &mark, progress).await;
         marked.map_err(io::Error::other)?;
-        install::finish(&self.engine, self.shard, progress).await?;
+        install::finish_install(&self.engine, self.shard, progress).await?;
         self.stored = StoredState::load(&*self.engine.view(), self.shard)?;
         if self.stored.last != meta.last_log_id {
             return Err(io::Error::other(
@@ -483,14 +483,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 *turn = None;
                 (Some(turn), tables)
             }
-            SnapshotData::Outgoing(view) => (None, self.stage(view).await.map_err(io::Error::other)?),
+            SnapshotData::Outgoing(view) => (None, self.stage_rows(view).await.map_err(io::Error::other)?),
         };
         self.shared.freeze();
-        let result = self.install(meta, tables).await;
+        let result = self.install_staged(meta, tables).await;
         match result {
             Ok(()) => {
-                // First the view, then the index, because a reader that sees the new index must not
-                // get the old view.
+                // Switch the view before publishing the index, because a reader that sees the new
+                // index must not get the old view.
                 self.shared.unfreeze();
                 *self.shared.digests.lock() = RecentDigests::default();
                 // A snapshot is ingested as table files, so it needs no flush.
@@ -607,7 +607,7 @@ mod tests {
         assert_eq!(applied.next_index(), 0);
     }
 
-    /// Releases write such commands. In the builds of all other tests, they have changes to check.
+    /// Release builds write commands without `evaluated` changes. All other tests include them.
     #[tokio::test]
     async fn sequenced_commands_need_no_changes_to_check() {
         let (mut log, mut machine, applied, _) = machine();

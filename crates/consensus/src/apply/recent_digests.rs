@@ -58,7 +58,7 @@ impl RecentDigests {
     }
 
     /// The sample of digests that is sent to other members for comparison.
-    pub(crate) fn to_compare(&self) -> Vec<StateDigest> {
+    pub(crate) fn digest_sample(&self) -> Vec<StateDigest> {
         let Some(last) = self.next_index.checked_sub(1) else {
             return Vec::new();
         };
@@ -106,10 +106,10 @@ mod tests {
             for index in 0..=last {
                 recent.add(index, [index as u8; 16]);
             }
-            let told = recent.to_compare().into_iter();
+            let told = recent.digest_sample().into_iter();
             told.map(|told| told.index).collect::<Vec<_>>()
         };
-        assert!(RecentDigests::default().to_compare().is_empty());
+        assert!(RecentDigests::default().digest_sample().is_empty());
         assert_eq!(told(2), [0, 1, 2]);
         let expected = [[64, 0].to_vec(), (85..=100).collect()].concat();
         assert_eq!(told(100), expected);

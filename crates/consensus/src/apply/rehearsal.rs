@@ -47,7 +47,7 @@ pub(crate) struct Rehearsal<'v> {
 }
 
 impl<'v> Rehearsal<'v> {
-    /// Begins on a view that includes the entries up to `index`.
+    /// Begins a dry run on a view that includes the entries up to `index`.
     pub(crate) fn begin(view: &'v dyn View, index: u64, shard: ShardId) -> Result<Self, RehearsalError> {
         let rows = RehearsalRows {
             staged: Some(Staged::new(view)),
@@ -74,7 +74,8 @@ impl<'v> Rehearsal<'v> {
         if let Payload::Normal(encoded) = &entry.payload {
             let mut command = command::decode(&encoded.0).map_err(rehearsal_error)?;
             if let Body::Sequenced(sequenced) = &mut command.body {
-                // These checks of test builds would read rows, and do not change the digest.
+                // Skip the checks that test builds add: they would read rows, and do not change the
+                // digest.
                 sequenced.evaluated.clear();
             }
             match holdfast_machine::apply(&mut self.state, &mut self.rows, index, &command) {
@@ -89,8 +90,8 @@ impl<'v> Rehearsal<'v> {
     }
 
     /// Some of the digests after the executed entries, for other members to compare.
-    pub(crate) fn to_compare(&self) -> Vec<StateDigest> {
-        self.digests.to_compare()
+    pub(crate) fn digest_sample(&self) -> Vec<StateDigest> {
+        self.digests.digest_sample()
     }
 
     /// The digest after the last entry.
@@ -102,7 +103,7 @@ impl<'v> Rehearsal<'v> {
     }
 }
 
-/// The rows of a rehearsal.
+/// The rows that a dry run of log entries reads and writes, in memory.
 struct RehearsalRows<'v> {
     /// `None`: the written rows exceeded the memory limit, so reads fail from now on.
     staged: Option<Staged<'v>>,

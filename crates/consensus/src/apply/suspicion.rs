@@ -23,11 +23,11 @@ use crate::log::writer::wait_for_stall_end;
 /// Voters whose state differs from this node's, each with a log index after which it did.
 pub type Disputes = BTreeMap<NodeId, u64>;
 
-/// The error message with which a suspect refuses requests.
-pub(crate) const REFUSAL: &str =
+/// The error with which a node refuses requests while its state differs from another voter's.
+pub(crate) const SUSPECT_MESSAGE: &str =
     "the state of this node differs from that of another voter, and no majority has judged yet";
 
-/// The disputes that no majority has resolved yet.
+/// The mismatches between this node's state and other voters' that no majority has resolved yet.
 pub(crate) struct Suspicion {
     engine: Arc<dyn Engine>,
     shard: ShardId,

@@ -25,12 +25,12 @@ pub(crate) enum CodecError {
     /// The format byte is missing or unknown.
     #[error("{what} has format {found:?}; this release knows format {FORMAT}")]
     Format { what: &'static str, found: Option<u8> },
-    /// The rest does not decode.
+    /// The bytes after the format byte do not decode.
     #[error("{what} does not decode: {why}")]
     Body { what: &'static str, why: String },
 }
 
-/// A value with a stored form.
+/// A value that can be encoded for storage on disk.
 pub(crate) trait Stored: Sized {
     /// The type's name in error messages.
     const DESCRIPTION: &'static str;
@@ -41,7 +41,7 @@ pub(crate) trait Stored: Sized {
     fn from_record(record: Self::Record) -> Result<Self, String>;
 }
 
-/// The stored form of a value.
+/// Encodes a value for storage: the format byte, then the record.
 pub(crate) fn encode<T: Stored>(value: &T) -> Bytes {
     let mut out = vec![FORMAT];
     bincode::encode_into_std_write(value.to_record(), &mut out, standard())
@@ -223,10 +223,10 @@ impl Stored for StoredMembership {
 
 /// A snapshot that is being installed. Releases up to 0.2.0 stored this as the install marker.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Installing {
-    /// The last entry it includes.
+pub(crate) struct LegacyInstallMarker {
+    /// The last log entry that the snapshot includes.
     pub(crate) last_log_id: Option<LogId>,
-    /// The membership as of that entry.
+    /// The membership as of the snapshot's last entry.
     pub(crate) membership: StoredMembership,
 }
 
@@ -236,7 +236,7 @@ pub(crate) struct InstallingRecord {
     membership: StoredMembershipRecord,
 }
 
-impl Stored for Installing {
+impl Stored for LegacyInstallMarker {
     const DESCRIPTION: &'static str = "the mark of a snapshot being installed";
     type Record = InstallingRecord;
 
@@ -248,7 +248,7 @@ impl Stored for Installing {
     }
 
     fn from_record(record: InstallingRecord) -> Result<Self, String> {
-        Ok(Installing {
+        Ok(LegacyInstallMarker {
             last_log_id: record.last_log_id.map(|id| log_id(id.term, id.index)),
             membership: StoredMembership::from_record(record.membership)?,
         })
@@ -258,13 +258,13 @@ impl Stored for Installing {
 /// The marker of a snapshot that is being installed. All its rows are in staged tables.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct InstallingTables {
-    pub(crate) snapshot: Installing,
+    pub(crate) snapshot: LegacyInstallMarker,
     /// The number of tables.
     pub(crate) tables: u64,
 }
 
 impl Stored for InstallingTables {
-    const DESCRIPTION: &'static str = Installing::DESCRIPTION;
+    const DESCRIPTION: &'static str = LegacyInstallMarker::DESCRIPTION;
     type Record = (InstallingRecord, u64);
 
     fn to_record(&self) -> Self::Record {
@@ -272,7 +272,7 @@ impl Stored for InstallingTables {
     }
 
     fn from_record((snapshot, tables): Self::Record) -> Result<Self, String> {
-        let snapshot = Installing::from_record(snapshot)?;
+        let snapshot = LegacyInstallMarker::from_record(snapshot)?;
         Ok(InstallingTables { snapshot, tables })
     }
 }
@@ -366,7 +366,7 @@ impl Stored for Cleaned {
 mod tests {
     use super::*;
 
-    fn golden<T: Stored + PartialEq + std::fmt::Debug>(value: T, bytes: &[u8]) {
+    fn assert_stored_form<T: Stored + PartialEq + std::fmt::Debug>(value: T, bytes: &[u8]) {
         assert_eq!(
             &encode(&value)[..],
             bytes,
@@ -392,27 +392,27 @@ mod tests {
 
     #[test]
     fn golden_bytes() {
-        golden(Vote::new_committed(300, 2), &[1, 251, 44, 1, 2, 1]);
-        golden(Vote::new(1, 7), &[1, 1, 7, 0]);
-        golden(log_id(3, 1_000), &[1, 3, 251, 232, 3]);
-        golden(Cleaned(300), &[1, 251, 44, 1]);
+        assert_stored_form(Vote::new_committed(300, 2), &[1, 251, 44, 1, 2, 1]);
+        assert_stored_form(Vote::new(1, 7), &[1, 1, 7, 0]);
+        assert_stored_form(log_id(3, 1_000), &[1, 3, 251, 232, 3]);
+        assert_stored_form(Cleaned(300), &[1, 251, 44, 1]);
         let members = [
             2, 2, 1, 2, 1, 2, 2, 1, 2, b'p', b'1', 1, b'c', 0, 0, 2, 2, b'p', b'2', 1, b'c', 0, 1, 8, 8, 8,
             8, 8, 8, 8, 8, 8, 8, 8, 8, 8, 8, 8, 8,
         ];
-        golden(membership(), &[&[1][..], &members].concat());
-        golden(
+        assert_stored_form(membership(), &[&[1][..], &members].concat());
+        assert_stored_form(
             StoredMembership::new(Some(log_id(3, 4)), membership()),
             &[&[1, 1, 3, 4][..], &members].concat(),
         );
-        let snapshot = Installing {
+        let snapshot = LegacyInstallMarker {
             last_log_id: None,
             membership: StoredMembership::default(),
         };
-        golden(snapshot.clone(), &[1, 0, 0, 0, 0]);
-        golden(InstallingTables { snapshot, tables: 9 }, &[1, 0, 0, 0, 0, 9]);
+        assert_stored_form(snapshot.clone(), &[1, 0, 0, 0, 0]);
+        assert_stored_form(InstallingTables { snapshot, tables: 9 }, &[1, 0, 0, 0, 0, 9]);
         assert!(
-            decode::<Installing>(&[1, 0, 0, 0, 0, 9]).is_err(),
+            decode::<LegacyInstallMarker>(&[1, 0, 0, 0, 0, 9]).is_err(),
             "earlier releases refuse it"
         );
         let note = TableNote {
@@ -420,13 +420,13 @@ mod tests {
             rows: 5,
             last_key: vec![7, 8],
         };
-        golden(note, &[1, 1, b's', 5, 2, 7, 8]);
+        assert_stored_form(note, &[1, 1, b's', 5, 2, 7, 8]);
         let mut identity = vec![1];
         identity.extend([9; 16]);
         identity.push(5);
         identity.extend([8; 16]);
         identity.push(1);
-        golden(
+        assert_stored_form(
             Identity {
                 cluster_id: [9; 16],
                 node_id: 5,

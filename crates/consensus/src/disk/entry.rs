@@ -15,9 +15,9 @@ use crate::type_config::{EncodedCommand, LogEntry, Membership, Payload, log_id};
 
 const FORMAT: u8 = 1;
 const HEADER_LEN: usize = 1 + 4 + 8 + 8 + 1;
-const BLANK: u8 = 0;
-const COMMAND: u8 = 1;
-const MEMBERSHIP: u8 = 2;
+const KIND_BLANK: u8 = 0;
+const KIND_COMMAND: u8 = 1;
+const KIND_MEMBERSHIP: u8 = 2;
 
 /// The bytes are not an entry in a format that this build knows. The node must stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -36,15 +36,15 @@ pub(crate) enum EntryError {
     Membership { index: u64, error: codec::CodecError },
 }
 
-/// The stored form. If the entry already has it, the bytes are shared and not encoded again.
+/// Encodes a log entry. If the entry already holds its encoded bytes, they are reused.
 pub(crate) fn encode(entry: &LogEntry) -> Bytes {
     if let Some(encoded) = &entry.encoded {
         return encoded.clone();
     }
     let (kind, payload) = match &entry.payload {
-        Payload::Blank => (BLANK, Bytes::new()),
-        Payload::Normal(command) => (COMMAND, command.0.clone()),
-        Payload::Membership(membership) => (MEMBERSHIP, codec::encode(membership)),
+        Payload::Blank => (KIND_BLANK, Bytes::new()),
+        Payload::Normal(command) => (KIND_COMMAND, command.0.clone()),
+        Payload::Membership(membership) => (KIND_MEMBERSHIP, codec::encode(membership)),
     };
     let mut out = BytesMut::with_capacity(HEADER_LEN + payload.len());
     out.put_u8(FORMAT);
@@ -66,24 +66,24 @@ pub(crate) fn decode(bytes: &Bytes) -> Result<LogEntry, EntryError> {
         Some(&FORMAT) => return Err(EntryError::Short(bytes.len())),
         other => return Err(EntryError::Format(other.copied())),
     }
-    let stored = u32::from_be_bytes(array(&bytes[1..5]));
+    let stored = u32::from_be_bytes(to_array(&bytes[1..5]));
     let computed = crc32fast::hash(&bytes[5..]);
     if stored != computed {
         return Err(EntryError::Checksum { stored, computed });
     }
-    let term = u64::from_be_bytes(array(&bytes[5..13]));
-    let index = u64::from_be_bytes(array(&bytes[13..21]));
+    let term = u64::from_be_bytes(to_array(&bytes[5..13]));
+    let index = u64::from_be_bytes(to_array(&bytes[13..21]));
     let rest = bytes.slice(HEADER_LEN..);
     let payload = match bytes[21] {
-        BLANK if rest.is_empty() => Payload::Blank,
-        BLANK => {
+        KIND_BLANK if rest.is_empty() => Payload::Blank,
+        KIND_BLANK => {
             return Err(EntryError::NotBlank {
                 index,
                 len: rest.len(),
             });
         }
-        COMMAND => Payload::Normal(EncodedCommand(rest)),
-        MEMBERSHIP => Payload::Membership(
+        KIND_COMMAND => Payload::Normal(EncodedCommand(rest)),
+        KIND_MEMBERSHIP => Payload::Membership(
             codec::decode::<Membership>(&rest).map_err(|error| EntryError::Membership { index, error })?,
         ),
         kind => return Err(EntryError::Kind { index, kind }),
@@ -96,7 +96,7 @@ pub(crate) fn decode(bytes: &Bytes) -> Result<LogEntry, EntryError> {
     })
 }
 
-fn array<const N: usize>(slice: &[u8]) -> [u8; N] {
+fn to_array<const N: usize>(slice: &[u8]) -> [u8; N] {
     let mut out = [0; N];
     out.copy_from_slice(slice);
     out

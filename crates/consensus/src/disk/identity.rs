@@ -150,7 +150,7 @@ impl Owner {
 
 /// A node has returned with a different data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct OtherDirectory;
+pub(crate) struct DirectoryMismatch;
 
 /// The list of founders in a peer's message was not accepted.
 #[derive(Debug, thiserror::Error)]
@@ -180,7 +180,7 @@ pub(crate) struct Directories {
 struct KnownDirectories {
     /// The directories of the cluster's initial members, if this node is one or has learned them.
     founders: BTreeMap<NodeId, Directory>,
-    /// `founders` in the form in which every message carries them.
+    /// The initial members' directories, in the wire format that every message carries.
     told: Vec<wire::Founder>,
     bootstrap: Option<BootstrapId>,
     /// The directory with which each other node was first met.
@@ -250,7 +250,7 @@ impl Directories {
         self.lock().bootstrap
     }
 
-    /// The founders as they are sent in every message.
+    /// The initial members' directories, in the wire format that every message carries.
     pub(crate) fn wire_founders(&self) -> Vec<wire::Founder> {
         self.lock().told.clone()
     }
@@ -263,12 +263,12 @@ impl Directories {
         &self,
         node: NodeId,
         directory: Directory,
-    ) -> Result<Result<(), OtherDirectory>, EngineError> {
+    ) -> Result<Result<(), DirectoryMismatch>, EngineError> {
         let compare = |before: Directory| {
             if before == directory {
                 Ok(())
             } else {
-                Err(OtherDirectory)
+                Err(DirectoryMismatch)
             }
         };
         if let Some(before) = self.of(node) {
@@ -361,7 +361,10 @@ mod tests {
         disk.crash();
 
         let directories = open();
-        assert_eq!(directories.check_peer(2, [2; 16]).unwrap(), Err(OtherDirectory));
+        assert_eq!(
+            directories.check_peer(2, [2; 16]).unwrap(),
+            Err(DirectoryMismatch)
+        );
         assert_eq!(directories.check_peer(2, [22; 16]).unwrap(), Ok(()));
         assert_eq!(directories.of(3), Some([3; 16]));
     }

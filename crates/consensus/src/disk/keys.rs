@@ -49,7 +49,7 @@ pub(crate) fn purged(shard: ShardId) -> Bytes {
     shard_key(RowKind::Purged, shard)
 }
 
-pub(crate) fn installing(shard: ShardId) -> Bytes {
+pub(crate) fn install_marker(shard: ShardId) -> Bytes {
     shard_key(RowKind::Installing, shard)
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn cleaned(shard: ShardId) -> Bytes {
 }
 
 /// The row that says how much of the log a member holds.
-pub(crate) fn held(shard: ShardId, node: NodeId) -> Bytes {
+pub(crate) fn held_index(shard: ShardId, node: NodeId) -> Bytes {
     node_key(RowKind::HeldLog, shard, node)
 }
 
@@ -79,7 +79,7 @@ pub(crate) fn staged_range(shard: ShardId) -> (Bytes, Bytes) {
 }
 
 /// Splits a staged row's key into the family and the final key.
-pub(crate) fn unstage(key: &Bytes) -> Option<(Family, Bytes)> {
+pub(crate) fn split_staged_key(key: &Bytes) -> Option<(Family, Bytes)> {
     Some((Family::from_u8(*key.get(5)?)?, key.slice(6..)))
 }
 
@@ -112,7 +112,7 @@ pub(crate) fn membership(shard: ShardId) -> Bytes {
 }
 
 /// A key above every row of every family, because no row's key has this many `ff` bytes.
-pub(crate) fn above_all() -> Bytes {
+pub(crate) fn key_above_all() -> Bytes {
     Bytes::from_static(&[0xff; 64])
 }
 
@@ -126,11 +126,11 @@ mod tests {
         let keys: [(Bytes, &[u8]); 14] = [
             (vote(shard), b"\0\0\0\x01v"),
             (purged(shard), b"\0\0\0\x01p"),
-            (installing(shard), b"\0\0\0\x01i"),
+            (install_marker(shard), b"\0\0\0\x01i"),
             (cleaned(shard), b"\0\0\0\x01c"),
             (applied(shard), b"\0\0\0\x01a"),
             (membership(shard), b"\0\0\0\x01m"),
-            (held(shard, 2), b"\0\0\0\x01k\0\0\0\0\0\0\0\x02"),
+            (held_index(shard, 2), b"\0\0\0\x01k\0\0\0\0\0\0\0\x02"),
             (dispute(shard, 2), b"\0\0\0\x01x\0\0\0\0\0\0\0\x02"),
             (dispute_range(shard).1, b"\0\0\0\x01y"),
             (staged_range(shard).0, b"\0\0\0\x01s"),

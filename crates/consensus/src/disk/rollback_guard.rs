@@ -55,7 +55,7 @@ struct MemberLogs {
     storing: bool,
 }
 
-/// What this node learned in the last term that it led.
+/// The commit index and the members' matched indexes in the last term that this node led.
 #[derive(Default)]
 struct LeaderProgress {
     term: u64,
@@ -64,7 +64,8 @@ struct LeaderProgress {
 }
 
 impl MemberLogs {
-    /// What this node learned as the leader of `term`. `None` if it has led a later term since.
+    /// The replication progress that this node recorded as the leader of `term`. `None` if it has
+    /// led a later term since.
     fn leader_progress(&mut self, term: u64) -> Option<&mut LeaderProgress> {
         if term > self.led.term {
             self.led = LeaderProgress {
@@ -85,7 +86,7 @@ impl RollbackGuard {
     /// Reads the stored log positions of the members.
     pub(crate) fn open(engine: Arc<dyn Engine>, shard: ShardId) -> Result<Self, StartError> {
         let mut held = BTreeMap::new();
-        let (from, to) = (keys::held(shard, 0), keys::held(shard, NodeId::MAX));
+        let (from, to) = (keys::held_index(shard, 0), keys::held_index(shard, NodeId::MAX));
         let view = engine.view();
         let rows = view.scan(
             Family::RaftMeta,
@@ -170,13 +171,13 @@ impl RollbackGuard {
 
     /// Marks this directory as damaged, so that the node cannot restart with it. The peer that
     /// revealed the rollback may be down by then.
-    pub(crate) fn condemn(&self, why: &str) {
+    pub(crate) fn mark_damaged(&self, why: &str) {
         // The caller reports the same failure.
         drop(self.engine.condemn(why.to_owned()));
     }
 
     /// The last committed index that `node` certainly has.
-    pub(crate) fn held_by(&self, node: NodeId) -> Option<u64> {
+    pub(crate) fn index_held_by(&self, node: NodeId) -> Option<u64> {
         self.lock().held.get(&node).copied()
     }
 
@@ -215,7 +216,7 @@ impl RollbackGuard {
             changed
         };
         for (node, index) in &changed {
-            let key = keys::held(self.shard, *node);
+            let key = keys::held_index(self.shard, *node);
             batch.put(Family::RaftMeta, key, index.to_be_bytes().to_vec());
         }
         let written = self.engine.write(batch);
@@ -284,7 +285,7 @@ mod tests {
         let engine: Arc<dyn Engine> = Arc::new(disk.open().unwrap());
         let known = RollbackGuard::open(engine.clone(), SHARD).unwrap();
         known.matched(3, 2, 10);
-        assert_eq!(known.held_by(2), None, "not committed");
+        assert_eq!(known.index_held_by(2), None, "not committed");
         assert_eq!(lost_index(&header(&known, 2), Some(9), 3), Some(10));
         assert_eq!(lost_index(&header(&known, 2), Some(10), 3), None);
         assert_eq!(
@@ -301,20 +302,21 @@ mod tests {
         assert!(!known.is_matched_by(2, &[2].into(), 10) && !known.is_matched_by(3, &[2].into(), 11));
 
         known.committed(3, 7);
-        assert_eq!(known.held_by(2), Some(7));
+        assert_eq!(known.index_held_by(2), Some(7));
         assert_eq!(lost_index(&header(&known, 2), Some(6), 4), Some(7));
         assert_eq!(lost_index(&header(&known, 2), None, 4), Some(7));
 
-        // What was matched in one term is unknown in the next, and late answers change nothing.
+        // Matched indexes do not carry over to the next term, and late answers from an old term are
+        // ignored.
         known.matched(5, 3, 20);
         known.matched(3, 2, 20);
         known.committed(3, 30);
-        assert_eq!((known.held_by(2), known.held_by(3)), (Some(7), None));
+        assert_eq!((known.index_held_by(2), known.index_held_by(3)), (Some(7), None));
         assert_eq!(header(&known, 2).acknowledged, None);
 
         known.store().unwrap();
         let later = RollbackGuard::open(engine, SHARD).unwrap();
-        assert_eq!(later.held_by(2), Some(7));
+        assert_eq!(later.index_held_by(2), Some(7));
         // A third node learns from a message how much of the log node 2 holds.
         let other: Arc<dyn Engine> = Arc::new(FaultyDisk::new(2).open().unwrap());
         let third = RollbackGuard::open(other, SHARD).unwrap();
@@ -355,6 +357,9 @@ mod tests {
         disk.configure(|faults| faults.stall = Stall::None);
         assert_eq!(told, Ok(1), "a message waits for the engine");
         storing.join().unwrap().unwrap();
-        assert_eq!(RollbackGuard::open(engine, SHARD).unwrap().held_by(2), Some(7));
+        assert_eq!(
+            RollbackGuard::open(engine, SHARD).unwrap().index_held_by(2),
+            Some(7)
+        );
     }
 }

@@ -47,7 +47,7 @@ impl AbsenceRetention {
         }
         let (at, is_kept) = match self.looked {
             Some(looked @ (at, _)) if at.elapsed() < CHECK_INTERVAL => looked,
-            _ => (Instant::now(), is_worth_keeping(&usage(), config)),
+            _ => (Instant::now(), is_log_worth_keeping(&usage(), config)),
         };
         self.looked = Some((at, is_kept));
         if is_kept {
@@ -57,7 +57,7 @@ impl AbsenceRetention {
     }
 }
 
-fn is_worth_keeping(usage: &Usage, config: &ConsensusConfig) -> bool {
+fn is_log_worth_keeping(usage: &Usage, config: &ConsensusConfig) -> bool {
     let size_of = |families: &[Family]| -> u64 {
         let sizes = usage
             .families

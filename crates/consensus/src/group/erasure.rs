@@ -26,7 +26,7 @@ pub enum LogKept {
     /// The log archive does not have all entries to be purged yet.
     #[error("the log is kept until it is archived")]
     ForArchive,
-    /// This node leads, and that member lacks some of the entries.
+    /// This node is the leader, and the member with this ID lacks some of the entries.
     #[error("the log is kept until node {0} has caught up")]
     ForMember(NodeId),
     /// A voter may need the entries to verify this node's state.

@@ -33,10 +33,10 @@ use crate::type_config::{StoredMembership, Vote};
 
 /// What this node knows about its leader's process.
 #[derive(Default)]
-pub(crate) struct LeaderPulse(Mutex<PulseState>);
+pub(crate) struct LeaderLiveness(Mutex<LivenessState>);
 
 #[derive(Default)]
-struct PulseState {
+struct LivenessState {
     heartbeat: Option<Instant>,
     /// The term whose leader has refused a connection since its last heartbeat.
     gone_in: Option<u64>,
@@ -44,12 +44,12 @@ struct PulseState {
     agreed: Option<Instant>,
 }
 
-impl LeaderPulse {
+impl LeaderLiveness {
     /// Notes that a heartbeat has arrived.
     pub(crate) fn note_heartbeat(&self) {
-        *self.0.lock() = PulseState {
+        *self.0.lock() = LivenessState {
             heartbeat: Some(Instant::now()),
-            ..PulseState::default()
+            ..LivenessState::default()
         };
     }
 
@@ -64,7 +64,7 @@ impl LeaderPulse {
         agrees
     }
 
-    fn last(&self) -> Option<Instant> {
+    fn heard_at(&self) -> Option<Instant> {
         self.0.lock().heartbeat
     }
 }
@@ -74,7 +74,7 @@ pub(crate) struct Failover {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
     pub(crate) peers: Arc<Peers>,
-    pub(crate) pulse: Arc<LeaderPulse>,
+    pub(crate) pulse: Arc<LeaderLiveness>,
 }
 
 impl Failover {
@@ -82,10 +82,11 @@ impl Failover {
         let config = &self.peers.config;
         let interval = Duration::from_millis(config.heartbeat_interval_ms);
         let (missed, step) = (interval * 3 / 2, interval / 5);
-        // After this long, Raft's own election timeout has expired anyway.
+        // A fast election is pointless after this long, because Raft's own election timeout has
+        // expired.
         let hopeless = Duration::from_millis(config.election_timeout_ms_max) * 2;
         loop {
-            match self.pulse.last().filter(|last| last.elapsed() < hopeless) {
+            match self.pulse.heard_at().filter(|last| last.elapsed() < hopeless) {
                 Some(last) if last.elapsed() < missed => sleep_until(last + missed).await,
                 Some(last) => {
                     self.try_election(last, step).await;
@@ -108,7 +109,7 @@ impl Failover {
         let followers = membership.voter_ids().filter(|voter| *voter != leader);
         let followers: Vec<NodeId> = followers.collect();
         let turn = followers.iter().position(|voter| *voter == me)? as u32;
-        if !self.refuses_connection(leader, &membership).await || self.pulse.last() != Some(last) {
+        if !self.refuses_connection(leader, &membership).await || self.pulse.heard_at() != Some(last) {
             return None;
         }
         let term = vote.leader_id.term;

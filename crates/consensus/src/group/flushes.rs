@@ -23,7 +23,7 @@ use crate::type_config::LogId;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Flushes once a snapshot is older than `pause`. The purge that follows a snapshot must take less.
-pub(crate) async fn after_snapshots(raft: Raft, peers: Arc<Peers>, pause: Duration) {
+pub(crate) async fn flush_after_snapshots(raft: Raft, peers: Arc<Peers>, pause: Duration) {
     let metrics = raft.metrics();
     let mut before = None;
     loop {
@@ -41,7 +41,7 @@ pub(crate) async fn after_snapshots(raft: Raft, peers: Arc<Peers>, pause: Durati
 /// First there must be a snapshot that covers the entry, because the log is purged up to a
 /// snapshot. The request for one is repeated, because openraft ignores it while it is taking
 /// another one, which may be of an older state.
-pub(crate) async fn up_to(raft: &Raft, peers: &Peers, wanted: Option<u64>) -> Result<u64, FlushError> {
+pub(crate) async fn flush_up_to(raft: &Raft, peers: &Peers, wanted: Option<u64>) -> Result<u64, FlushError> {
     let stopped = |why: String| FlushError::Stopped { why };
     let mut receiver = raft.metrics();
     let mut asked: Option<(Option<LogId>, Instant)> = None;

@@ -36,7 +36,7 @@ use crate::snapshot::schedule::SnapshotSchedule;
 use crate::status::Leadership;
 use crate::type_config::{LogId, TypeConfig};
 
-/// How long a membership change may stay half done before the leader completes it.
+/// How long the group may stay in joint consensus before the leader completes the change.
 const JOINT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The minimum timeout of a staleness probe. The leader may be on another continent.
@@ -50,7 +50,7 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum time between two log messages about missing disk space.
 const SPACE_LOG_INTERVAL: Duration = Duration::from_secs(600);
 /// How often the rollback guard stores how much of the log each member holds.
-const STORE_INTERVAL: Duration = Duration::from_secs(5);
+const POSITION_STORE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Keeps [`Leadership`] up to date. A leader is `ready` once a barrier of its own term has been
 /// passed.
@@ -65,7 +65,8 @@ pub(crate) async fn watch_leadership(
     // Most metrics change several times per log entry. The server metrics change only with the
     // leader, the vote and the members, and on a follower with each message from the leader.
     let mut server = raft.server_metrics();
-    // If the term is the one from before the start, its leader may have been elected long ago.
+    // If the term is still the one stored before this node started, its leader may have been
+    // elected long ago.
     let remembered = receiver.borrow_and_update().current_term;
     loop {
         let Some((term, leader, is_me)) = current_leader(&mut receiver, &mut server).await else {
@@ -204,7 +205,7 @@ pub(crate) struct Maintenance {
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
-/// What [`Maintenance::shorten_log`] remembers.
+/// The state that [`Maintenance::shorten_log`] keeps between two calls.
 #[derive(Default)]
 struct PurgeState {
     turns: SnapshotSchedule,
@@ -244,7 +245,7 @@ impl Maintenance {
             applied.release_view();
             self.note_own_position(&metrics);
             self.note_quorum(&metrics);
-            if stored_at.elapsed() >= STORE_INTERVAL && self.fatal.reason().is_none() {
+            if stored_at.elapsed() >= POSITION_STORE_INTERVAL && self.fatal.reason().is_none() {
                 stored_at = Instant::now();
                 self.store_acknowledged();
                 applied.incoming.discard_outdated(applied.next_index());
@@ -254,7 +255,7 @@ impl Maintenance {
                 continue;
             }
             self.hand_over_if_stuck(&metrics, &mut handed_over_at).await;
-            self.finish_joint(&metrics, &mut joint_since);
+            self.finish_joint_consensus(&metrics, &mut joint_since);
         }
     }
 
@@ -274,7 +275,7 @@ impl Maintenance {
         // A voter that was down may need the log to verify this node's state.
         let is_trusted = applied.is_trusted();
         let needed = match is_trusted {
-            true => needed_after(&at, config, kept, &applied.changes()),
+            true => log_needed_after(&at, config, kept, &applied.changes()),
             false => Some((0, LogKept::Untrusted)),
         };
         let wanted = self.cleaning.purge_target(needed);
@@ -306,8 +307,8 @@ impl Maintenance {
         }
     }
 
-    /// Collects the positions of all members.
-    fn positions(&self, metrics: &RaftMetrics<TypeConfig>) -> Positions {
+    /// Collects the log indexes of the members that decide how far the log may be purged.
+    fn positions(&self, metrics: &RaftMetrics<TypeConfig>) -> LogPositions {
         let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
         let matched = metrics.replication.as_ref();
         let matched_by = |node| matched.and_then(|matched| matched.get(&node).copied().flatten());
@@ -334,7 +335,7 @@ impl Maintenance {
             }
         }
         let last = matched.and_then(|matched| matched.iter().min_by_key(|(_, id)| index(**id)));
-        Positions {
+        LogPositions {
             snapshot: index(metrics.snapshot),
             applied,
             purged,
@@ -433,7 +434,7 @@ impl Maintenance {
     }
 
     /// Completes a membership change if its leader failed between the two entries.
-    fn finish_joint(&self, metrics: &RaftMetrics<TypeConfig>, since: &mut Option<(u64, Instant)>) {
+    fn finish_joint_consensus(&self, metrics: &RaftMetrics<TypeConfig>, since: &mut Option<(u64, Instant)>) {
         let membership = &metrics.membership_config;
         let committed = membership.log_id() == metrics.committed_membership_config.log_id();
         // A leader that is no longer a member soon steps down. It must not begin another change
@@ -493,9 +494,9 @@ fn fatal_message(error: &Fatal<TypeConfig>) -> String {
     }
 }
 
-/// The positions that decide how far the log may be purged.
+/// The log indexes that decide how far the log may be purged.
 #[derive(Debug, Default)]
-struct Positions {
+struct LogPositions {
     snapshot: u64,
     applied: u64,
     purged: u64,
@@ -508,11 +509,11 @@ struct Positions {
     catching_up: Option<(NodeId, u64)>,
     /// The index after which the log is kept for a member that is down: see [`AbsenceRetention`].
     awaited: Option<u64>,
-    /// The index up to which the log is archived, if it is.
+    /// The index up to which the log is archived. `None`: there is no archive.
     archived: Option<u64>,
 }
 
-impl Positions {
+impl LogPositions {
     /// Number of changes that the member in `catching_up` or the archive lacks, whichever lacks
     /// more.
     fn missing_changes(&self, changes: &ChangeCount) -> u64 {
@@ -527,8 +528,8 @@ impl Positions {
 /// too far behind are ignored; they get a snapshot. For members that are catching up, up to `kept`
 /// changes are kept, so that a snapshot is not out of date when it is installed. The same limit
 /// holds for the archive.
-fn needed_after(
-    at: &Positions,
+fn log_needed_after(
+    at: &LogPositions,
     config: &ConsensusConfig,
     kept: u64,
     changes: &ChangeCount,
@@ -548,9 +549,9 @@ fn needed_after(
 }
 
 /// The index up to which the log may be purged now, if that removes enough changes to be worth a
-/// write. The log keeps what [others need](needed_after), plus a reserve for members after a short
-/// absence.
-fn purge_upto(at: &Positions, config: &ConsensusConfig, kept: u64, changes: &ChangeCount) -> Option<u64> {
+/// write. The log keeps what [others need](log_needed_after), plus a reserve for members after a
+/// short absence.
+fn purge_upto(at: &LogPositions, config: &ConsensusConfig, kept: u64, changes: &ChangeCount) -> Option<u64> {
     let before_newest = |count| changes.before_newest(count, at.applied);
     if at
         .needed
@@ -558,7 +559,7 @@ fn purge_upto(at: &Positions, config: &ConsensusConfig, kept: u64, changes: &Cha
     {
         reached!("log.purged-past-a-laggard");
     }
-    let needed = needed_after(at, config, kept, changes).map_or(u64::MAX, |(index, _)| index);
+    let needed = log_needed_after(at, config, kept, changes).map_or(u64::MAX, |(index, _)| index);
     let upto = before_newest(config.log_entries_kept)
         .min(needed)
         .min(at.snapshot);
@@ -577,12 +578,12 @@ struct DiskSpace {
 
 impl DiskSpace {
     /// The number of changes that may be kept for members that are catching up and for the archive.
-    /// With enough disk space there is no limit. `lacking`: see [`Positions::missing_changes`].
+    /// With enough disk space there is no limit. `lacking`: see [`LogPositions::missing_changes`].
     /// `usage` is called at most once per [`SPACE_CHECK_INTERVAL`], and only if more than the
     /// reserve is needed.
     fn log_limit(
         &mut self,
-        at: &Positions,
+        at: &LogPositions,
         lacking: u64,
         config: &ConsensusConfig,
         usage: impl FnOnce() -> Usage,
@@ -635,19 +636,19 @@ mod tests {
             ..ConsensusConfig::new(ClusterId(Uuid::nil()), 1)
         };
         let purge = |needed, snapshot| {
-            let at = Positions {
+            let at = LogPositions {
                 snapshot,
                 applied: 1_000,
                 needed,
-                ..Positions::default()
+                ..LogPositions::default()
             };
             purge_upto(&at, &config, 0, &ChangeCount::default())
         };
-        let awaited = Positions {
+        let awaited = LogPositions {
             snapshot: 1_000,
             applied: 1_000,
             awaited: Some(300),
-            ..Positions::default()
+            ..LogPositions::default()
         };
         assert_eq!(
             purge_upto(&awaited, &config, 400, &ChangeCount::default()),
@@ -667,14 +668,14 @@ mod tests {
             log_entries_kept_max: 100,
             ..ConsensusConfig::new(ClusterId(Uuid::nil()), 1)
         };
-        let mut at = Positions {
+        let mut at = LogPositions {
             snapshot: 1_000,
             applied: 1_000,
             needed: Some(5),
-            ..Positions::default()
+            ..LogPositions::default()
         };
         let mut room = DiskSpace::default();
-        let mut purge = |at: &Positions, free: Option<u64>| {
+        let mut purge = |at: &LogPositions, free: Option<u64>| {
             room.looked_at = None;
             let usage = || Usage {
                 disk_free_bytes: free,
@@ -703,11 +704,11 @@ mod tests {
             ..ConsensusConfig::new(ClusterId(Uuid::nil()), 1)
         };
         let purge = |archived, free_bytes| {
-            let at = Positions {
+            let at = LogPositions {
                 snapshot: 1_000,
                 applied: 1_000,
                 archived,
-                ..Positions::default()
+                ..LogPositions::default()
             };
             let usage = || Usage {
                 disk_free_bytes: Some(free_bytes),

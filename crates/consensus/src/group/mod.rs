@@ -41,7 +41,7 @@ use tokio::time::Instant;
 
 use self::erasure::ErasureState;
 pub use self::erasure::LogKept;
-use self::failover::{Failover, LeaderPulse};
+use self::failover::{Failover, LeaderLiveness};
 pub use self::trust::NotRehearsed;
 use crate::apply::Raft;
 use crate::apply::applied::Applied;
@@ -70,7 +70,7 @@ use crate::restore::applied_log::AppliedLog;
 use crate::restore::state_export::StateExport;
 use crate::runtime::{PeerServerOf, timeout_at};
 use crate::status::{
-    Committed, GroupStatus, Leadership, LogPosition, MemberRole, MemberStatus, ReadPoint, Role, show_id,
+    Committed, GroupStatus, Leadership, LogPosition, MemberRole, MemberStatus, ReadPoint, Role, format_id,
 };
 use crate::trace;
 use crate::type_config::{ApplyReply, EncodedCommand, TypeConfig};
@@ -149,7 +149,7 @@ impl Group {
         };
         let rounds = LeaderRounds::start(&parts);
         let barrier = Barrier::start(&parts, &recovered);
-        let pulse = Arc::new(LeaderPulse::default());
+        let pulse = Arc::new(LeaderLiveness::default());
         let peer_service = PeerService::new(parts, rounds, pulse.clone());
         let mut inner = Inner {
             config,
@@ -259,7 +259,7 @@ impl Group {
             .await
             .map_err(|_| unknown_outcome(&"the deadline passed before it was committed"))?
             .ok_or_else(|| unknown_outcome(&"this node has failed"))??;
-        self.outcome(answer)
+        self.proposal_outcome(answer)
     }
 
     /// Proposes a command like [`Group::propose`], but returns as soon as Raft has it. Commands are
@@ -288,17 +288,18 @@ impl Group {
             let answer = answer
                 .ok_or_else(|| unknown_outcome(&"this node has failed"))?
                 .map_err(|_| unknown_outcome(&"Raft stopped before it answered"))?;
-            group.outcome(answer)
+            group.proposal_outcome(answer)
         };
         outcome
             .inspect(move |result| count_proposal(started, result))
             .boxed()
     }
 
-    fn outcome(&self, answer: ClientWriteResult<TypeConfig>) -> Result<Committed, ProposeError> {
+    fn proposal_outcome(&self, answer: ClientWriteResult<TypeConfig>) -> Result<Committed, ProposeError> {
         match answer {
-            // The other members may have skipped the entry.
-            Ok(_) if self.is_suspect() => Err(unknown_outcome(&suspicion::REFUSAL)),
+            // This node's state differs from another voter's, so the others may have skipped the
+            // entry.
+            Ok(_) if self.is_suspect() => Err(unknown_outcome(&suspicion::SUSPECT_MESSAGE)),
             Ok(response) => match response.data {
                 ApplyReply::Command(reply) => Ok(Committed {
                     index: response.log_id.index,
@@ -322,7 +323,7 @@ impl Group {
     pub async fn read_barrier(&self, deadline: Instant) -> Result<ReadPoint, BarrierError> {
         let point = self.inner.barrier.pass(deadline).await?;
         if self.is_suspect() {
-            let why = suspicion::REFUSAL.to_owned();
+            let why = suspicion::SUSPECT_MESSAGE.to_owned();
             return Err(BarrierError::NoLeader { why });
         }
         Ok(point)
@@ -417,7 +418,7 @@ impl Group {
     /// a suspect.
     pub fn export_state(&self, view: Arc<dyn View>) -> io::Result<Option<StateExport>> {
         if self.is_suspect() {
-            return Err(io::Error::other(suspicion::REFUSAL));
+            return Err(io::Error::other(suspicion::SUSPECT_MESSAGE));
         }
         StateExport::of(view, self.inner.config.shard)
     }
@@ -513,7 +514,7 @@ impl Group {
                 .as_ref()
                 .map(|at| millis(at.0.elapsed())),
             members: self.inner.member_statuses(&metrics),
-            membership_id: show_id(membership.log_id().as_ref()),
+            membership_id: format_id(membership.log_id().as_ref()),
             membership_committed: membership_at.is_some() && membership_at <= committed,
             voter_sets: membership
                 .get_joint_config()
@@ -628,7 +629,8 @@ impl Group {
         Change::begin(&self.inner.raft, &self.inner.peers, expected, deadline)
     }
 
-    /// Ends a half-done change if `ask` is about it, and otherwise begins the change.
+    /// Completes or reverts a change that is stuck in joint consensus if `ask` refers to it.
+    /// Otherwise begins a new change of the voters.
     async fn change_voters(
         &self,
         ask: VoterEdit,
@@ -668,7 +670,7 @@ impl Group {
     /// index that the flush covers.
     pub async fn trigger_snapshot(&self, deadline: Instant) -> Result<u64, FlushError> {
         let wanted = self.inner.applied.next_index().checked_sub(1);
-        let flushed = flushes::up_to(&self.inner.raft, &self.inner.peers, wanted);
+        let flushed = flushes::flush_up_to(&self.inner.raft, &self.inner.peers, wanted);
         match timeout_at(deadline, self.inner.fatal.unless_failed(flushed)).await {
             Ok(Some(result)) => result,
             Ok(None) => Err(FlushError::Stopped {
@@ -711,7 +713,7 @@ impl Inner {
         tail: Option<u64>,
         recovered: watch::Sender<bool>,
         members_back: mpsc::UnboundedReceiver<NodeId>,
-        pulse: Arc<LeaderPulse>,
+        pulse: Arc<LeaderLiveness>,
     ) -> Vec<JoinHandle<()>> {
         let recovery = maintenance::watch_recovery(self.raft.clone(), tail, recovered);
         let leadership = maintenance::watch_leadership(
@@ -731,12 +733,12 @@ impl Inner {
             cleaning: self.cleaning.clone(),
             stopping: self.stopping.subscribe(),
         };
-        let flushes = flushes::after_snapshots(
+        let flushes = flushes::flush_after_snapshots(
             self.raft.clone(),
             self.peers.clone(),
             Duration::from_millis(self.config.heartbeat_interval_ms) * 2,
         );
-        let pauses = backoff_reset::end_pauses(self.raft.clone(), members_back);
+        let pauses = backoff_reset::reset_backoffs(self.raft.clone(), members_back);
         let failover = Failover {
             raft: self.raft.clone(),
             log: self.log.clone(),

@@ -25,11 +25,11 @@ use crate::apply::rehearsal::{Rehearsal, RehearsalError};
 use crate::apply::suspicion;
 use crate::config::Directory;
 use crate::disk::bootstrap::{BootstrapId, TwoClusters};
-use crate::disk::identity::{LearnError, OtherDirectory};
+use crate::disk::identity::{DirectoryMismatch, LearnError};
 use crate::disk::rollback_guard::{lost_index, rollback_message};
 use crate::disk::{codec, entry};
 use crate::fatal::FatalSink;
-use crate::group::failover::LeaderPulse;
+use crate::group::failover::LeaderLiveness;
 use crate::group_parts::GroupParts;
 use crate::log::store::LogStore;
 use crate::network::compression::Compressible;
@@ -54,14 +54,14 @@ struct Inner {
     raft: Raft,
     log: LogStore,
     rounds: LeaderRounds,
-    pulse: Arc<LeaderPulse>,
+    pulse: Arc<LeaderLiveness>,
     /// True once this node is stopping.
     stopping: watch::Receiver<bool>,
     fatal: FatalSink,
 }
 
 impl PeerService {
-    pub(crate) fn new(parts: GroupParts, rounds: LeaderRounds, pulse: Arc<LeaderPulse>) -> Self {
+    pub(crate) fn new(parts: GroupParts, rounds: LeaderRounds, pulse: Arc<LeaderLiveness>) -> Self {
         PeerService {
             inner: Arc::new(Inner {
                 fatal: parts.peers.fatal.clone(),
@@ -77,7 +77,7 @@ impl PeerService {
 
     /// Rejects messages that are not from a node of this cluster, or are meant for another node or
     /// shard.
-    fn check(&self, header: Option<wire::PeerHeader>, what: &'static str) -> Result<(), Status> {
+    fn check_header(&self, header: Option<wire::PeerHeader>, what: &'static str) -> Result<(), Status> {
         let config = &self.inner.peers.config;
         unless_failed(&self.inner.fatal)?;
         let header = header.ok_or_else(|| Status::invalid_argument("the header is missing"))?;
@@ -187,7 +187,7 @@ impl PeerService {
         }
         match directories.check_peer(header.from_node, from) {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(OtherDirectory)) => {
+            Ok(Err(DirectoryMismatch)) => {
                 reached!("peer.wiped-refused");
                 Err(Status::failed_precondition(wiped(header.from_node)))
             }
@@ -234,9 +234,9 @@ impl PeerService {
         }
     }
 
-    fn unless_suspect(&self) -> Result<(), Status> {
+    fn refuse_if_suspect(&self) -> Result<(), Status> {
         if self.inner.peers.applied.suspicion.is_raised() {
-            return Err(Status::unavailable(suspicion::REFUSAL));
+            return Err(Status::unavailable(suspicion::SUSPECT_MESSAGE));
         }
         Ok(())
     }
@@ -259,7 +259,7 @@ impl PeerService {
         let last = highest.max(peers.applied.next_index().checked_sub(1));
         if let Some(index) = lost_index(header, last, term) {
             let why = rollback_message(peers.config.node_id, last, index);
-            peers.rollback_guard.condemn(&why);
+            peers.rollback_guard.mark_damaged(&why);
             fatal.report(&*why);
             return Err(Status::failed_precondition(why));
         }
@@ -276,14 +276,14 @@ impl PeerService {
         what: &'static str,
     ) -> Result<VoteRequest<TypeConfig>, Status> {
         let candidate = request.header.as_ref().map(|header| header.from_node);
-        self.check(request.header.take(), what)?;
+        self.check_header(request.header.take(), what)?;
         let disputes = self.inner.peers.applied.suspicion.disputes();
         if candidate.is_some_and(|id| disputes.contains_key(&id)) && !planted!("suspect-stands-for-election")
         {
-            return Err(Status::unavailable(suspicion::REFUSAL));
+            return Err(Status::unavailable(suspicion::SUSPECT_MESSAGE));
         }
         let last = request.last_log_id.map(|id| id.index);
-        let held = candidate.and_then(|id| Some((id, self.inner.peers.rollback_guard.held_by(id)?)));
+        let held = candidate.and_then(|id| Some((id, self.inner.peers.rollback_guard.index_held_by(id)?)));
         match held {
             Some((id, held)) if last < Some(held) => {
                 Err(Status::failed_precondition(rollback_message(id, last, held)))
@@ -303,8 +303,8 @@ impl PeerService {
         let (node, deadline_ms) = header
             .as_ref()
             .map_or((0, 0), |header| (header.from_node, header.deadline_ms));
-        self.check(header, "read_index")?;
-        self.unless_suspect()?;
+        self.check_header(header, "read_index")?;
+        self.refuse_if_suspect()?;
         let vouched = FollowerVote {
             node,
             term: voted_term,
@@ -341,7 +341,7 @@ impl PeerService {
                 "a snapshot must begin with its start message",
             ));
         };
-        self.check(start.header.take(), "install_snapshot")?;
+        self.check_header(start.header.take(), "install_snapshot")?;
         let rows = self.inner.peers.applied.incoming.receive(&start, chunks).await?;
         Ok((start, rows))
     }
@@ -376,8 +376,8 @@ fn epochs_contradict(one: (u64, u64), other: (u64, u64)) -> bool {
     less.1 > more.1 || (less.0 == more.0 && less.1 != more.1)
 }
 
-/// Returns an error if the node has failed. It must then tell its peers nothing, not even what was
-/// true before the failure.
+/// Returns an error if the node has failed. A failed node must tell its peers nothing, not even
+/// what was true before the failure.
 fn unless_failed(fatal: &FatalSink) -> Result<(), Status> {
     match fatal.reason() {
         Some(reason) => Err(failed_status(Some(reason))),
@@ -416,7 +416,7 @@ impl peer_service_server::PeerService for PeerService {
     ) -> Result<Response<Self::StreamAppendStream>, Status> {
         let mut requests = request.into_inner();
         let mut first = first_message(&mut requests).await?;
-        self.check(first.header.take(), "stream_append")?;
+        self.check_header(first.header.take(), "stream_append")?;
         let first = convert::append_from_wire(first)?;
         let node = self.inner.peers.config.node_id;
         trace::log_arrival(node, &first.entries);
@@ -457,7 +457,7 @@ impl peer_service_server::PeerService for PeerService {
         request: Request<wire::AppendRequest>,
     ) -> Result<Response<wire::AppendReply>, Status> {
         let mut request = request.into_inner();
-        self.check(request.header.take(), "append")?;
+        self.check_header(request.header.take(), "append")?;
         self.inner.pulse.note_heartbeat();
         let request = convert::append_from_wire(request)?;
         let reply = self.call_raft(self.inner.raft.append_entries(request)).await?;
@@ -472,7 +472,7 @@ impl peer_service_server::PeerService for PeerService {
     ) -> Result<Response<Self::ConfirmLeaderStream>, Status> {
         let mut requests = request.into_inner();
         let mut first = first_message(&mut requests).await?;
-        self.check(first.header.take(), "confirm_leader")?;
+        self.check_header(first.header.take(), "confirm_leader")?;
         let Inner {
             log, fatal, stopping, ..
         } = &*self.inner;
@@ -542,7 +542,7 @@ impl peer_service_server::PeerService for PeerService {
         request: Request<wire::SnapshotProgressRequest>,
     ) -> Result<Response<wire::SnapshotProgressReply>, Status> {
         let wire::SnapshotProgressRequest { header, offer } = request.into_inner();
-        self.check(header, "snapshot_progress")?;
+        self.check_header(header, "snapshot_progress")?;
         let applied = &self.inner.peers.applied;
         // `busy` is read first: if it is false, everything received has been applied by the time
         // the index is read.
@@ -569,7 +569,7 @@ impl peer_service_server::PeerService for PeerService {
         request: Request<wire::RelaySnapshotRequest>,
     ) -> Result<Response<Self::RelaySnapshotStream>, Status> {
         let mut request = request.into_inner();
-        self.check(request.header.take(), "relay_snapshot")?;
+        self.check_header(request.header.take(), "relay_snapshot")?;
         let factory = NetworkFactory {
             peers: self.inner.peers.clone(),
             log: self.inner.log.clone(),
@@ -586,9 +586,9 @@ impl peer_service_server::PeerService for PeerService {
     ) -> Result<Response<wire::TransferLeaderReply>, Status> {
         use wire::transfer_leader_reply::Result as Kind;
         let mut request = request.into_inner();
-        self.check(request.header.take(), "transfer_leader")?;
+        self.check_header(request.header.take(), "transfer_leader")?;
         if request.to_node == self.inner.peers.config.node_id {
-            self.unless_suspect()?;
+            self.refuse_if_suspect()?;
         }
         let request = TransferLeaderRequest::new(
             convert::vote_from_wire(request.from_leader)?,
@@ -620,7 +620,7 @@ impl peer_service_server::PeerService for PeerService {
     ) -> Result<Response<wire::RehearseReply>, Status> {
         let mut requests = request.into_inner();
         let mut first = first_message(&mut requests).await?;
-        self.check(first.header.take(), "rehearse")?;
+        self.check_header(first.header.take(), "rehearse")?;
         let peers = &self.inner.peers;
         let view = peers.applied.view_at();
         let (view, applied) = view.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -637,7 +637,7 @@ impl peer_service_server::PeerService for PeerService {
             next = message.map_err(|_| Status::deadline_exceeded("the sender stopped sending entries"))??;
         }
         reached!("peer.rehearsed");
-        peers.applied.note_rehearsed(rehearsal.to_compare());
+        peers.applied.note_rehearsed(rehearsal.digest_sample());
         let reached = rehearsal.digest();
         self.respond(wire::RehearseReply {
             index: reached.index,

@@ -45,9 +45,9 @@ impl StoredGroup {
         fatal: &FatalSink,
     ) -> Result<Self, StartError> {
         let directory = identity::check(&**engine, config.cluster_id, config.node_id).await?;
-        let resumed = install::finish(engine, config.shard, &Progress::default())
+        let resumed = install::finish_install(engine, config.shard, &Progress::default())
             .await
-            .map_err(damaged)?;
+            .map_err(damage_error)?;
         if resumed {
             reached!("snapshot.install-resumed-at-start");
         }
@@ -62,7 +62,7 @@ impl StoredGroup {
             config.shard,
             config.log_cache_bytes,
         )
-        .map_err(damaged)?;
+        .map_err(damage_error)?;
         if config.is_log_archived {
             log.set_archived(0);
         }
@@ -74,14 +74,14 @@ impl StoredGroup {
             config.hot_rows_bytes,
             fatal.clone(),
         )
-        .map_err(damaged)?;
+        .map_err(damage_error)?;
         // The log ends before the applied state if the node crashed after it had installed a
         // snapshot and before it had purged the entries that the snapshot covers.
         if let Some(last) = machine.last_applied()
             && log.last_log_id().is_some_and(|end| end.index < last.index)
         {
             reached!("log.shorter-than-the-state");
-            log.purge(last).await.map_err(damaged)?;
+            log.purge(last).await.map_err(damage_error)?;
         }
         let rollback_guard = Arc::new(RollbackGuard::open(engine.clone(), config.shard)?);
         Ok(StoredGroup {
@@ -95,7 +95,7 @@ impl StoredGroup {
     }
 }
 
-fn damaged(error: std::io::Error) -> StartError {
+fn damage_error(error: std::io::Error) -> StartError {
     match error.get_ref().and_then(|cause| cause.downcast_ref()) {
         Some(ApplyError::<EngineError>::FeatureLevel { .. }) => StartError::NewerLevel(error.to_string()),
         _ => StartError::Damaged(error.to_string()),

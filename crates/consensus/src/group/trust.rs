@@ -21,10 +21,10 @@ use crate::runtime::{timeout, timeout_at};
 
 /// Number of bytes of entries that are read at a time.
 const READ_BYTES: usize = 1 << 20;
-/// How long a voter may take for a rehearsal. A dead connection ends it much earlier.
+/// How long a voter may take for a dry run of log entries. A dead connection ends it much earlier.
 const REHEARSAL_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Why a voter has not rehearsed entries.
+/// Why a voter has not made the requested dry run of log entries.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotRehearsed {
     /// The voter can get the entries only from a leader, for example because it runs release 0.2.0.
@@ -82,7 +82,7 @@ impl Group {
         self.inner.applied.suspicion.is_raised()
     }
 
-    /// The disputes that make this node a suspect.
+    /// The voters whose state differs from this node's, each with the log index of the mismatch.
     pub fn disputes(&self) -> Disputes {
         self.inner.applied.suspicion.disputes()
     }

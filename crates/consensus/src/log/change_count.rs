@@ -52,7 +52,7 @@ impl ChangeCount {
 
     /// The number of changes up to a log index.
     pub(crate) fn up_to(&self, index: u64) -> u64 {
-        self.convert(index, |mark| (mark.index, mark.changes))
+        self.interpolate(index, |mark| (mark.index, mark.changes))
     }
 
     /// The log index just before the newest `changes` changes, counting back from `applied`.
@@ -62,13 +62,13 @@ impl ChangeCount {
 
     /// The log index up to which there are this many changes.
     fn index_of(&self, changes: u64) -> u64 {
-        self.convert(changes, |mark| (mark.changes, mark.index))
+        self.interpolate(changes, |mark| (mark.changes, mark.index))
     }
 
     /// Converts an index to a change count, or the reverse. `pair` returns both numbers of a
     /// sample, the given kind first. Between two samples it interpolates linearly. Outside them it
     /// assumes one change per entry.
-    fn convert(&self, given: u64, pair: fn(&Sample) -> (u64, u64)) -> u64 {
+    fn interpolate(&self, given: u64, pair: fn(&Sample) -> (u64, u64)) -> u64 {
         let after = self.marks.partition_point(|mark| pair(mark).0 <= given);
         let before = after.checked_sub(1).and_then(|at| self.marks.get(at)).map(pair);
         match (before, self.marks.get(after).map(pair)) {
@@ -95,9 +95,9 @@ pub(crate) struct LogCount {
     pub(crate) count: ChangeCount,
     /// The state machine's change count at the last applied entry.
     counted: u64,
-    /// The estimated number of changes without an event, up to that entry.
+    /// The estimated number of changes without an event, up to the last applied entry.
     uncounted: u64,
-    /// The number of rows written since that entry.
+    /// The number of rows written since the last applied entry.
     rows: u64,
 }
 
@@ -141,7 +141,7 @@ mod tests {
         assert_eq!(count.up_to(1_499), 1_000 + 49_900);
         let kept = 1_499 - count.before_newest(10_000, 1_499);
         assert!((99..=101).contains(&kept), "{kept}");
-        // The entries from before the start count once.
+        // Each entry that was applied before the node started counts as one change.
         assert_eq!(count.up_to(900), 900);
         assert_eq!(count.index_of(900), 900);
     }

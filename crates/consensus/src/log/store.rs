@@ -173,7 +173,7 @@ impl LogStore {
         }
     }
 
-    /// Waits until everything in the queue is in the engine.
+    /// Waits until all queued log writes have reached the engine, synced or not.
     pub(crate) async fn wait_all_written(&self) -> io::Result<()> {
         self.inner
             .writer
@@ -372,7 +372,7 @@ fn higher_log_id(one: Option<LogId>, other: Option<LogId>) -> Option<LogId> {
     if index(one) > index(other) { one } else { other }
 }
 
-fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
+fn index_bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(index) => *index,
         Bound::Excluded(index) => index + 1,
@@ -406,7 +406,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         &mut self,
         range: RB,
     ) -> Result<Vec<LogEntry>, io::Error> {
-        let (start, end) = bounds(&range);
+        let (start, end) = index_bounds(&range);
         self.read(start, end, usize::MAX)
     }
 
@@ -435,7 +435,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (start, end) = bounds(&range);
+        let (start, end) = index_bounds(&range);
         let store = self.clone();
         let state = (store, start, VecDeque::new());
         futures::stream::try_unfold(state, move |(store, next, mut ready)| async move {
@@ -466,7 +466,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let changed = |vote: Option<Vote>| {
             LeaderBoundedStreamError::LeaderChanged(openraft::errors::LeaderChanged::new(leader, vote))
         };
-        let (start, end) = bounds(&range);
+        let (start, end) = index_bounds(&range);
         // A new leader's vote is recorded before any entry is truncated for that leader. So if the
         // vote is the same after the read, the entries were from the log of `leader`.
         let before = self.lock().vote;
@@ -689,9 +689,9 @@ mod tests {
             .collect()
     }
 
-    type Flushed = <Channels as Oneshot>::Receiver<io::Result<()>>;
+    type FlushReceiver = <Channels as Oneshot>::Receiver<io::Result<()>>;
 
-    async fn append(log: &mut LogStore, entries: Vec<LogEntry>) -> Flushed {
+    async fn append(log: &mut LogStore, entries: Vec<LogEntry>) -> FlushReceiver {
         let (sender, receiver) = Channels::channel();
         log.append(entries, IOFlushed::signal(sender)).await.unwrap();
         receiver
@@ -830,7 +830,7 @@ mod tests {
         assert_eq!(log.promised_term(), 2);
         disk.crash();
 
-        // The vote that was not synced may have survived or not.
+        // The unsynced vote may or may not have survived the crash.
         let (log, _) = open(&disk, 0);
         assert!([2, 3].contains(&log.promised_term()));
     }

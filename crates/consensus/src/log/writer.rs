@@ -50,9 +50,9 @@ pub(crate) async fn wait_for_stall_end(engine: &dyn Engine) {
 pub(crate) enum Completion {
     /// No caller waits for this write, so it does not trigger a sync.
     NotAwaited,
-    /// To openraft, for appended entries.
+    /// Reports to openraft that appended entries are durable.
     Flushed(IOFlushed<TypeConfig>),
-    /// To a waiting task, for votes.
+    /// Replies to a task that waits for a vote to be durable.
     Reply(oneshot::Sender<io::Result<()>>),
 }
 
@@ -281,7 +281,7 @@ impl Writer {
                 bytes += next.bytes;
                 group.push(next);
             }
-            if let Err(why) = self.commit(&mut group).await {
+            if let Err(why) = self.write_requests(&mut group).await {
                 self.fatal.report(why.clone());
                 self.progress
                     .send_modify(|progress| progress.failed = Some(why.clone()));
@@ -294,7 +294,7 @@ impl Writer {
     }
 
     /// Writes a group of requests. Syncs it if a caller waits for one of them.
-    async fn commit(&self, group: &mut [Request]) -> Result<(), String> {
+    async fn write_requests(&self, group: &mut [Request]) -> Result<(), String> {
         let entries: usize = group.iter().map(|request| request.entries).sum();
         let batch = Batch {
             ops: group

@@ -37,13 +37,13 @@ use crate::members::quorum::{format_nodes, heard_since, is_majority};
 use crate::network::peers::Peers;
 use crate::network::stand_ins::StandIn;
 use crate::runtime::{timeout, timeout_at};
-use crate::status::show_id;
+use crate::status::format_id;
 use crate::type_config::LogId;
 
 /// The pause before openraft is asked again to end the change.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// An operator's membership request while a change is half done.
+/// An operator's request to change the voters, while the group is stuck in joint consensus.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum VoterEdit {
     Promote(NodeId),
@@ -62,7 +62,7 @@ impl VoterEdit {
     /// How this request ends the change from `before` to `after`. The request that began the change
     /// completes it, and the opposite request reverts it. `None`: the request is about another
     /// change.
-    fn goal(self, before: &BTreeSet<NodeId>, after: &BTreeSet<NodeId>) -> Option<TargetVoters> {
+    fn target_voters(self, before: &BTreeSet<NodeId>, after: &BTreeSet<NodeId>) -> Option<TargetVoters> {
         let leaves = |node| before.contains(&node) && !after.contains(&node);
         let joins = |node| after.contains(&node) && !before.contains(&node);
         let is_back = match self {
@@ -83,7 +83,7 @@ impl VoterEdit {
 
 /// Ends the half-done change as `ask` requires, and returns the new membership id. Works only on
 /// the leader of the change.
-pub(crate) async fn end(
+pub(crate) async fn end_joint_consensus(
     raft: &Raft,
     peers: &Peers,
     ask: VoterEdit,
@@ -94,7 +94,7 @@ pub(crate) async fn end(
     let [before, after] = &joint.get_joint_config()[..] else {
         return Err(MembershipError::Busy);
     };
-    let goal = ask.goal(before, after).ok_or(MembershipError::Busy)?;
+    let goal = ask.target_voters(before, after).ok_or(MembershipError::Busy)?;
     let is_own = |id: &Option<LogId>| id.is_some_and(|id| id.leader_id.term == term);
     let is_committed = metrics.committed_membership_config.log_id() == joint.log_id();
     let is_possible = if goal.is_back {
@@ -179,7 +179,7 @@ async fn propose(raft: &Raft, goal: &TargetVoters, joint: &Option<LogId>) -> Res
             .change_membership_if(voters, goal.is_back, [precondition])
             .await;
         match changed {
-            Ok(response) => return Ok(show_id(Some(&response.log_id))),
+            Ok(response) => return Ok(format_id(Some(&response.log_id))),
             // openraft accepts the change only once it has seen a quorum, and the joint membership
             // and an entry of its own term are committed.
             Err(RaftError::APIError(
@@ -205,7 +205,7 @@ mod tests {
     fn the_opposite_takes_a_change_back() {
         let set = |nodes: &[NodeId]| -> BTreeSet<NodeId> { nodes.iter().copied().collect() };
         let ends = |ask: VoterEdit, before: &[NodeId], after: &[NodeId]| {
-            let goal = ask.goal(&set(before), &set(after))?;
+            let goal = ask.target_voters(&set(before), &set(after))?;
             assert_eq!(goal.voters, set(if goal.is_back { before } else { after }));
             Some(goal.is_back)
         };

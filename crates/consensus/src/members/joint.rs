@@ -16,14 +16,14 @@ use crate::apply::Raft;
 use crate::config::PeerAddresses;
 use crate::type_config::{Membership, Payload, StoredMembership, TypeConfig};
 
-type Edit = ChangeMembers<NodeId, PeerAddresses>;
+type MembershipEdit = ChangeMembers<NodeId, PeerAddresses>;
 
 /// Commits a change, unless another one has come after `before`. `retain`: whether voters that
 /// leave stay learners.
-pub(super) async fn change(
+pub(super) async fn commit_change(
     raft: &Raft,
     before: &StoredMembership,
-    edit: Edit,
+    edit: MembershipEdit,
     retain: bool,
 ) -> Result<ClientWriteResponse<TypeConfig>, RaftError<TypeConfig, ClientWriteError<TypeConfig>>> {
     let follows = |id| {
@@ -43,7 +43,7 @@ pub(super) async fn change(
 
 /// The joint membership for an edit. `None`: the voters do not change, or openraft will refuse the
 /// edit.
-fn joint_membership(before: &Membership, edit: Edit) -> Option<Membership> {
+fn joint_membership(before: &Membership, edit: MembershipEdit) -> Option<Membership> {
     let after = edit.apply(before, true).ok()?;
     let (old, new) = (before.get_joint_config(), after.get_joint_config());
     if old == new {

@@ -28,16 +28,16 @@ use crate::apply::Raft;
 use crate::config::PeerAddresses;
 use crate::error::MembershipError;
 use crate::members::half_done::VoterEdit;
-use crate::members::quorum::{Missing, QuorumError, format_nodes, is_majority};
+use crate::members::quorum::{MissingMembers, QuorumError, format_nodes, is_majority};
 use crate::network::peers::Peers;
 use crate::runtime::{timeout, timeout_at};
-use crate::status::{SnapshotStep, show_id};
+use crate::status::{SnapshotStep, format_id};
 use crate::type_config::{LogId, TypeConfig, log_id};
 
 /// How many entries a learner may be behind when it becomes a voter.
 const CAUGHT_UP_ENTRIES: u64 = 1_000;
 
-fn parse_id(text: &str) -> Result<Option<LogId>, MembershipError> {
+fn parse_membership_id(text: &str) -> Result<Option<LogId>, MembershipError> {
     if text.is_empty() {
         return Ok(None);
     }
@@ -66,8 +66,8 @@ pub(crate) fn quorum_timeout(peers: &Peers) -> Duration {
     Duration::from_millis(peers.config.election_timeout_ms_max) * 2
 }
 
-/// Ends a half-done change that does not end by itself. `None` means that no change is half done,
-/// so the caller's change may begin.
+/// Completes or reverts a change that is stuck in joint consensus. `None` means that there is no
+/// such change, so the caller's change may begin.
 pub(crate) async fn end_half_done(
     raft: &Raft,
     peers: &Peers,
@@ -87,7 +87,7 @@ pub(crate) async fn end_half_done(
     if let Err(changed) = checked {
         return Some(Err(changed));
     }
-    // Wait first, because most changes are half done only for a moment.
+    // Wait first, because most changes leave joint consensus within a moment.
     let mut receiver = raft.metrics();
     let ended = async {
         while receiver
@@ -104,7 +104,7 @@ pub(crate) async fn end_half_done(
     };
     Some(match timeout(quorum_timeout(peers), ended).await {
         Ok(()) => Err(MembershipError::Busy),
-        Err(_) => half_done::end(raft, peers, ask, deadline).await,
+        Err(_) => half_done::end_joint_consensus(raft, peers, ask, deadline).await,
     })
 }
 
@@ -153,7 +153,7 @@ impl Change {
         }
         // The new voter counts as answering here. Later the change waits until it has caught up,
         // and checks again.
-        self.quorum_of(&after, |holders| {
+        self.probe_quorum(&after, |holders| {
             let holders: BTreeSet<_> = holders.iter().copied().chain(joins).collect();
             is_majority(&after, &holders)
         })
@@ -162,7 +162,7 @@ impl Change {
 
     /// Checks that a majority of the voters, and `enough` of those after the change, store an entry
     /// written now.
-    async fn quorum_of(
+    async fn probe_quorum(
         &self,
         after: &BTreeSet<NodeId>,
         enough: impl Fn(&BTreeSet<NodeId>) -> bool,
@@ -181,7 +181,7 @@ impl Change {
     }
 
     fn current_id(&self) -> String {
-        show_id(self.metrics.membership_config.log_id().as_ref())
+        format_id(self.metrics.membership_config.log_id().as_ref())
     }
 
     fn is_voter(&self, id: NodeId) -> bool {
@@ -213,7 +213,7 @@ impl Change {
             None => {}
         }
         self.check_address_free(&addresses.peer, replaced)?;
-        self.run(ChangeMembers::AddNodes(BTreeMap::from([(id, addresses)])), true)
+        self.commit(ChangeMembers::AddNodes(BTreeMap::from([(id, addresses)])), true)
             .await
     }
 
@@ -249,7 +249,7 @@ impl Change {
             directory: known.directory,
             ..addresses
         };
-        self.run(ChangeMembers::SetNodes(BTreeMap::from([(id, addresses)])), true)
+        self.commit(ChangeMembers::SetNodes(BTreeMap::from([(id, addresses)])), true)
             .await
     }
 
@@ -267,14 +267,14 @@ impl Change {
         self.caught_up(id).await?;
         let after = self.voters().into_iter().chain([id]).collect();
         self.quorum_with(&after, id).await?;
-        self.run(ChangeMembers::AddVoterIds(BTreeSet::from([id])), true)
+        self.commit(ChangeMembers::AddVoterIds(BTreeSet::from([id])), true)
             .await
     }
 
     /// Checks the quorum after a change that makes `new` a voter. `new` itself must answer, because
     /// a voter that is down only makes a quorum harder to reach.
     async fn quorum_with(&self, after: &BTreeSet<NodeId>, new: NodeId) -> Result<(), MembershipError> {
-        self.quorum_of(after, |holders| {
+        self.probe_quorum(after, |holders| {
             holders.contains(&new) && is_majority(after, holders)
         })
         .await
@@ -298,7 +298,7 @@ impl Change {
         let stay = self.voters().into_iter().filter(|voter| *voter != old);
         let voters: BTreeSet<_> = stay.chain([new]).collect();
         self.quorum_with(&voters, new).await?;
-        self.run(ChangeMembers::ReplaceAllVoters(voters), false).await
+        self.commit(ChangeMembers::ReplaceAllVoters(voters), false).await
     }
 
     /// Waits until a learner is close to the end of the log. Gives up if the learner stops
@@ -364,7 +364,7 @@ impl Change {
             return Ok(());
         }
         reached!("membership.learner-silent");
-        let missing = Missing {
+        let missing = MissingMembers {
             silent: [id].into(),
             behind: Vec::new(),
         };
@@ -398,17 +398,17 @@ impl Change {
         }
         if !self.is_voter(id) {
             return self
-                .run(ChangeMembers::RemoveNodes(BTreeSet::from([id])), false)
+                .commit(ChangeMembers::RemoveNodes(BTreeSet::from([id])), false)
                 .await;
         }
         self.check_quorum(Some(id), None).await?;
-        self.run(ChangeMembers::RemoveVoters(BTreeSet::from([id])), false)
+        self.commit(ChangeMembers::RemoveVoters(BTreeSet::from([id])), false)
             .await
     }
 
     /// Commits a change. The task continues if the caller gives up, because a change must not stop
     /// half way.
-    async fn run(
+    async fn commit(
         self,
         members: ChangeMembers<NodeId, PeerAddresses>,
         retain: bool,
@@ -426,7 +426,7 @@ impl Change {
                 biased;
                 // An operator's request is ending the half-done change, so stop waiting for it.
                 () = peers.stand_ins.wait_for_start() => None,
-                changed = Box::pin(joint::change(&raft, &checked, members, retain)) => {
+                changed = Box::pin(joint::commit_change(&raft, &checked, members, retain)) => {
                     crash_point!("membership.change-ended").await;
                     Some(changed)
                 }
@@ -443,7 +443,7 @@ impl Change {
             }
             Ok(Err(join)) => return Err(unknown(join.to_string())),
             Ok(Ok(None)) => return Err(unknown("another request ended the change".into())),
-            Ok(Ok(Some(Ok(response)))) => return Ok(show_id(Some(&response.log_id))),
+            Ok(Ok(Some(Ok(response)))) => return Ok(format_id(Some(&response.log_id))),
             Ok(Ok(Some(Err(error)))) => error,
         };
         let now = *self.raft.metrics().borrow_watched().membership_config.log_id();
@@ -452,8 +452,8 @@ impl Change {
             RaftError::APIError(ClientWriteError::PreconditionFailed(
                 PreconditionFailed::LastMembershipLogIdMismatch { actual, .. },
             )) => Err(MembershipError::Changed {
-                expected: self.expected.unwrap_or_else(|| show_id(before.as_ref())),
-                found: show_id(actual.as_ref()),
+                expected: self.expected.unwrap_or_else(|| format_id(before.as_ref())),
+                found: format_id(actual.as_ref()),
             }),
             // Either the second of the two entries failed, or another change came first. The caller
             // must look at the membership.
@@ -493,7 +493,7 @@ async fn wait_own_commit(raft: &Raft) {
 }
 
 /// The error for a change that would leave the voters without a quorum.
-fn quorum_at_risk(after: &BTreeSet<NodeId>, missing: Missing) -> MembershipError {
+fn quorum_at_risk(after: &BTreeSet<NodeId>, missing: MissingMembers) -> MembershipError {
     reached!("membership.quorum-at-risk");
     let why = format!(
         "the voters would be {}, but {missing}. Voters can change only while a majority of them and every new voter \
@@ -537,9 +537,9 @@ fn may_change(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Resu
 /// Checks that the membership is the `expected` one, if the caller named one.
 fn check_expected(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Result<(), MembershipError> {
     let Some(expected) = expected else { return Ok(()) };
-    let found = show_id(metrics.membership_config.log_id().as_ref());
+    let found = format_id(metrics.membership_config.log_id().as_ref());
     // Parsed first, so that "03-1" and "3-1" are equal.
-    if show_id(parse_id(expected)?.as_ref()) == found {
+    if format_id(parse_membership_id(expected)?.as_ref()) == found {
         return Ok(());
     }
     reached!("membership.not-as-expected");
@@ -586,7 +586,7 @@ pub(crate) fn best_successor(metrics: &RaftMetrics<TypeConfig>, avoid: &[NodeId]
 /// This is `to` if given. Otherwise it is the voter with the longest log; one in `avoid` is chosen
 /// only if there is no other. At least half of the time until the deadline is left for the transfer
 /// itself, or to report that there is no such voter.
-async fn successor(
+async fn choose_successor(
     raft: &Raft,
     peers: &Peers,
     to: Option<NodeId>,
@@ -611,7 +611,7 @@ async fn successor(
     let enough = |holders: &BTreeSet<NodeId>| !holders.is_disjoint(&wanted);
     let patience = quorum_timeout(peers).min(deadline.saturating_duration_since(Instant::now()) / 2);
     let missing = match quorum::probe(raft, &peers.fatal, patience, enough).await {
-        Ok(()) => Missing::default(),
+        Ok(()) => MissingMembers::default(),
         Err(QuorumError::NotLeader(leader)) => return Err(MembershipError::NotLeader { leader }),
         Err(QuorumError::Missing(missing)) => missing,
     };
@@ -657,7 +657,7 @@ pub(crate) async fn transfer_leadership(
         }
         _ => {}
     }
-    let target = successor(raft, peers, to, avoid, deadline).await?;
+    let target = choose_successor(raft, peers, to, avoid, deadline).await?;
     loop {
         raft.trigger()
             .transfer_leader(target)

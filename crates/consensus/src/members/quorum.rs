@@ -32,19 +32,19 @@ pub(crate) enum QuorumError {
     /// This node is not the leader; the given node may be.
     NotLeader(Option<NodeId>),
     /// Too many members did not store the entry in time.
-    Missing(Missing),
+    Missing(MissingMembers),
 }
 
 /// Members that did not store an entry in time.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Missing {
+pub(crate) struct MissingMembers {
     /// Members that did not answer at all.
     pub(crate) silent: BTreeSet<NodeId>,
     /// Members that answer, and how many entries they are behind.
     pub(crate) behind: Vec<(NodeId, u64)>,
 }
 
-impl Missing {
+impl MissingMembers {
     /// Keeps only members in `nodes`.
     pub(crate) fn among(mut self, nodes: &BTreeSet<NodeId>) -> Self {
         self.silent.retain(|node| nodes.contains(node));
@@ -53,7 +53,7 @@ impl Missing {
     }
 }
 
-impl fmt::Display for Missing {
+impl fmt::Display for MissingMembers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut parts = Vec::new();
         match self.silent.len() {
@@ -74,7 +74,7 @@ impl fmt::Display for Missing {
     }
 }
 
-/// "node 1", "nodes 1 and 2", "nodes 1, 2 and 3".
+/// Formats node IDs for a message: "node 1", "nodes 1 and 2", "nodes 1, 2 and 3".
 pub(crate) fn format_nodes(nodes: &BTreeSet<NodeId>) -> String {
     let mut ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     match ids.pop() {
@@ -105,7 +105,7 @@ pub(crate) async fn probe(
             if metrics.current_leader != Some(metrics.id) {
                 return Err(QuorumError::NotLeader(metrics.current_leader));
             }
-            if enough(&holders(&metrics, before)) {
+            if enough(&members_storing(&metrics, before)) {
                 return Ok(());
             }
         }
@@ -122,7 +122,7 @@ pub(crate) async fn probe(
 }
 
 /// The members that have stored an entry after `before`.
-fn holders(metrics: &RaftMetrics<TypeConfig>, before: Option<u64>) -> BTreeSet<NodeId> {
+fn members_storing(metrics: &RaftMetrics<TypeConfig>, before: Option<u64>) -> BTreeSet<NodeId> {
     let replication = metrics.replication.iter().flatten();
     let matched = replication.map(|(node, matched)| (*node, matched.map(|id| id.index)));
     matched
@@ -131,10 +131,10 @@ fn holders(metrics: &RaftMetrics<TypeConfig>, before: Option<u64>) -> BTreeSet<N
         .collect()
 }
 
-fn missing_members(metrics: &RaftMetrics<TypeConfig>, before: Option<u64>, began: Instant) -> Missing {
-    let holders = holders(metrics, before);
+fn missing_members(metrics: &RaftMetrics<TypeConfig>, before: Option<u64>, began: Instant) -> MissingMembers {
+    let holders = members_storing(metrics, before);
     let heard = heard_since(metrics, began);
-    let mut missing = Missing::default();
+    let mut missing = MissingMembers::default();
     let members = metrics.membership_config.nodes().map(|(node, _)| *node);
     for node in members.filter(|node| !holders.contains(node)) {
         if heard.contains(&node) {
@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn missing_nodes_are_named() {
-        let mut missing = Missing {
+        let mut missing = MissingMembers {
             silent: [3].into(),
             behind: vec![(5, 1_200), (6, 1)],
         };

@@ -21,7 +21,7 @@ pub(crate) struct BackoffReset {
 }
 
 impl BackoffReset {
-    /// Also returns a channel with the members that are available again, for [`end_pauses`].
+    /// Also returns a channel with the members that are available again, for [`reset_backoffs`].
     pub(crate) fn new() -> (Self, mpsc::UnboundedReceiver<NodeId>) {
         let (back, receiver) = mpsc::unbounded_channel();
         let failed = Mutex::default();
@@ -48,7 +48,7 @@ impl BackoffReset {
 }
 
 /// Resets openraft's back-off for each member that is available again, until Raft stops.
-pub(crate) async fn end_pauses(raft: Raft, mut back: mpsc::UnboundedReceiver<NodeId>) {
+pub(crate) async fn reset_backoffs(raft: Raft, mut back: mpsc::UnboundedReceiver<NodeId>) {
     while let Some(node) = back.recv().await {
         if raft.trigger().reset_backoff([node]).await.is_err() {
             break;

@@ -24,8 +24,8 @@ use crate::type_config::TypeConfig;
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
-/// How long a notice waits for the next request. A client in the same data centre sends its next
-/// change within this time.
+/// How long a commit notification waits for the next request. A client in the same data centre
+/// sends its next change within this time.
 const NOTICE_DELAY: Duration = Duration::from_millis(2);
 
 /// Delays this node's commit notices, for all members.
@@ -46,8 +46,8 @@ impl CommitNotices {
     }
 
     /// Delays the notices among the requests for a member. `requests` are those after `first`.
-    pub(crate) fn delay<S: Stream<Item = Request>>(&self, first: &Request, requests: S) -> Delayed<S> {
-        Delayed {
+    pub(crate) fn delay<S: Stream<Item = Request>>(&self, first: &Request, requests: S) -> DelayedStream<S> {
+        DelayedStream {
             requests: requests.fuse(),
             awaited: self.awaited.subscribe(),
             announced: commit_index(first),
@@ -57,7 +57,7 @@ impl CommitNotices {
 }
 
 /// The requests for one member, without the notices that a later request has replaced.
-pub(crate) struct Delayed<S> {
+pub(crate) struct DelayedStream<S> {
     requests: Fuse<S>,
     awaited: watch::Receiver<u64>,
     /// The commit index in the last request that was sent.
@@ -65,13 +65,13 @@ pub(crate) struct Delayed<S> {
     waiting: Option<PendingNotice>,
 }
 
-/// A notice that has not been sent.
+/// A request that only announces a new commit index, and has not been sent yet.
 struct PendingNotice {
     notice: Request,
     due: BoxFuture<'static, ()>,
 }
 
-impl<S: Stream<Item = Request> + Unpin> Delayed<S> {
+impl<S: Stream<Item = Request> + Unpin> DelayedStream<S> {
     /// Holds back a notice. If it replaces an earlier notice, the earlier deadline still applies.
     fn defer_notice(&mut self, notice: Request) {
         let due = match self.waiting.take() {
@@ -105,7 +105,7 @@ impl<S: Stream<Item = Request> + Unpin> Delayed<S> {
     }
 }
 
-impl<S: Stream<Item = Request> + Unpin> Stream for Delayed<S> {
+impl<S: Stream<Item = Request> + Unpin> Stream for DelayedStream<S> {
     type Item = Request;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Request>> {
@@ -150,18 +150,18 @@ mod tests {
         }
     }
 
-    type Sent = Delayed<mpsc::UnboundedReceiver<Request>>;
+    type SentRequests = DelayedStream<mpsc::UnboundedReceiver<Request>>;
 
     /// A stream whose member has the entries up to 5, and knows that 3 is committed. The notice
     /// that 4 is committed comes next.
-    fn stream(notices: &CommitNotices) -> (mpsc::UnboundedSender<Request>, Sent) {
+    fn stream(notices: &CommitNotices) -> (mpsc::UnboundedSender<Request>, SentRequests) {
         let (raft, requests) = mpsc::unbounded();
         raft.unbounded_send(request(5, 5, 4)).unwrap();
         (raft, notices.delay(&request(4, 5, 3), requests))
     }
 
     /// The number of entries and the commit index of the request that is ready now.
-    fn ready(sent: &mut Sent) -> Option<(usize, u64)> {
+    fn ready_request(sent: &mut SentRequests) -> Option<(usize, u64)> {
         let request = sent.next().now_or_never()??;
         Some((request.entries.len(), commit_index(&request)))
     }
@@ -170,9 +170,9 @@ mod tests {
     async fn entries_replace_a_notice() {
         let notices = CommitNotices::default();
         let (raft, mut sent) = stream(&notices);
-        assert_eq!(ready(&mut sent), None);
+        assert_eq!(ready_request(&mut sent), None);
         raft.unbounded_send(request(5, 6, 4)).unwrap();
-        assert_eq!(ready(&mut sent), Some((1, 4)));
+        assert_eq!(ready_request(&mut sent), Some((1, 4)));
         drop(raft);
         assert!(sent.next().await.is_none());
     }
@@ -185,7 +185,7 @@ mod tests {
         raft.unbounded_send(request(5, 5, 5)).unwrap();
         assert_eq!(commit_index(&sent.next().await.unwrap()), 5);
         assert!(began.elapsed() >= NOTICE_DELAY);
-        assert_eq!(ready(&mut sent), None);
+        assert_eq!(ready_request(&mut sent), None);
     }
 
     #[tokio::test]
@@ -193,7 +193,7 @@ mod tests {
         let notices = CommitNotices::default();
         let (raft, mut sent) = stream(&notices);
         drop(raft);
-        assert_eq!(ready(&mut sent), Some((0, 4)));
+        assert_eq!(ready_request(&mut sent), Some((0, 4)));
         assert!(sent.next().await.is_none());
     }
 
@@ -202,11 +202,11 @@ mod tests {
         let notices = CommitNotices::default();
         let (raft, mut sent) = stream(&notices);
         notices.expedite(3);
-        assert_eq!(ready(&mut sent), None);
+        assert_eq!(ready_request(&mut sent), None);
         notices.expedite(4);
-        assert_eq!(ready(&mut sent), Some((0, 4)));
+        assert_eq!(ready_request(&mut sent), Some((0, 4)));
         raft.unbounded_send(request(5, 5, 5)).unwrap();
-        assert_eq!(ready(&mut sent), None);
+        assert_eq!(ready_request(&mut sent), None);
     }
 
     #[tokio::test]
@@ -215,6 +215,6 @@ mod tests {
         notices.expedite(4);
         notices.expedite(2);
         let (_raft, mut sent) = stream(&notices);
-        assert_eq!(ready(&mut sent), Some((0, 4)));
+        assert_eq!(ready_request(&mut sent), Some((0, 4)));
     }
 }

@@ -8,10 +8,10 @@ use tonic::Status;
 
 use crate::network::peers::MESSAGE_BYTES_MAX;
 
-/// The fastest ordinary level, because the leader compresses once for each member.
+/// The fastest ordinary zstd level, because the leader compresses once for each member.
 const ZSTD_LEVEL: i32 = 1;
-/// Smaller messages gain too little.
-const BYTES_MIN: usize = 256;
+/// Messages below this size are not compressed, because that would save too little.
+const COMPRESS_BYTES_MIN: usize = 256;
 
 /// A message with a field for its own compressed form.
 pub(crate) trait Compressible: Message + Default {
@@ -19,7 +19,7 @@ pub(crate) trait Compressible: Message + Default {
 
     /// Compresses the message, unless that would not make it smaller.
     fn compress(self) -> Self {
-        if self.encoded_len() < BYTES_MIN {
+        if self.encoded_len() < COMPRESS_BYTES_MIN {
             return self;
         }
         let plain = self.encode_to_vec();

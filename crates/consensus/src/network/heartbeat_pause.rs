@@ -14,8 +14,8 @@ use crate::config::ConsensusConfig;
 
 /// A leader pauses its heartbeats after this many lease periods without a quorum.
 const GRACE_LEASES: u64 = 2;
-/// The leader then alternates between silence and heartbeats, each for this many lease periods. The
-/// followers' election timeouts expire within two.
+/// Without a quorum, the leader alternates between silence and heartbeats, each for this many lease
+/// periods. The followers' election timeouts expire within two.
 const PHASE_LEASES: u64 = 3;
 
 /// The term in which this node leads, and when a quorum has last answered it.

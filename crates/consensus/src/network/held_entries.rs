@@ -13,20 +13,20 @@ use crate::disk::entry;
 use crate::type_config::{AppendAnswer, TypeConfig};
 
 /// Requests below this size are sent without probing, which would cost more than it saves.
-const LARGE_BYTES: usize = 32 << 10;
+const LARGE_REQUEST_BYTES: usize = 32 << 10;
 
 impl Network {
     /// Removes the entries that the member already has from a large request. Returns the answer to
     /// the request if nothing needs to be sent.
-    pub(super) async fn skip_held(
+    pub(super) async fn skip_stored_entries(
         &self,
         request: &mut AppendEntriesRequest<TypeConfig>,
     ) -> Result<Option<AppendAnswer>, RpcError> {
         let bytes: usize = request.entries.iter().map(|one| entry::encode(one).len()).sum();
         let stands_in = self.peers.stand_ins.of(self.target).is_some();
         // Most simulated entries are tiny.
-        let is_large =
-            bytes >= LARGE_BYTES || (bytes >= LARGE_BYTES / 8 && unlucky!("network.small-request-probed"));
+        let is_large = bytes >= LARGE_REQUEST_BYTES
+            || (bytes >= LARGE_REQUEST_BYTES / 8 && unlucky!("network.small-request-probed"));
         if !is_large || stands_in || planted!("append-times-out-on-slow-link") {
             return Ok(None);
         }

@@ -53,7 +53,7 @@ use crate::log::store::LogStore;
 use crate::network::compression::Compressible;
 use crate::network::heartbeats::Heartbeats;
 use crate::network::peers::{Peers, Purpose};
-use crate::network::stream_timeout::{Slowness, Unanswered};
+use crate::network::stream_timeout::{PendingRequests, TimeoutMultiplier};
 use crate::runtime::timeout;
 use crate::snapshot::SnapshotData;
 use crate::trace;
@@ -61,7 +61,7 @@ use crate::type_config::{AppendResult, LogId, Snapshot, TypeConfig, Vote};
 
 type RpcError = RPCError<TypeConfig>;
 
-/// Makes [`Network`]s.
+/// Creates a [`Network`] connection for each member that openraft talks to.
 pub(crate) struct NetworkFactory {
     pub(crate) peers: Arc<Peers>,
     pub(crate) log: LogStore,
@@ -77,7 +77,7 @@ pub(crate) struct Network {
     addresses: PeerAddresses,
     purpose: Purpose,
     heartbeats: Heartbeats,
-    slowness: Slowness,
+    slowness: TimeoutMultiplier,
     has_replicated: bool,
 }
 
@@ -90,7 +90,7 @@ impl NetworkFactory {
             addresses: node.clone(),
             purpose,
             heartbeats: Heartbeats::default(),
-            slowness: Slowness::default(),
+            slowness: TimeoutMultiplier::default(),
             has_replicated: false,
         }
     }
@@ -223,7 +223,7 @@ impl Network {
     async fn open_stream(
         &self,
         requests: impl Stream<Item = wire::AppendRequest> + Send + 'static,
-        unanswered: &Mutex<Unanswered>,
+        unanswered: &Mutex<PendingRequests>,
     ) -> Result<Streaming<wire::AppendReply>, RpcError> {
         let client = self.peers.client(&self.address(), Purpose::Replication);
         let mut client = client.map_err(|status| self.error(&status))?;
@@ -240,7 +240,7 @@ impl Network {
 
     /// Fails if a replication stream has waited too long for an answer. The next stream then gets a
     /// new connection, because this one is dead or has a backlog.
-    fn check_timeout(&self, unanswered: &Mutex<Unanswered>) -> Result<(), RpcError> {
+    fn check_timeout(&self, unanswered: &Mutex<PendingRequests>) -> Result<(), RpcError> {
         let Some(limit) = unanswered.lock().expired_timeout() else {
             return Ok(());
         };
@@ -256,17 +256,17 @@ impl Network {
         let Some(mut first) = input.next().await else {
             return Ok(futures::stream::empty().boxed());
         };
-        if let Some(answer) = Box::pin(self.skip_held(&mut first)).await? {
+        if let Some(answer) = Box::pin(self.skip_stored_entries(&mut first)).await? {
             return Ok(futures::stream::iter([Ok(answer)]).boxed());
         }
         let term = first.vote.leader_id.term;
-        let trace_parent = trace::entries_parent(&first.entries);
+        let trace_parent = trace::entries_trace_parent(&first.entries);
         let input = self.peers.commit_notices.delay(&first, input);
         let input = futures::stream::iter([first]).chain(input);
         if let Some(stand_in) = self.peers.stand_ins.of(self.target) {
             return Ok(stand_in_replies::replies(self.peers.clone(), stand_in, input).boxed());
         }
-        let unanswered = Unanswered::new(self.stream_timeout(), self.slowness.clone());
+        let unanswered = PendingRequests::new(self.stream_timeout(), self.slowness.clone());
         let unanswered = Arc::new(Mutex::new(unanswered));
         let sent = unanswered.clone();
         let mut header = self.header(Duration::ZERO);
@@ -439,11 +439,12 @@ struct Replies {
     /// The leader's term.
     term: u64,
     answers: Streaming<wire::AppendReply>,
-    unanswered: Arc<Mutex<Unanswered>>,
+    unanswered: Arc<Mutex<PendingRequests>>,
 }
 
 impl Replies {
-    /// The next answer for openraft, and `self` unless it is the last one.
+    /// The member's next answer for openraft, and the stream itself unless that answer was its
+    /// last.
     async fn next(mut self) -> Option<(AppendResult, Option<Self>)> {
         let ttl = self.network.stream_timeout();
         let answer = loop {

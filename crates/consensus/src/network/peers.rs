@@ -72,10 +72,10 @@ impl LogThrottle {
     }
 }
 
-/// What a channel is for.
+/// The kind of traffic on a channel. Each kind has its own connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
-    /// Votes, read indexes.
+    /// Requests that are answered quickly, such as votes and read indexes.
     Common,
     /// Log entries, whose backlog can be seconds long.
     Replication,
@@ -106,8 +106,8 @@ pub(crate) struct Peers {
     pub(crate) announced: AtomicU64,
     /// The snapshots being sent to members.
     pub(crate) deliveries: Deliveries,
-    /// The lost members in whose place this node answers openraft, while it ends a half-done change
-    /// of the voters.
+    /// The unreachable members on whose behalf this node answers openraft, while it completes or
+    /// reverts a voter change that is stuck in joint consensus.
     pub(crate) stand_ins: StandIns,
     /// The peer addresses in the newest membership.
     addresses: Mutex<BTreeMap<NodeId, String>>,

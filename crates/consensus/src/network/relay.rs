@@ -31,7 +31,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Network {
     /// A member that is nearer to the receiver than this leader is, and has caught up.
-    pub(super) fn near_sender(&self) -> Option<NodeId> {
+    pub(super) fn nearby_relay_node(&self) -> Option<NodeId> {
         let receiver = self.peers.location_of(self.target);
         let has_failed = self.peers.relays_failed.lock().contains(&self.target);
         if has_failed || !receiver.is_far_from(&self.peers.config.location) {
@@ -76,7 +76,7 @@ impl Network {
                 tracing::info!(node = self.target, sender, "a near member has sent the snapshot");
                 return Ok(reply);
             } else if report.installing {
-                deliveries.heard(self.target);
+                deliveries.note_heard(self.target);
                 deliveries.note_installing(self.target, report.share);
             } else if report.sent_bytes > sent_bytes {
                 deliveries.sent(self.target, report.sent_bytes - sent_bytes, report.share);

@@ -60,7 +60,7 @@ impl<Q: Send + 'static, A> RequestStream<Q, A> {
     }
 
     /// Sends a request. Returns false if the stream has ended or too many requests wait to be sent.
-    pub(crate) fn ask(&mut self, question: Q) -> bool {
+    pub(crate) fn send_request(&mut self, question: Q) -> bool {
         let sent = self.questions.try_send(question).is_ok();
         if sent {
             self.owed.push_back(Instant::now());

@@ -28,7 +28,7 @@ use crate::network::convert;
 use crate::network::peers::{Peers, Purpose};
 use crate::runtime::timeout;
 use crate::snapshot::SnapshotData;
-use crate::snapshot::outgoing::{Attempt, Outgoing};
+use crate::snapshot::outgoing::{Outgoing, SendAttempt};
 use crate::snapshot::stream::bytes_of;
 use crate::type_config::{Snapshot, SnapshotMeta, TypeConfig, Vote};
 
@@ -63,7 +63,7 @@ impl Network {
             let had_begun = self.peers.deliveries.failed(self.target);
             if status.code() == Code::ResourceExhausted {
                 reached!("snapshot.no-room");
-                self.peers.deliveries.refused(self.target, status.message());
+                self.peers.deliveries.note_refusal(self.target, status.message());
             } else if self.peers.told_of_snapshots.due(self.target, Instant::now()) || had_begun {
                 tracing::info!(node = self.target, %error, "sending a snapshot to a member failed");
             }
@@ -89,7 +89,7 @@ impl Network {
         meta: &SnapshotMeta,
         view: Box<dyn View>,
     ) -> Result<Option<wire::SnapshotReply>, Status> {
-        if let Some(sender) = self.near_sender() {
+        if let Some(sender) = self.nearby_relay_node() {
             // Check that the receiver is up before involving another member.
             self.offer(None).await?;
             let last = meta.last_log_id.map_or(0, |id| id.index);
@@ -171,10 +171,10 @@ impl Network {
     /// Offers a snapshot. Fails unless the member can receive it now: openraft keeps trying to send
     /// a snapshot even to a member that is down.
     async fn offer(&self, offer: Option<wire::SnapshotOffer>) -> Result<wire::SnapshotProgressReply, Status> {
-        // A suspect sends no snapshot: a member with a copy of its state would side with it in the
-        // dispute.
+        // A node whose state differs from another voter's sends no snapshot: a member with a copy
+        // of that state would count as confirming it.
         if self.peers.applied.suspicion.is_raised() {
-            return Err(Status::unavailable(suspicion::REFUSAL));
+            return Err(Status::unavailable(suspicion::SUSPECT_MESSAGE));
         }
         match self.ask_for_progress(offer).await {
             Ok(reply) if reply.busy => Err(Status::unavailable(
@@ -188,7 +188,7 @@ impl Network {
     /// Sends the messages of one attempt, and waits for the answer.
     async fn send_attempt(
         &self,
-        messages: Attempt,
+        messages: SendAttempt,
         last: u64,
     ) -> Result<Option<wire::SnapshotReply>, Status> {
         let progress = Arc::new(Mutex::new(SnapshotProgress {
@@ -239,7 +239,7 @@ impl Network {
                 if let Some(error) = broken {
                     return Err(error);
                 }
-                self.check_pause(at, &mut storing_at).await?;
+                self.check_stalled(at, &mut storing_at).await?;
                 continue;
             }
             match self.ask_for_progress(None).await {
@@ -276,7 +276,7 @@ impl Network {
                     node = self.target,
                     "a member has made no progress installing the snapshot for {limit:?}; sending it again"
                 );
-                return Err(no_progress(limit));
+                return Err(no_progress_error(limit));
             }
         }
     }
@@ -284,7 +284,7 @@ impl Network {
     /// Fails if the member has accepted no chunk for too long. It accepted the last one at
     /// `sent_at`. A member may take longer if it says that it is still storing the snapshot,
     /// because its engine may have stopped writes. `storing_at`: when it last said so.
-    async fn check_pause(&self, sent_at: Instant, storing_at: &mut Option<Instant>) -> Result<(), Status> {
+    async fn check_stalled(&self, sent_at: Instant, storing_at: &mut Option<Instant>) -> Result<(), Status> {
         let config = &self.peers.config;
         let silence = Duration::from_millis(config.snapshot_silence_ms_max);
         if sent_at.elapsed() < silence / 2 {
@@ -299,7 +299,7 @@ impl Network {
             silence
         };
         if sent_at.elapsed() >= limit {
-            return Err(no_progress(limit));
+            return Err(no_progress_error(limit));
         }
         Ok(())
     }
@@ -326,13 +326,13 @@ impl Network {
             Err(status) => status.code() == Code::Unimplemented,
         };
         if answers {
-            self.peers.deliveries.heard(self.target);
+            self.peers.deliveries.note_heard(self.target);
         }
         reply
     }
 }
 
-fn no_progress(limit: Duration) -> Status {
+fn no_progress_error(limit: Duration) -> Status {
     Status::deadline_exceeded(format!("the member has made no progress for {limit:?}"))
 }
 
@@ -346,7 +346,7 @@ struct SnapshotProgress {
 
 /// A snapshot on its way to a member.
 struct SendingSnapshot {
-    messages: Attempt,
+    messages: SendAttempt,
     peers: Arc<Peers>,
     target: NodeId,
     progress: Arc<Mutex<SnapshotProgress>>,

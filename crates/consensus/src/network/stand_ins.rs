@@ -18,7 +18,7 @@ pub(crate) struct StandIn {
     pub(crate) goal: BTreeSet<NodeId>,
 }
 
-/// The current stand-in, if there is one.
+/// Holds the [`StandIn`] while the leader answers openraft on behalf of lost members.
 pub(crate) struct StandIns(watch::Sender<Option<Arc<StandIn>>>);
 
 impl Default for StandIns {
@@ -28,19 +28,19 @@ impl Default for StandIns {
 }
 
 impl StandIns {
-    /// Stands in for the lost members until the result is dropped.
+    /// Answers openraft on behalf of the lost members until the returned guard is dropped.
     pub(crate) fn start(&self, stand_in: StandIn) -> StandInGuard<'_> {
         self.0.send_replace(Some(Arc::new(stand_in)));
         StandInGuard(self)
     }
 
-    /// The stand-in that answers in place of `node`, if there is one.
+    /// The active [`StandIn`], if `node` is one of the lost members that it answers for.
     pub(crate) fn of(&self, node: NodeId) -> Option<Arc<StandIn>> {
         let stand_in = self.0.borrow();
         stand_in.clone().filter(|stand_in| stand_in.lost.contains(&node))
     }
 
-    /// Whether a half-done change is being ended.
+    /// Whether a voter change that is stuck in joint consensus is being completed or reverted.
     pub(crate) fn is_active(&self) -> bool {
         self.0.borrow().is_some()
     }
@@ -59,7 +59,7 @@ impl StandIns {
     }
 }
 
-/// Ends the stand-in when it is dropped.
+/// Stops answering on behalf of the lost members when it is dropped.
 pub(crate) struct StandInGuard<'a>(&'a StandIns);
 
 impl Drop for StandInGuard<'_> {

@@ -15,34 +15,34 @@ use tokio::time::Instant;
 /// The assumed link speed. On a slower link, the first attempt may time out.
 const BYTES_PER_SECOND: u32 = 50_000;
 /// The maximum multiplier of the transfer time. Heartbeats alone would saturate a slower link.
-const SLOWNESS_MAX: u32 = 16;
+const MULTIPLIER_MAX: u32 = 16;
 /// Smaller requests say nothing about the speed of a link.
 const SAMPLE_BYTES_MIN: usize = 16 << 10;
 
 /// The multiplier of the transfer time for one member. It is kept across streams.
 #[derive(Clone)]
-pub(super) struct Slowness(Arc<AtomicU32>);
+pub(super) struct TimeoutMultiplier(Arc<AtomicU32>);
 
-impl Default for Slowness {
+impl Default for TimeoutMultiplier {
     fn default() -> Self {
-        Slowness(Arc::new(AtomicU32::new(1)))
+        TimeoutMultiplier(Arc::new(AtomicU32::new(1)))
     }
 }
 
 /// The unanswered requests of one stream.
-pub(super) struct Unanswered {
+pub(super) struct PendingRequests {
     /// The sizes of the requests, oldest first.
     bytes: VecDeque<usize>,
     /// When the oldest request was sent, or when the previous one was answered, whichever is later.
     since: Instant,
     /// The base timeout, without transfer time.
     ttl: Duration,
-    slowness: Slowness,
+    slowness: TimeoutMultiplier,
 }
 
-impl Unanswered {
-    pub(super) fn new(ttl: Duration, slowness: Slowness) -> Self {
-        Unanswered {
+impl PendingRequests {
+    pub(super) fn new(ttl: Duration, slowness: TimeoutMultiplier) -> Self {
+        PendingRequests {
             bytes: VecDeque::new(),
             since: Instant::now(),
             ttl,
@@ -81,7 +81,7 @@ impl Unanswered {
         if bytes >= SAMPLE_BYTES_MIN {
             self.slowness
                 .0
-                .store(SLOWNESS_MAX.min(2 * slowness), Ordering::Relaxed);
+                .store(MULTIPLIER_MAX.min(2 * slowness), Ordering::Relaxed);
         }
         Some(limit)
     }
@@ -100,7 +100,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_time_for_bytes_grows_until_it_is_enough() {
-        let slowness = Slowness::default();
+        let slowness = TimeoutMultiplier::default();
         let table = [
             (100, 1, Some(1)),
             (1_000_000, 60, Some(21)),
@@ -113,7 +113,7 @@ mod tests {
             (1_000_000, 60, Some(21)),
         ];
         for (bytes, takes_s, limit_s) in table {
-            let mut stream = Unanswered::new(Duration::from_secs(1), slowness.clone());
+            let mut stream = PendingRequests::new(Duration::from_secs(1), slowness.clone());
             stream.sent(bytes);
             tokio::time::sleep(Duration::from_secs(takes_s)).await;
             assert_eq!(stream.expired_timeout(), limit_s.map(Duration::from_secs));

@@ -66,7 +66,7 @@ struct Reader {
     reply: oneshot::Sender<Result<ReadPoint, BarrierError>>,
 }
 
-/// The readers that a round serves.
+/// The waiting reads that share one quorum round.
 struct Readers(Vec<Reader>);
 
 impl Readers {
@@ -139,7 +139,7 @@ impl Barrier {
         let (queue, waiting) = mpsc::unbounded_channel();
         let points: Arc<Mutex<RoundHistory>> = Arc::default();
         let peers = &parts.peers;
-        let task = Rounds {
+        let task = ReadRoundRunner {
             raft: parts.raft.clone(),
             log: parts.log.clone(),
             rounds: OwnRounds::new(parts),
@@ -171,7 +171,7 @@ impl Barrier {
     }
 
     async fn pass_inner(&self, deadline: Instant) -> Result<ReadPoint, BarrierError> {
-        let mut point = self.join(deadline).await?;
+        let mut point = self.join_next_round(deadline).await?;
         loop {
             if point.index < self.applied.next_index() {
                 return Ok(point);
@@ -179,7 +179,7 @@ impl Barrier {
             reached!("barrier.waited-for-apply");
             let another = async {
                 tokio::time::sleep(self.ask_again).await;
-                self.join(deadline).await
+                self.join_next_round(deadline).await
             };
             tokio::select! {
                 biased;
@@ -202,7 +202,7 @@ impl Barrier {
     }
 
     /// Waits for a round that begins after this call.
-    async fn join(&self, deadline: Instant) -> Result<ReadPoint, BarrierError> {
+    async fn join_next_round(&self, deadline: Instant) -> Result<ReadPoint, BarrierError> {
         let (reply, answer) = oneshot::channel();
         self.queue
             .send(Reader {
@@ -248,12 +248,12 @@ struct LeaderStream {
     requests: RequestStream<wire::ReadIndexRequest, wire::ReadIndexReply>,
 }
 
-struct Rounds {
+struct ReadRoundRunner {
     raft: Raft,
     log: LogStore,
     rounds: OwnRounds,
     peers: Arc<Peers>,
-    /// The streams that no round is using.
+    /// Open streams to the leader that no quorum round is using.
     streams: Mutex<Vec<LeaderStream>>,
     pace: Mutex<RoundPacer>,
     recovered: watch::Receiver<bool>,
@@ -262,8 +262,8 @@ struct Rounds {
     points: Arc<Mutex<RoundHistory>>,
 }
 
-impl Rounds {
-    /// Begins a round whenever readers wait and the pace allows it.
+impl ReadRoundRunner {
+    /// Begins a quorum round whenever readers are waiting and [`RoundPacer`] allows another one.
     async fn run(self) {
         let mut running = FuturesUnordered::new();
         let (mut began, mut was_shared) = (Instant::now(), false);
@@ -305,7 +305,7 @@ impl Rounds {
                 reached!("barrier.stopped");
                 Err(BarrierError::Stopped)
             }
-            result = self.round(&mut readers) => result,
+            result = self.run_quorum_round(&mut readers) => result,
         };
         if planted!("round-answers-later-readers") {
             readers.0.extend(self.waiting.take_waiting());
@@ -315,7 +315,7 @@ impl Rounds {
 
     /// Runs one round, and retries it until it succeeds or the last of its readers has given up.
     /// Every attempt begins after all its readers have arrived, so the first success serves all.
-    async fn round(&self, readers: &mut Readers) -> Result<ReadPoint, BarrierError> {
+    async fn run_quorum_round(&self, readers: &mut Readers) -> Result<ReadPoint, BarrierError> {
         let mut why = String::from("the time for the read was over before a round could begin");
         let Some(deadline) = readers.latest_deadline() else {
             return Err(BarrierError::NoLeader { why });
@@ -345,7 +345,7 @@ impl Rounds {
                 return Err(BarrierError::NoLeader { why });
             }
             let trace_parent = readers.0.first().map_or("", |reader| &reader.trace_parent);
-            match self.attempt(deadline, trace_parent).await {
+            match self.try_read_index(deadline, trace_parent).await {
                 Ok(point) => {
                     handle!(histogram BARRIER_SECONDS).record(began.elapsed().as_secs_f64());
                     let is_remote = point.term.is_none();
@@ -369,7 +369,7 @@ impl Rounds {
         }
     }
 
-    async fn attempt(&self, deadline: Instant, trace_parent: &str) -> Result<ReadPoint, String> {
+    async fn try_read_index(&self, deadline: Instant, trace_parent: &str) -> Result<ReadPoint, String> {
         let (leader, address) = {
             let receiver = self.raft.metrics();
             let metrics = receiver.borrow_watched();
@@ -454,7 +454,7 @@ impl Rounds {
                 }
             }
         };
-        if !stream.requests.ask(request) {
+        if !stream.requests.send_request(request) {
             return Err(format!("the stream to the leader, node {leader}, has ended"));
         }
         match timeout(ttl, stream.requests.answer()).await {
@@ -519,7 +519,7 @@ mod tests {
     use super::*;
 
     /// A node's barrier whose rounds return these indexes in turn.
-    fn answering(indexes: Vec<u64>) -> (Barrier, Arc<Applied>, watch::Sender<bool>) {
+    fn barrier_with_indexes(indexes: Vec<u64>) -> (Barrier, Arc<Applied>, watch::Sender<bool>) {
         let (queue, mut waiting) = mpsc::unbounded_channel::<Reader>();
         let applied = Applied::empty();
         let reached = applied.clone();
@@ -527,7 +527,7 @@ mod tests {
             let first = indexes.first().copied();
             for index in indexes {
                 let reader = waiting.recv().await.unwrap();
-                drop(reader.reply.send(Ok(at(index))));
+                drop(reader.reply.send(Ok(read_point(index))));
             }
             // While the reader waits for another round, its first index is applied, unless a later
             // one already is.
@@ -549,7 +549,7 @@ mod tests {
         (barrier, applied, stop)
     }
 
-    fn at(index: u64) -> ReadPoint {
+    fn read_point(index: u64) -> ReadPoint {
         ReadPoint { index, term: None }
     }
 
@@ -559,15 +559,15 @@ mod tests {
 
     #[tokio::test]
     async fn an_index_that_is_never_committed_is_not_waited_for() {
-        let (barrier, applied, _stop) = answering(vec![301, 202]);
+        let (barrier, applied, _stop) = barrier_with_indexes(vec![301, 202]);
         applied.advance_to(202);
-        assert_eq!(barrier.pass(in_a_minute()).await, Ok(at(202)));
+        assert_eq!(barrier.pass(in_a_minute()).await, Ok(read_point(202)));
     }
 
     #[tokio::test]
     async fn a_follower_that_asks_again_waits_only_for_the_first_answer() {
-        let (barrier, _, _stop) = answering(vec![7, 20, 30]);
-        assert_eq!(barrier.pass(in_a_minute()).await, Ok(at(7)));
+        let (barrier, _, _stop) = barrier_with_indexes(vec![7, 20, 30]);
+        assert_eq!(barrier.pass(in_a_minute()).await, Ok(read_point(7)));
     }
 
     #[test]

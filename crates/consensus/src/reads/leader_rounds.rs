@@ -66,7 +66,7 @@ impl LeaderRounds {
         let core = RaftAccess::of(parts);
         let waiting = SharedQueue::new(waiting);
         for _ in 0..ROUNDS_AT_ONCE {
-            let rounds = Rounds::new(core.clone(), peers.clone());
+            let rounds = QuorumRounds::new(core.clone(), peers.clone());
             let serves = rounds.serve(waiting.clone(), parts.stopping.clone());
             tokio::spawn(peers.fatal.clone().guard("the leader's rounds", serves));
         }
@@ -93,8 +93,8 @@ impl LeaderRounds {
     }
 }
 
-/// Runs one round at a time, with its own streams.
-pub(super) struct Rounds {
+/// Runs the leader's quorum rounds one at a time, with its own streams to the voters.
+pub(super) struct QuorumRounds {
     core: RaftAccess,
     peers: Arc<Peers>,
     /// The number of the last round.
@@ -105,9 +105,9 @@ pub(super) struct Rounds {
     voters: Vec<Voter>,
 }
 
-impl Rounds {
+impl QuorumRounds {
     pub(super) fn new(core: RaftAccess, peers: Arc<Peers>) -> Self {
-        Rounds {
+        QuorumRounds {
             core,
             peers,
             number: 0,
@@ -170,7 +170,7 @@ impl Rounds {
             if standing.is_quorum(&asked) {
                 break;
             }
-            voter.ask(&self.peers, self.number);
+            voter.ask_vote_term(&self.peers, self.number);
             asked.push(voter.id);
         }
         while !standing.is_quorum(&confirmed) {
@@ -217,7 +217,7 @@ impl Rounds {
                 // next stream may fail at once, too.
                 if voter.asked_in != self.number || (waited && voter.stream.is_none()) {
                     reached!("barrier.others-asked-too");
-                    voter.ask(&self.peers, self.number);
+                    voter.ask_vote_term(&self.peers, self.number);
                 }
             }
         }
@@ -265,8 +265,8 @@ struct Voter {
 }
 
 impl Voter {
-    /// Asks the voter in a round. Errors appear when its answer is awaited.
-    fn ask(&mut self, peers: &Peers, round: u64) {
+    /// Asks the voter for the term of its vote. Errors appear when its answer is awaited.
+    fn ask_vote_term(&mut self, peers: &Peers, round: u64) {
         self.asked_in = round;
         let silence_max = Duration::from_millis(peers.config.rpc_timeout_ms);
         if self
@@ -290,7 +290,7 @@ impl Voter {
         let asked = self
             .stream
             .as_mut()
-            .is_some_and(|stream| stream.ask(wire::ConfirmLeaderRequest { header, round }));
+            .is_some_and(|stream| stream.send_request(wire::ConfirmLeaderRequest { header, round }));
         if !asked {
             self.stream = None;
         }

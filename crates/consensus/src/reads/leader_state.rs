@@ -13,7 +13,7 @@ use crate::fatal::FatalSink;
 use crate::group_parts::GroupParts;
 use crate::type_config::{LogId, StoredMembership, TypeConfig};
 
-/// Why a leader's round failed.
+/// Why a quorum round did not confirm this node as the leader.
 #[derive(Debug, Clone)]
 pub(crate) enum LeaderError {
     /// This node is not the leader; the given node may be.
@@ -139,7 +139,7 @@ mod tests {
     use crate::config::PeerAddresses;
     use crate::type_config::{Membership, log_id};
 
-    fn leading(term: u64, configs: &[&[NodeId]]) -> LeaderState {
+    fn state_as_leader(term: u64, configs: &[&[NodeId]]) -> LeaderState {
         let sets: Vec<BTreeSet<NodeId>> = configs
             .iter()
             .map(|config| config.iter().copied().collect())
@@ -157,33 +157,33 @@ mod tests {
 
     #[test]
     fn a_quorum_is_a_majority_of_each_config_and_learners_do_not_count() {
-        let three = leading(2, &[&[1, 2, 3]]);
+        let three = state_as_leader(2, &[&[1, 2, 3]]);
         assert!(three.is_quorum(&[1, 3]) && !three.is_quorum(&[1]));
         assert!(!three.is_quorum(&[1, 8, 9]), "learners");
         assert!(!three.is_quorum(&[1, 1]), "twice the same");
-        let joint = leading(2, &[&[1, 2, 3], &[3, 4, 5]]);
+        let joint = state_as_leader(2, &[&[1, 2, 3], &[3, 4, 5]]);
         assert!(!joint.is_quorum(&[1, 2]) && !joint.is_quorum(&[3, 4]));
         assert!(joint.is_quorum(&[1, 3, 4]));
-        assert!(leading(2, &[&[1]]).is_quorum(&[1]), "alone");
+        assert!(state_as_leader(2, &[&[1]]).is_quorum(&[1]), "alone");
         assert!(
-            !leading(2, &[&[2, 3]]).is_quorum(&[1]),
+            !state_as_leader(2, &[&[2, 3]]).is_quorum(&[1]),
             "a leader that is being removed"
         );
     }
 
     #[test]
     fn when_a_quorum_has_voted_later_the_others_cannot_confirm() {
-        let three = leading(2, &[&[1, 2, 3]]);
+        let three = state_as_leader(2, &[&[1, 2, 3]]);
         assert!(three.can_be_confirmed_without(&[2]), "it may have been cut off");
         assert!(!three.can_be_confirmed_without(&[2, 3]));
-        let joint = leading(2, &[&[1, 2, 3], &[3, 4, 5]]);
+        let joint = state_as_leader(2, &[&[1, 2, 3], &[3, 4, 5]]);
         assert!(joint.can_be_confirmed_without(&[3]));
         assert!(!joint.can_be_confirmed_without(&[4, 5]));
     }
 
     #[test]
     fn a_node_that_has_voted_in_a_later_term_does_not_confirm() {
-        let leader = leading(7, &[&[1, 2, 3]]);
+        let leader = state_as_leader(7, &[&[1, 2, 3]]);
         assert!(leader.is_confirmed_by(7) && leader.is_confirmed_by(6));
         assert!(!leader.is_confirmed_by(8));
     }

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use crate::group_parts::GroupParts;
 use crate::log::store::LogStore;
 use crate::network::peers::Peers;
-use crate::reads::leader_rounds::{ROUNDS_AT_ONCE, Rounds};
+use crate::reads::leader_rounds::{QuorumRounds, ROUNDS_AT_ONCE};
 use crate::reads::leader_state::{LeaderError, LeaderState, RaftAccess};
 use crate::status::ReadPoint;
 
@@ -34,7 +34,7 @@ pub(super) struct OwnRounds {
     peers: Arc<Peers>,
     /// The idle round runners. If a round is cancelled, its runner is dropped too, so no later
     /// round receives its answers.
-    idle: Mutex<Vec<Rounds>>,
+    idle: Mutex<Vec<QuorumRounds>>,
     last: Mutex<Option<CachedState>>,
 }
 
@@ -67,7 +67,7 @@ impl OwnRounds {
         };
         let applied = self.peers.applied.next_index().saturating_sub(1);
         let idle = self.idle.lock().pop();
-        let mut rounds = idle.unwrap_or_else(|| Rounds::new(self.core.clone(), self.peers.clone()));
+        let mut rounds = idle.unwrap_or_else(|| QuorumRounds::new(self.core.clone(), self.peers.clone()));
         let confirmed = rounds.confirm(&standing).await;
         let mut idle = self.idle.lock();
         idle.truncate(ROUNDS_AT_ONCE - 1);

@@ -27,7 +27,7 @@ const ENTRIES_AT_ONCE: usize = 64;
 
 /// Opens a state machine on an engine that no node uses. If `position` is given, it is stored as
 /// the last applied entry.
-pub(super) fn machine(
+pub(super) fn open_machine(
     engine: Arc<dyn Engine>,
     shard: ShardId,
     position: Option<LogPosition>,
@@ -38,12 +38,12 @@ pub(super) fn machine(
         batch.put(Family::Meta, keys::applied(shard), codec::encode(&last));
         engine.write(batch).map_err(io::Error::other)?;
     }
-    // The entries to apply are in no log or are already stored, so no log writer is needed.
+    // No log writer is needed, because applying these entries appends nothing to the log.
     let log = LogStore::open(engine.clone(), LogWriter::closed(), shard, 0)?;
     Ok(StateMachine::open(engine, shard, log, HOT_ROWS_BYTES, FatalSink::new())?.0)
 }
 
-/// A state to which commands can be applied.
+/// A restored state to which further commands can be applied before the new cluster starts.
 pub struct Amending {
     pub(super) engine: Arc<dyn Engine>,
     pub(super) machine: StateMachine,
@@ -53,7 +53,7 @@ impl Amending {
     /// Applies the whole log of a stopped node to its state. The unapplied entries may have been
     /// acknowledged, so they must precede any further change. Use it on a copy.
     pub async fn of_survivor(engine: Arc<dyn Engine>, shard: ShardId) -> io::Result<Self> {
-        let machine = machine(engine.clone(), shard, None)?;
+        let machine = open_machine(engine.clone(), shard, None)?;
         let mut amending = Amending { engine, machine };
         loop {
             let (from, to) = (
@@ -78,7 +78,7 @@ impl Amending {
         }
     }
 
-    /// The rows as they are now.
+    /// A view of the rows, including the commands applied so far.
     pub fn view(&self) -> Arc<dyn View> {
         self.engine.view().into()
     }

@@ -174,7 +174,8 @@ mod tests {
     use crate::log::writer::LogWriter;
     use crate::type_config::{EncodedCommand, log_id};
 
-    /// The archiver takes a part that is smaller than it asked for as the end of the log.
+    /// The archiver assumes that it has reached the end of the log if it gets fewer bytes than
+    /// requested.
     #[tokio::test]
     async fn a_part_has_the_size_that_was_asked_for_if_more_entries_follow() {
         let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(1).open().unwrap());

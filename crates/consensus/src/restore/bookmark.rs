@@ -82,12 +82,12 @@ impl Bookmark {
         &self.last_row
     }
 
-    /// The stored form.
+    /// Encodes the bookmark for storage.
     pub fn stored(&self) -> Vec<u8> {
         self.encode_to_vec()
     }
 
-    /// Reads the stored form. `None` if it is not one.
+    /// Decodes a stored bookmark. `None` if the bytes are not a valid one.
     pub fn from_stored(stored: &[u8]) -> Option<Self> {
         let found = Self::decode(stored).ok()?;
         (found.of_rows.is_valid() && found.of_checksums.is_valid()).then_some(found)
@@ -100,7 +100,7 @@ pub(super) fn row_name(family: Family, key: &[u8]) -> Bytes {
 }
 
 /// The family and the key in a [name](row_name). `None` if it names no row of a state.
-pub(super) fn named_row(name: &Bytes) -> Option<(Family, Bytes)> {
+pub(super) fn parse_row_name(name: &Bytes) -> Option<(Family, Bytes)> {
     let family = Family::from_u8(*name.first()?)?;
     Family::STATE.contains(&family).then(|| (family, name.slice(1..)))
 }
@@ -112,10 +112,10 @@ pub(super) struct ResumableHash {
     /// The number of blocks that are hashed.
     #[prost(uint64, tag = "1")]
     blocks: u64,
-    /// The roots of their subtrees, the largest first: one for each set bit of `blocks`.
+    /// The roots of the hashed blocks' subtrees, largest first: one for each set bit of `blocks`.
     #[prost(bytes = "vec", tag = "2")]
     roots: Vec<u8>,
-    /// The input after those blocks. A full block stays here until more input follows, because
+    /// The input after the hashed blocks. A full block stays here until more input follows, because
     /// BLAKE3 hashes it differently if it is the whole input.
     #[prost(bytes = "vec", tag = "3")]
     rest: Vec<u8>,
@@ -125,7 +125,7 @@ impl ResumableHash {
     pub(super) fn add(&mut self, mut input: &[u8]) {
         while !input.is_empty() {
             if self.rest.len() == BLOCK_BYTES {
-                let mut root = self.root_of_rest();
+                let mut root = self.pending_input_hash();
                 self.rest.clear();
                 self.blocks += 1;
                 for _ in 0..self.blocks.trailing_zeros() {
@@ -146,11 +146,11 @@ impl ResumableHash {
             return blake3::hash(&self.rest).into();
         };
         let merge = |right, left| merge_subtrees_non_root(left, &right, Mode::Hash);
-        let right = others.iter().rfold(self.root_of_rest(), merge);
+        let right = others.iter().rfold(self.pending_input_hash(), merge);
         merge_subtrees_root(first, &right, Mode::Hash).into()
     }
 
-    fn root_of_rest(&self) -> ChainingValue {
+    fn pending_input_hash(&self) -> ChainingValue {
         let mut hasher = blake3::Hasher::new();
         hasher.set_input_offset(self.blocks * BLOCK_BYTES as u64);
         hasher.update(&self.rest).finalize_non_root()

@@ -34,7 +34,7 @@ use crate::disk::codec::{self, Identity};
 use crate::disk::identity::FORMAT_UNFINISHED;
 use crate::disk::keys;
 use crate::restore::amend::{self, Amending};
-use crate::restore::bookmark::{Bookmark, RowsSummary, named_row, row_name};
+use crate::restore::bookmark::{Bookmark, RowsSummary, parse_row_name, row_name};
 use crate::restore::new_cluster::NewCluster;
 use crate::restore::state_export::{ChunkContent, DamagedChunk, rows_of};
 use crate::snapshot::staging::{self, NoRoom, Stager};
@@ -43,7 +43,7 @@ use crate::snapshot::{Progress, RowWalk};
 use crate::status::LogPosition;
 use crate::type_config::{StoredMembership, log_id};
 
-/// Progress is stored whenever the verified bytes have grown by `1 / MARK_EVERY`.
+/// Progress is stored whenever the verified bytes have grown by `1 / CHECKPOINT_DIVISOR`.
 const CHECKPOINT_DIVISOR: u64 = 100;
 
 /// Why a state was not restored. The directory can be used for another attempt, except if it
@@ -122,7 +122,7 @@ impl RestoreMark {
         Ok(stored.and_then(|stored| RestoreMark::decode(stored).ok()))
     }
 
-    pub(super) fn of_load(load: Vec<u8>) -> Self {
+    pub(super) fn for_bulk_load(load: Vec<u8>) -> Self {
         RestoreMark {
             load,
             ..RestoreMark::default()
@@ -168,10 +168,10 @@ pub struct Restoration {
     shard: ShardId,
     mark: RestoreMark,
     /// `None`: an earlier attempt has loaded all rows.
-    loading: Option<Box<Loading>>,
+    loading: Option<Box<RowLoader>>,
 }
 
-struct Loading {
+struct RowLoader {
     stager: Stager,
     /// The last row that an earlier attempt has staged.
     after: Option<(Family, Bytes)>,
@@ -207,7 +207,7 @@ impl Restoration {
                     source: source.to_owned(),
                     ..RestoreMark::default()
                 };
-                let loading = Loading::begin(&engine, shard, source, disk_bytes).await?;
+                let loading = RowLoader::begin(&engine, shard, source, disk_bytes).await?;
                 (mark, Some(Box::new(loading)))
             }
         };
@@ -234,7 +234,7 @@ impl Restoration {
             return Ok(());
         };
         if loading.has_ended {
-            return Err(DamagedChunk::after_the_end().into());
+            return Err(DamagedChunk::chunk_after_end().into());
         }
         match ChunkContent::of(chunk)? {
             ChunkContent::Rows(chunk) => {
@@ -263,7 +263,7 @@ impl Restoration {
         let (engine, shard) = (self.engine.clone(), self.shard);
         if let Some(loading) = &mut self.loading {
             if !loading.has_ended {
-                return Err(DamagedChunk::no_end().into());
+                return Err(DamagedChunk::missing_end_chunk().into());
             }
             let tables = loading.stager.finish().await?;
             staging::replace_state(&*engine, tables, &Progress::default()).await?;
@@ -272,7 +272,7 @@ impl Restoration {
         }
         engine.staging().discard(0).await?;
         if !self.mark.is_equal {
-            let found = self.read_back().await?;
+            let found = self.summarize_stored_rows().await?;
             if found.rows != self.mark.rows || found != *expected {
                 RestoreMark::remove(&*engine, shard).await?;
                 return Err(RestoreError::Differs {
@@ -300,9 +300,9 @@ impl Restoration {
     }
 
     /// The summary of all rows that are stored.
-    async fn read_back(&mut self) -> Result<RowsSummary, EngineError> {
+    async fn summarize_stored_rows(&mut self) -> Result<RowsSummary, EngineError> {
         let mut bookmark = Bookmark::from_stored(&self.mark.read_back).unwrap_or_default();
-        let mut walk = match named_row(bookmark.last_row()) {
+        let mut walk = match parse_row_name(bookmark.last_row()) {
             Some((family, key)) => RowWalk::after(self.engine.view(), self.shard, family, key),
             None => RowWalk::new(self.engine.view(), self.shard),
         };
@@ -321,14 +321,14 @@ impl Restoration {
     }
 }
 
-impl Loading {
+impl RowLoader {
     async fn begin(
         engine: &Arc<dyn Engine>,
         shard: ShardId,
         source: &str,
         disk_bytes: u64,
     ) -> Result<Self, RestoreError> {
-        engine.write(unfinished_batch())?;
+        engine.write(mark_unfinished_batch())?;
         RestoreMark::remove(&**engine, shard).await?;
         // The rows of another backup may take the space that this one needs.
         for family in Family::STATE {
@@ -336,7 +336,7 @@ impl Loading {
         }
         staging::check_room(&**engine, disk_bytes).await??;
         let stager = Stager::resume(engine.clone(), source).await?;
-        Ok(Loading {
+        Ok(RowLoader {
             after: stager.last_row(),
             stager,
             checks: ChunkChecks::default(),
@@ -374,7 +374,7 @@ impl Restored {
     /// over, because it may need different changes.
     pub async fn amend(&self, position: LogPosition) -> Result<Amending, RestoreError> {
         RestoreMark::remove(&*self.engine, self.shard).await?;
-        let machine = amend::machine(self.engine.clone(), self.shard, Some(position));
+        let machine = amend::open_machine(self.engine.clone(), self.shard, Some(position));
         Ok(Amending {
             engine: self.engine.clone(),
             machine: machine.map_err(RestoreError::Unreadable)?,
@@ -392,7 +392,7 @@ impl Restored {
         let last = log_id(position.term, position.index);
         let membership = StoredMembership::new(Some(last), cluster.membership());
         let mut batch = Batch::default();
-        cluster.take_over(&mut batch, self.shard, position.term + 1);
+        cluster.assign_directory(&mut batch, self.shard, position.term + 1);
         batch.delete(Family::RaftMeta, RestoreMark::key(self.shard));
         // The old cluster's node IDs may be reused in the new cluster.
         let (from, to) = member::range();
@@ -412,7 +412,7 @@ impl Restored {
 }
 
 /// The batch that marks the directory as unfinished, so that no node starts with it.
-pub(super) fn unfinished_batch() -> Batch {
+pub(super) fn mark_unfinished_batch() -> Batch {
     let unfinished = Identity {
         cluster_id: [0; 16],
         node_id: 0,
@@ -477,9 +477,10 @@ mod tests {
         let disk = FaultyDisk::new(2);
         let begin = async || Restoration::begin(Arc::new(disk.open().unwrap()), SHARD, "one", 0).await;
         let mut restoration = begin().await.unwrap();
-        let expected = add_all(&original, &mut restoration).await;
+        let expected = add_all_chunks(&original, &mut restoration).await;
 
-        // The check lets other tasks run after each chunk. Each attempt ends after five of them.
+        // The verification yields to other tasks after each chunk. Each attempt is cancelled after
+        // five chunks.
         let checked = || {
             let mark = disk
                 .written()
@@ -503,7 +504,7 @@ mod tests {
     }
 
     /// Adds the state in this engine, and returns its summary.
-    async fn add_all(from: &dyn Engine, restoration: &mut Restoration) -> RowsSummary {
+    async fn add_all_chunks(from: &dyn Engine, restoration: &mut Restoration) -> RowsSummary {
         let mut chunks = Chunks::without_start(RowWalk::new(from.view(), SHARD));
         let mut checks = StateChecks::default();
         while let Some(part) = chunks.next_chunk().unwrap() {
@@ -531,7 +532,7 @@ mod tests {
 
         let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(2).open().unwrap());
         let mut restoration = Restoration::begin(engine, SHARD, "newer", 0).await.unwrap();
-        let expected = add_all(&newer, &mut restoration).await;
+        let expected = add_all_chunks(&newer, &mut restoration).await;
         let error = restoration.finish(&expected).await.err().unwrap();
         assert!(matches!(error, RestoreError::FeatureLevel { .. }), "{error}");
     }

@@ -9,7 +9,7 @@ use holdfast_types::{Family, ShardId};
 use prost::Message;
 
 use crate::disk::keys;
-use crate::restore::from_backup::{RestoreError, RestoreMark, Restored, check_unused, unfinished_batch};
+use crate::restore::from_backup::{RestoreError, RestoreMark, Restored, check_unused, mark_unfinished_batch};
 use crate::restore::new_cluster::NewCluster;
 use crate::status::LogPosition;
 
@@ -45,11 +45,11 @@ impl LoadTarget {
     /// Makes the progress of the load durable, with all earlier writes. From then on, no node
     /// starts with the directory.
     pub async fn note(&self, progress: Vec<u8>) -> Result<(), EngineError> {
-        let mut batch = unfinished_batch();
+        let mut batch = mark_unfinished_batch();
         batch.put(
             Family::RaftMeta,
             RestoreMark::key(self.shard),
-            RestoreMark::of_load(progress).encode_to_vec(),
+            RestoreMark::for_bulk_load(progress).encode_to_vec(),
         );
         self.engine.write(batch)?;
         self.engine.sync().await.map(drop)

@@ -19,9 +19,9 @@ use crate::type_config::{Membership, Vote};
 /// A new cluster with one member. Other nodes join it later and receive the state as a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewCluster {
-    /// Its id, which no other cluster has had.
+    /// The new cluster's id, which no other cluster has had.
     pub cluster_id: ClusterId,
-    /// Its only member.
+    /// The new cluster's only member.
     pub node_id: NodeId,
     /// The member's addresses. The directory's name is ignored, because the member gets a new one.
     pub addresses: PeerAddresses,
@@ -32,7 +32,7 @@ impl NewCluster {
     ///
     /// `term` must be later than all terms in the directory. The member remembers a vote for itself
     /// in that term, like a candidate that was stopped before it was elected.
-    pub(crate) fn take_over(&self, batch: &mut Batch, shard: ShardId, term: u64) {
+    pub(crate) fn assign_directory(&self, batch: &mut Batch, shard: ShardId, term: u64) {
         let identity = Identity {
             cluster_id: *self.cluster_id.0.as_bytes(),
             node_id: self.node_id,

@@ -41,9 +41,9 @@ use crate::type_config::{EncodedCommand, LogEntry, LogId, Membership, Payload, V
 pub struct FormerMember {
     /// The node.
     pub id: NodeId,
-    /// Its addresses.
+    /// The member's addresses.
     pub addresses: PeerAddresses,
-    /// The last committed log index that it certainly had. `None`: unknown.
+    /// The last committed log index that the member certainly had. `None`: unknown.
     pub held: Option<u64>,
 }
 
@@ -54,11 +54,11 @@ pub struct Survivor {
     pub cluster_id: ClusterId,
     /// The node.
     pub node_id: NodeId,
-    /// The last entry of its log.
+    /// The last entry of the node's log.
     pub last_log: LogPosition,
-    /// When that entry or one shortly before it was proposed.
+    /// When the last log entry, or one shortly before it, was proposed.
     pub log_time: Millis,
-    /// The last entry that it has applied. All entries up to there are committed.
+    /// The last entry that the node has applied. All entries up to there are committed.
     pub applied_index: u64,
     /// The other members.
     pub others: Vec<FormerMember>,
@@ -72,7 +72,7 @@ impl Survivor {
     /// # Errors
     /// If the directory is damaged, or has never belonged to a working cluster.
     pub async fn read(engine: &Arc<dyn Engine>, shard: ShardId) -> io::Result<Self> {
-        install::finish(engine, shard, &Progress::default()).await?;
+        install::finish_install(engine, shard, &Progress::default()).await?;
         let view = engine.view();
         let identity = view
             .get(Family::RaftMeta, &keys::identity())
@@ -90,7 +90,7 @@ impl Survivor {
         let others = others.map(|(id, addresses)| FormerMember {
             id: *id,
             addresses: addresses.clone(),
-            held: guard.held_by(*id),
+            held: guard.index_held_by(*id),
         });
         let voter_sets = log.membership.get_joint_config().iter();
         Ok(Survivor {
@@ -147,7 +147,7 @@ fn takeover_batch(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> io::
     let of_members = [
         (keys::peer_directory(0), keys::peer_directory(NodeId::MAX)),
         (keys::founder(0), keys::founder(NodeId::MAX)),
-        (keys::held(shard, 0), keys::held(shard, NodeId::MAX)),
+        (keys::held_index(shard, 0), keys::held_index(shard, NodeId::MAX)),
         keys::dispute_range(shard),
     ];
     for (from, to) in of_members {
@@ -160,7 +160,7 @@ fn takeover_batch(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> io::
         let entry = LogEntry::new(log_id(term, index), payload);
         batch.put(Family::RaftLog, keys::log(shard, index), entry::encode(&entry));
     }
-    cluster.take_over(&mut batch, shard, term + 1);
+    cluster.assign_directory(&mut batch, shard, term + 1);
     Ok(batch)
 }
 
@@ -233,7 +233,7 @@ impl LogTail {
         Ok(())
     }
 
-    /// Keeps the keys that are about node ids.
+    /// Collects the keys of the rows that record the old cluster's node ids.
     fn note_node_ids<'k>(&mut self, keys: impl Iterator<Item = (Family, &'k Bytes)>) {
         let (from, to) = member::range();
         let about_node_ids = from..to;

@@ -33,11 +33,11 @@ const LOOKAHEAD_BYTES_MAX: usize = 256 << 20;
 /// The target of a point-in-time recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PointInTime {
-    /// After this log entry.
+    /// Stop after the log entry with this index.
     Index(u64),
-    /// After the last entry whose time on the log clock is not later than this.
+    /// Stop after the last entry whose time on the log clock is not later than this.
     Time(Millis),
-    /// After the last entry that is archived.
+    /// Stop after the last archived entry.
     Newest,
 }
 
@@ -90,7 +90,7 @@ pub struct Replay {
 pub struct Replayed {
     /// The state. No node can start with its directory yet.
     pub restored: Restored,
-    /// The last log entry that it includes.
+    /// The last log entry that the restored state includes.
     pub position: LogPosition,
     /// Whether the target was reached. Otherwise the archive ended before it.
     pub is_complete: bool,
@@ -105,7 +105,7 @@ impl Replay {
         let (engine, shard) = (restored.engine.clone(), restored.shard);
         let compared = position.index;
         let position = restored.replayed.unwrap_or(position);
-        let machine = amend::machine(engine, shard, Some(position)).map_err(ReplayError::NotApplied)?;
+        let machine = amend::open_machine(engine, shard, Some(position)).map_err(ReplayError::NotApplied)?;
         let is_reached = until == PointInTime::Index(position.index);
         Ok(Replay {
             reached: is_reached.then(|| (restored.state.clone(), position)),
@@ -220,7 +220,7 @@ impl Replay {
             PointInTime::Index(index) => {
                 entries.split_off(entries.partition_point(|entry| entry.log_id.index <= index))
             }
-            PointInTime::Time(time) => entries.split_off(self.count_until(time, &entries)?),
+            PointInTime::Time(time) => entries.split_off(self.count_entries_until(time, &entries)?),
         };
         self.apply(entries).await?;
         let PointInTime::Time(time) = self.until else {
@@ -242,7 +242,7 @@ impl Replay {
     /// How many of the entries are certainly at or before `time`. The log clock after a sequenced
     /// command depends on whether the command takes effect, which is known only once it is applied.
     /// So the latest possible time is assumed.
-    fn count_until(&self, time: Millis, entries: &[LogEntry]) -> Result<usize, ReplayError> {
+    fn count_entries_until(&self, time: Millis, entries: &[LogEntry]) -> Result<usize, ReplayError> {
         let mut latest = self.machine.state().stamp;
         for (at, entry) in entries.iter().enumerate() {
             if let Some(command) = command_of(entry)? {

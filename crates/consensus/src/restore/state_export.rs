@@ -22,7 +22,7 @@ use tonic::Status;
 
 use crate::apply::applied::StoredState;
 use crate::disk::keys;
-use crate::restore::bookmark::{Bookmark, RowsSummary, named_row, row_name};
+use crate::restore::bookmark::{Bookmark, RowsSummary, parse_row_name, row_name};
 use crate::snapshot::RowWalk;
 use crate::snapshot::stream::{ChunkChecks, Chunks};
 use crate::status::LogPosition;
@@ -41,7 +41,7 @@ impl StateExport {
     /// The state in this view. `None` if nothing has been applied yet, or if a snapshot is being
     /// installed.
     pub(crate) fn of(view: Arc<dyn View>, shard: ShardId) -> io::Result<Option<Self>> {
-        let installing = view.get(Family::RaftMeta, &keys::installing(shard));
+        let installing = view.get(Family::RaftMeta, &keys::install_marker(shard));
         if installing.map_err(io::Error::other)?.is_some() {
             return Ok(None);
         }
@@ -61,7 +61,7 @@ impl StateExport {
     /// is invalid.
     pub fn after(mut self, last_row: &Bytes) -> Option<Self> {
         if !last_row.is_empty() {
-            let (family, key) = named_row(last_row)?;
+            let (family, key) = parse_row_name(last_row)?;
             self.chunks = Chunks::without_start(RowWalk::after(self.view.clone(), self.shard, family, key));
         }
         Some(self)
@@ -146,11 +146,11 @@ pub(super) fn rows_of(chunk: wire::SnapshotRows) -> Vec<Row> {
 pub struct DamagedChunk(String);
 
 impl DamagedChunk {
-    pub(super) fn after_the_end() -> Self {
+    pub(super) fn chunk_after_end() -> Self {
         DamagedChunk("a chunk follows its end".into())
     }
 
-    pub(super) fn no_end() -> Self {
+    pub(super) fn missing_end_chunk() -> Self {
         DamagedChunk("its end is missing".into())
     }
 }
@@ -174,7 +174,7 @@ impl StateChecks {
     /// The checks for an export that resumes [after](StateExport::after) this bookmark.
     pub fn after(bookmark: Bookmark) -> Self {
         StateChecks {
-            checks: Box::new(ChunkChecks::after(0, named_row(bookmark.last_row()))),
+            checks: Box::new(ChunkChecks::after(0, parse_row_name(bookmark.last_row()))),
             bookmark,
             has_ended: false,
         }
@@ -187,7 +187,7 @@ impl StateChecks {
     /// If the chunk was damaged, or if one before it is missing.
     pub fn add(&mut self, chunk: Bytes) -> Result<Option<&Bookmark>, DamagedChunk> {
         if self.has_ended {
-            return Err(DamagedChunk::after_the_end());
+            return Err(DamagedChunk::chunk_after_end());
         }
         match ChunkContent::of(chunk)? {
             ChunkContent::Rows(chunk) => {
@@ -211,7 +211,7 @@ impl StateChecks {
     /// If the end of the stream is missing.
     pub fn finish(&self) -> Result<(RowsSummary, Bytes), DamagedChunk> {
         if !self.has_ended {
-            return Err(DamagedChunk::no_end());
+            return Err(DamagedChunk::missing_end_chunk());
         }
         let summary = self.bookmark.summary();
         let end = wire::SnapshotEnd {

@@ -79,7 +79,7 @@ impl Deliveries {
     }
 
     /// Notes that the member answered a progress request.
-    pub(crate) fn heard(&self, node: NodeId) {
+    pub(crate) fn note_heard(&self, node: NodeId) {
         if let Some(delivery) = self.lock().get_mut(&node) {
             delivery.heard_at = Instant::now();
         }
@@ -120,7 +120,7 @@ impl Deliveries {
     }
 
     /// Notes that the member's disk is too small for the snapshot.
-    pub(crate) fn refused(&self, node: NodeId, why: &str) {
+    pub(crate) fn note_refusal(&self, node: NodeId, why: &str) {
         if self.refusal(node).is_none() {
             tracing::warn!(node, "a member cannot receive a snapshot: {why}");
         }
@@ -281,7 +281,7 @@ mod tests {
             BTreeMap::from([(4, 700)]),
             "it may complete the installation after a restart"
         );
-        deliveries.heard(4);
+        deliveries.note_heard(4);
         assert!(deliveries.status(4).is_some());
     }
 }

@@ -22,7 +22,7 @@ use tonic::Status;
 use crate::disk::codec::{self, TableNote};
 use crate::runtime::timeout;
 use crate::snapshot::staging::{Stager, check_room};
-use crate::snapshot::stream::{ChunkChecks, bytes_of, place_to_wire};
+use crate::snapshot::stream::{ChunkChecks, bytes_of, row_key_to_wire};
 use crate::snapshot::{Progress, SnapshotData};
 
 /// If the sender of a snapshot or of entries to rehearse sends nothing for this long, the receiver
@@ -69,22 +69,22 @@ impl Incoming {
         &self,
         offer: wire::SnapshotOffer,
     ) -> Result<Option<wire::RowPlace>, Status> {
-        let source = source(offer.term, offer.last_index);
+        let source = snapshot_source_id(offer.term, offer.last_index);
         let mut turn = self.lock_stager()?;
         let room = check_room(&*self.engine, offer.disk_bytes)
             .await
             .map_err(staging_status)?;
         if room.is_err() || turn.as_ref().is_none_or(|stager| stager.source() != source) {
             turn = self
-                .prepare(turn, source, StartMode::Offered(offer.disk_bytes))
+                .prepare_stager(turn, source, StartMode::Offered(offer.disk_bytes))
                 .await?;
         }
-        Ok(turn.as_ref().and_then(Stager::last_row).map(place_to_wire))
+        Ok(turn.as_ref().and_then(Stager::last_row).map(row_key_to_wire))
     }
 
     /// Replaces the staged transfer with one from `source`. This runs in its own task, because it
     /// may take longer than the leader waits, and must finish before another transfer begins.
-    async fn prepare(
+    async fn prepare_stager(
         &self,
         mut turn: StagerGuard,
         source: String,
@@ -93,7 +93,7 @@ impl Incoming {
         self.may_have_tables.store(true, Ordering::Relaxed);
         let engine = self.engine.clone();
         let preparing = tokio::spawn(async move {
-            end_load(&mut turn).await.map_err(staging_status)?;
+            close_stager(&mut turn).await.map_err(staging_status)?;
             match begin {
                 StartMode::Offered(disk_bytes) => {
                     if let Err(no_room) = check_room(&*engine, disk_bytes).await.map_err(staging_status)? {
@@ -118,14 +118,14 @@ impl Incoming {
         mut chunks: impl Stream<Item = Result<wire::SnapshotChunk, Status>> + Unpin,
     ) -> Result<SnapshotData, Status> {
         let term = start.vote.map_or(0, |vote| vote.term);
-        let source = source(term, start.last_log_id.map_or(0, |id| id.index));
+        let source = snapshot_source_id(term, start.last_log_id.map_or(0, |id| id.index));
         let fits = |stager: &Stager| {
-            stager.source() == source && stager.last_row().map(place_to_wire) == start.after
+            stager.source() == source && stager.last_row().map(row_key_to_wire) == start.after
         };
         let mut turn = self.lock_stager()?;
         self.progress.begin();
         if start.after.is_none() && !turn.as_ref().is_some_and(fits) {
-            turn = self.prepare(turn, source.clone(), StartMode::Anew).await?;
+            turn = self.prepare_stager(turn, source.clone(), StartMode::Anew).await?;
         }
         let Some(stager) = turn.as_mut().filter(|stager| fits(stager)) else {
             return Err(Status::aborted("the snapshot does not continue where it stopped"));
@@ -172,7 +172,7 @@ impl Incoming {
         let (engine, may_have_tables) = (self.engine.clone(), self.may_have_tables.clone());
         // The engine reports its own failures.
         tokio::spawn(async move {
-            end_load(&mut turn).await?;
+            close_stager(&mut turn).await?;
             let staged = engine.staging().staged().await?;
             let note = staged
                 .first()
@@ -200,7 +200,7 @@ enum StartMode {
 }
 
 /// Drops the current stager, after waiting for its table writes.
-async fn end_load(turn: &mut StagerGuard) -> Result<(), EngineError> {
+async fn close_stager(turn: &mut StagerGuard) -> Result<(), EngineError> {
     match turn.take() {
         Some(mut stager) => stager.wait_until_writing(0).await,
         None => Ok(()),
@@ -209,16 +209,17 @@ async fn end_load(turn: &mut StagerGuard) -> Result<(), EngineError> {
 
 /// An ID for the rows of a snapshot. Term and index suffice: a term has one leader, and its state
 /// after an entry never changes.
-fn source(term: u64, last_index: u64) -> String {
+fn snapshot_source_id(term: u64, last_index: u64) -> String {
     format!("snapshot {term} {last_index}")
 }
 
-/// The last log index in a [`source`]. `None`: the rows are from a restore.
+/// The last log index in a [`snapshot_source_id`]. `None`: the rows are from a restore.
 fn last_index_of(source: &str) -> Option<u64> {
     source.strip_prefix("snapshot ")?.split_once(' ')?.1.parse().ok()
 }
 
-/// The engine has reported the failure, so the node is stopping.
+/// Converts a staging failure to a gRPC status. The engine has reported it, so the node is
+/// stopping.
 fn staging_status(error: EngineError) -> Status {
     Status::unavailable(format!("staging a snapshot failed: {error}"))
 }
@@ -252,8 +253,8 @@ mod tests {
     #[tokio::test]
     async fn staged_tables_are_kept_until_the_log_has_got_as_far() {
         for (source, applied_next, kept) in [
-            (source(3, 70), 70, 1),
-            (source(3, 70), 71, 0),
+            (snapshot_source_id(3, 70), 70, 1),
+            (snapshot_source_id(3, 70), 71, 0),
             ("a backup".into(), 0, 0),
         ] {
             let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(1).open().unwrap());
@@ -276,7 +277,9 @@ mod tests {
     async fn a_transfer_that_no_longer_fits_frees_its_space() {
         let disk = FaultyDisk::new(1);
         let engine: Arc<dyn Engine> = Arc::new(disk.open().unwrap());
-        let mut stager = Stager::resume(engine.clone(), &source(3, 70)).await.unwrap();
+        let mut stager = Stager::resume(engine.clone(), &snapshot_source_id(3, 70))
+            .await
+            .unwrap();
         stager
             .add(Family::Account, vec![("k".into(), "v".into())])
             .await

@@ -19,14 +19,14 @@ use holdfast_markers::{crash_point, planted};
 use holdfast_storage::engine::{Batch, Direction, Engine, EngineError};
 use holdfast_types::{Family, ShardId};
 
-use crate::disk::codec::{self, Installing, InstallingTables};
+use crate::disk::codec::{self, InstallingTables, LegacyInstallMarker};
 use crate::disk::keys;
 use crate::log::writer::wait_for_stall_end;
 use crate::snapshot::Progress;
 use crate::snapshot::staging::{self, Stager};
 
 /// Records durably that the staged tables are a complete snapshot.
-pub(crate) async fn mark(
+pub(crate) async fn write_install_marker(
     engine: &dyn Engine,
     shard: ShardId,
     mark: &InstallingTables,
@@ -34,27 +34,27 @@ pub(crate) async fn mark(
 ) -> Result<(), EngineError> {
     crash_point!("install.staged").await;
     let mut batch = Batch::default();
-    batch.put(Family::RaftMeta, keys::installing(shard), codec::encode(mark));
+    batch.put(Family::RaftMeta, keys::install_marker(shard), codec::encode(mark));
     wait_for_stall_end(engine).await;
     engine.write(batch)?;
     crash_point!("install.mark-not-synced").await;
     engine.sync().await?;
-    progress.step();
+    progress.count_step();
     crash_point!("install.marked").await;
     Ok(())
 }
 
 /// Completes an install if there is an `installing` mark. Returns whether there was one. When a
 /// node starts, this must run before Raft, which would otherwise find half a state.
-pub(crate) async fn finish(
+pub(crate) async fn finish_install(
     engine: &Arc<dyn Engine>,
     shard: ShardId,
     progress: &Progress,
 ) -> io::Result<bool> {
-    let stored = engine.view().get(Family::RaftMeta, &keys::installing(shard));
+    let stored = engine.view().get(Family::RaftMeta, &keys::install_marker(shard));
     let mark = match stored.map_err(io::Error::other)? {
         None => None,
-        Some(stored) => Some(match codec::decode::<Installing>(&stored) {
+        Some(stored) => Some(match codec::decode::<LegacyInstallMarker>(&stored) {
             Ok(snapshot) => {
                 let converted = convert_staged_rows(engine, shard, snapshot, progress).await;
                 converted.map_err(io::Error::other)?
@@ -84,7 +84,7 @@ async fn install(
         let membership = codec::encode(&snapshot.membership);
         done.put(Family::Meta, keys::membership(shard), membership);
     }
-    done.delete(Family::RaftMeta, keys::installing(shard));
+    done.delete(Family::RaftMeta, keys::install_marker(shard));
 
     let tables = staging::clear_state(engine, *tables, progress).await?;
     if planted!("half-an-install-accepted") {
@@ -99,7 +99,7 @@ async fn install(
     engine.write(done)?;
     crash_point!("install.done-not-synced").await;
     engine.sync().await?;
-    progress.step();
+    progress.count_step();
     engine.staging().discard(0).await?;
     tracing::info!(last_log_id = ?snapshot.last_log_id, "installed a snapshot");
     Ok(())
@@ -109,7 +109,7 @@ async fn install(
 async fn convert_staged_rows(
     engine: &Arc<dyn Engine>,
     shard: ShardId,
-    snapshot: Installing,
+    snapshot: LegacyInstallMarker,
     progress: &Progress,
 ) -> Result<InstallingTables, EngineError> {
     engine.staging().discard(0).await?;
@@ -118,14 +118,14 @@ async fn convert_staged_rows(
     let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
     for row in view.scan(Family::RaftMeta, from, to, Direction::Forward) {
         let (staged, value) = row?;
-        let (family, key) = keys::unstage(&staged).ok_or_else(|| EngineError::Damaged {
+        let (family, key) = keys::split_staged_key(&staged).ok_or_else(|| EngineError::Damaged {
             message: "a staged snapshot row has an invalid key".into(),
         })?;
         stager.add(family, vec![(key, value)]).await?;
     }
     let tables = stager.finish().await?;
     let converted = InstallingTables { snapshot, tables };
-    mark(&**engine, shard, &converted, progress).await?;
+    write_install_marker(&**engine, shard, &converted, progress).await?;
     Ok(converted)
 }
 
@@ -173,13 +173,13 @@ mod tests {
     }
 
     /// A row as releases up to 0.2.0 staged it.
-    fn stage_as_before(batch: &mut Batch, family: Family, (key, value): Row) {
+    fn stage_legacy_row(batch: &mut Batch, family: Family, (key, value): Row) {
         let key = [b"\0\0\0\0s", &[family as u8][..], &key].concat();
         batch.put(Family::RaftMeta, key, value);
     }
 
     /// Stages a snapshot of 3 families over a state that has other rows, and marks it.
-    async fn staged(engine: &Arc<dyn Engine>, is_of_earlier_release: bool) {
+    async fn stage_snapshot(engine: &Arc<dyn Engine>, is_of_earlier_release: bool) {
         let mut batch = Batch::default();
         for n in 0..20_u8 {
             batch.put(Family::Account, vec![n], vec![0]);
@@ -188,7 +188,7 @@ mod tests {
         let new = || (10..30_u8).map(|n| (Bytes::from(vec![n]), Bytes::from(vec![1])));
         if is_of_earlier_release {
             for family in FAMILIES {
-                new().for_each(|row| stage_as_before(&mut batch, family, row));
+                new().for_each(|row| stage_legacy_row(&mut batch, family, row));
             }
             batch.put(Family::RaftMeta, &b"\0\0\0\0i"[..], vec![1, 1, 2, 7, 0, 0, 0]);
             engine.write(batch).unwrap();
@@ -201,26 +201,26 @@ mod tests {
             stager.add(family, new().collect()).await.unwrap();
         }
         let marked = InstallingTables {
-            snapshot: Installing {
+            snapshot: LegacyInstallMarker {
                 last_log_id: Some(log_id(2, 7)),
                 membership: StoredMembership::default(),
             },
             tables: stager.finish().await.unwrap(),
         };
-        mark(&**engine, SHARD, &marked, &Progress::default())
+        write_install_marker(&**engine, SHARD, &marked, &Progress::default())
             .await
             .unwrap();
     }
 
     async fn finish(engine: &Arc<dyn Engine>) -> io::Result<bool> {
-        super::finish(engine, SHARD, &Progress::default()).await
+        super::finish_install(engine, SHARD, &Progress::default()).await
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_install_interrupted_anywhere_is_finished_at_the_next_start() {
         let expected = {
             let engine = open(&FaultyDisk::new(0));
-            staged(&engine, false).await;
+            stage_snapshot(&engine, false).await;
             finish(&engine).await.unwrap();
             assert_eq!(engine.staging().staged().await.unwrap(), []);
             rows(&*engine)
@@ -234,7 +234,7 @@ mod tests {
         for seed in 0..120 {
             let disk = FaultyDisk::new(seed);
             let engine = open(&disk);
-            staged(&engine, seed % 2 == 0).await;
+            stage_snapshot(&engine, seed % 2 == 0).await;
             disk.configure(|faults| faults.sync_delay = Duration::from_millis(8));
             // The install may end before the crash.
             drop(tokio::time::timeout(Duration::from_millis(seed), finish(&engine)).await);
@@ -249,7 +249,7 @@ mod tests {
     async fn staged_rows_without_a_mark_are_thrown_away() {
         let engine = open(&FaultyDisk::new(0));
         let mut batch = Batch::default();
-        stage_as_before(&mut batch, Family::Account, ("k".into(), "v".into()));
+        stage_legacy_row(&mut batch, Family::Account, ("k".into(), "v".into()));
         engine.write(batch).unwrap();
         finish(&engine).await.unwrap();
         assert_eq!(rows(&*engine), []);

@@ -69,22 +69,22 @@ impl Progress {
     pub(crate) fn begin(&self) {
         self.received_bytes.store(0, Ordering::Relaxed);
         self.installed_bytes.store(0, Ordering::Relaxed);
-        self.step();
+        self.count_step();
     }
 
     pub(crate) fn received(&self, bytes: u64) {
         self.received_bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.step();
+        self.count_step();
     }
 
     /// Notes that this fraction of the snapshot is installed, from 0 to 1.
     fn installed(&self, share: f64) {
         let bytes = self.received_bytes.load(Ordering::Relaxed) as f64 * share;
         self.installed_bytes.store(bytes as u64, Ordering::Relaxed);
-        self.step();
+        self.count_step();
     }
 
-    fn step(&self) {
+    fn count_step(&self) {
         self.steps.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -99,7 +99,7 @@ impl Progress {
     }
 }
 
-/// Takes a snapshot. The state needs no file for that: it is in the same write-ahead log as the
+/// Takes a snapshot. That writes no file, because the state is in the same write-ahead log as the
 /// entries that may be purged now.
 pub(crate) struct SnapshotBuilder {
     pub(crate) engine: Arc<dyn Engine>,
@@ -139,12 +139,12 @@ pub(crate) struct RowWalk {
     /// The open scan at `current`, and how many more chunks it may yield. The lock only makes
     /// `RowWalk` `Sync`.
     scan: Mutex<Option<(Scan, usize)>>,
-    sizes: Sizes,
+    sizes: FamilySizes,
 }
 
 /// Approximate sizes, for estimating the progress.
 #[derive(Default)]
-struct Sizes {
+struct FamilySizes {
     families: Vec<(Family, u64)>,
     /// The first and the last key of the current family.
     ends: Option<(Family, Bytes, Bytes)>,
@@ -160,7 +160,7 @@ impl RowWalk {
             families,
             current,
             scan: Mutex::new(None),
-            sizes: Sizes::default(),
+            sizes: FamilySizes::default(),
         }
     }
 

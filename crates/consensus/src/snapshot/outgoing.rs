@@ -17,7 +17,7 @@ use holdfast_wire::internal::snapshot_chunk::Part;
 use parking_lot::Mutex;
 
 use crate::runtime::run_blocking;
-use crate::snapshot::stream::{Chunks, place_from_wire};
+use crate::snapshot::stream::{Chunks, row_key_from_wire};
 use crate::snapshot::{RowWalk, SCAN_CHUNKS};
 
 /// A snapshot, for all attempts to send it to one member.
@@ -63,13 +63,13 @@ impl Outgoing {
 
     /// Begins an attempt. It resumes after `start.after`, or starts over if that row was never
     /// sent.
-    pub(crate) fn attempt(&self, mut start: wire::SnapshotStart) -> Attempt {
+    pub(crate) fn attempt(&self, mut start: wire::SnapshotStart) -> SendAttempt {
         let last_sent = self.sent.lock().last.clone();
         start
             .after
             .take_if(|after| Some((after.family, after.key.clone())) > last_sent);
         let view = self.view.clone();
-        let walk = match start.after.clone().and_then(place_from_wire) {
+        let walk = match start.after.clone().and_then(row_key_from_wire) {
             Some((family, key)) => {
                 reached!("snapshot.resumed");
                 let mut walk = RowWalk::after(view, self.shard, family, key);
@@ -80,7 +80,7 @@ impl Outgoing {
             }
             None => RowWalk::new(view, self.shard),
         };
-        Attempt {
+        SendAttempt {
             ready: VecDeque::from([Part::Start(start)]),
             reading: Some(read_chunks(Chunks::without_start(
                 walk.with_sizes(self.sizes.clone()),
@@ -104,14 +104,14 @@ fn read_chunks(mut chunks: Chunks) -> BoxFuture<'static, ReadResult> {
 }
 
 /// The messages of one attempt.
-pub(crate) struct Attempt {
+pub(crate) struct SendAttempt {
     ready: VecDeque<Part>,
     reading: Option<BoxFuture<'static, ReadResult>>,
     share: Option<f64>,
     sent: Arc<Mutex<SentRows>>,
 }
 
-impl Attempt {
+impl SendAttempt {
     /// The next message. `None` after the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Part>, EngineError> {
         if let Some(reading) = self.reading.take_if(|_| self.ready.is_empty()) {
@@ -149,12 +149,12 @@ mod tests {
 
     use super::*;
     use crate::snapshot::CHUNK_BYTES;
-    use crate::snapshot::stream::{ChunkChecks, place_to_wire};
+    use crate::snapshot::stream::{ChunkChecks, row_key_to_wire};
 
     /// Sends a snapshot of 6 chunks with one row each. The first attempt breaks off after 4. The
     /// member has `kept` of them, and says that it has the key `claimed`. Returns the number of
     /// chunks in the second attempt, if the member accepts it.
-    async fn resume(kept: u64, claimed: u8) -> Option<usize> {
+    async fn resumed_chunk_count(kept: u64, claimed: u8) -> Option<usize> {
         let engine = FaultyDisk::new(1).open().unwrap();
         let mut batch = Batch::default();
         (1..=6).for_each(|n| batch.put(Family::Account, vec![n], vec![n; CHUNK_BYTES]));
@@ -165,7 +165,7 @@ mod tests {
             first.next().await.unwrap();
         }
         let mut second = outgoing.attempt(wire::SnapshotStart {
-            after: Some(place_to_wire((Family::Account, vec![claimed].into()))),
+            after: Some(row_key_to_wire((Family::Account, vec![claimed].into()))),
             ..Default::default()
         });
         let (mut checks, mut chunks) = (ChunkChecks::default(), 0);
@@ -181,9 +181,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_resumed_transfer_has_the_rest_and_no_hole() {
-        assert_eq!(resume(4, 4).await, Some(2));
-        assert_eq!(resume(1, 1).await, Some(5));
-        assert_eq!(resume(2, 3).await, None, "a row is missing");
-        assert_eq!(resume(5, 5).await, Some(6), "that row was never sent");
+        assert_eq!(resumed_chunk_count(4, 4).await, Some(2));
+        assert_eq!(resumed_chunk_count(1, 1).await, Some(5));
+        assert_eq!(resumed_chunk_count(2, 3).await, None, "a row is missing");
+        assert_eq!(
+            resumed_chunk_count(5, 5).await,
+            Some(6),
+            "that row was never sent"
+        );
     }
 }

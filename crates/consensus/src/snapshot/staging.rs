@@ -21,7 +21,8 @@ use crate::snapshot::Progress;
 /// Number of tables that are ingested at a time. Each ingestion blocks writes.
 const INGEST_TABLES: usize = 8;
 
-/// A load in progress. Its futures may be dropped at any point, and the load can then continue.
+/// A bulk load of rows into staged tables. Its futures may be dropped at any point, and the load
+/// can then continue.
 pub(crate) struct Stager {
     engine: Arc<dyn Engine>,
     source: String,
@@ -185,7 +186,8 @@ pub(crate) async fn replace_state(
     ingest(engine, &tables, progress).await
 }
 
-/// The first half of [`replace_state`]. Returns the tables. Deletes nothing if one is missing.
+/// Clears the state's families, the first step of [`replace_state`]. Returns the staged tables.
+/// Deletes nothing if one of them is missing.
 pub(super) async fn clear_state(
     engine: &dyn Engine,
     tables: u64,
@@ -200,12 +202,12 @@ pub(super) async fn clear_state(
     }
     for family in Family::STATE {
         engine.staging().clear(family).await?;
-        progress.step();
+        progress.count_step();
     }
     Ok(staged)
 }
 
-/// The second half of [`replace_state`].
+/// Ingests the staged tables, the second step of [`replace_state`].
 pub(super) async fn ingest(
     engine: &dyn Engine,
     tables: &[StagedTable],
@@ -261,7 +263,7 @@ mod tests {
         let mut kept = std::collections::BTreeSet::new();
         for seed in 0..80 {
             let disk = FaultyDisk::new(seed);
-            // Tables are then completed out of order.
+            // With random sync delays, tables are completed out of order.
             disk.configure(|faults| faults.sync_jitter = Duration::from_millis(20));
             let loading = load(Arc::new(disk.open().unwrap()), "one");
             drop(tokio::time::timeout(Duration::from_millis(2 * seed), loading).await);

@@ -14,12 +14,12 @@ use crate::snapshot::RowWalk;
 
 /// The number and the digest of the rows sent or received so far.
 #[derive(Default)]
-struct Summary {
+struct StreamSummary {
     rows: u64,
     digest: blake3::Hasher,
 }
 
-impl Summary {
+impl StreamSummary {
     fn add(&mut self, chunk: &wire::SnapshotRows) {
         self.rows += chunk.rows.len() as u64;
         self.digest.update(&chunk.checksum.to_be_bytes());
@@ -37,7 +37,7 @@ impl Summary {
 /// The chunks of a snapshot to send.
 pub(crate) struct Chunks {
     walk: RowWalk,
-    summary: Summary,
+    summary: StreamSummary,
     ended: bool,
 }
 
@@ -47,7 +47,7 @@ impl Chunks {
     pub(crate) fn without_start(walk: RowWalk) -> Self {
         Chunks {
             walk,
-            summary: Summary::default(),
+            summary: StreamSummary::default(),
             ended: false,
         }
     }
@@ -90,16 +90,16 @@ impl Chunks {
 /// Checks the chunks of a snapshot as they arrive.
 #[derive(Default)]
 pub(crate) struct ChunkChecks {
-    summary: Summary,
+    summary: StreamSummary,
     last: Option<(Family, Bytes)>,
 }
 
 impl ChunkChecks {
     /// The checks for a resumed snapshot, of which `rows` rows up to `last` have already arrived.
     pub(crate) fn after(rows: u64, last: Option<(Family, Bytes)>) -> Self {
-        let summary = Summary {
+        let summary = StreamSummary {
             rows,
-            ..Summary::default()
+            ..StreamSummary::default()
         };
         ChunkChecks { summary, last }
     }
@@ -137,13 +137,13 @@ fn family_of_state(number: u32) -> Option<Family> {
         .find(|family| u32::from(*family as u8) == number)
 }
 
-pub(crate) fn place_to_wire((family, key): (Family, Bytes)) -> wire::RowPlace {
+pub(crate) fn row_key_to_wire((family, key): (Family, Bytes)) -> wire::RowPlace {
     let family = u32::from(family as u8);
     wire::RowPlace { family, key }
 }
 
 /// `None`: a snapshot has no such family.
-pub(crate) fn place_from_wire(place: wire::RowPlace) -> Option<(Family, Bytes)> {
+pub(crate) fn row_key_from_wire(place: wire::RowPlace) -> Option<(Family, Bytes)> {
     Some((family_of_state(place.family)?, place.key))
 }
 

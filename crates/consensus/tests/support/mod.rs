@@ -38,7 +38,7 @@ fn fresh_address() -> SocketAddr {
 
 /// A command that stores one account row.
 pub(crate) fn put(key: &str, value: &str) -> EncodedCommand {
-    encoded(Mutation {
+    encode_mutation(Mutation {
         writes: vec![account(key, value)],
         ..Mutation::default()
     })
@@ -54,7 +54,7 @@ pub(crate) fn account(key: &str, value: &str) -> Write {
     }
 }
 
-pub(crate) fn encoded(mutation: Mutation) -> EncodedCommand {
+pub(crate) fn encode_mutation(mutation: Mutation) -> EncodedCommand {
     EncodedCommand(command::encode(&Command {
         era: holdfast_types::Era::FIRST,
         epoch: ShardEpoch(1),
@@ -233,7 +233,7 @@ impl Cluster {
         }
     }
 
-    /// Proposes until the command is committed. Only for commands that may run twice.
+    /// Writes a row, and retries until it is committed. So the write may be applied twice.
     pub(crate) async fn write(&self, key: &str, value: &str) -> u64 {
         let until = soon();
         loop {
@@ -260,7 +260,7 @@ impl Cluster {
 
     /// Waits until all running nodes have applied the same index, and checks that their states are
     /// equal.
-    pub(crate) async fn assert_equal(&self) {
+    pub(crate) async fn assert_states_equal(&self) {
         let index = {
             let (leader, _) = self.leader().await;
             self.group(leader).read_barrier(soon()).await.unwrap().index

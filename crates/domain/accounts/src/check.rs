@@ -111,8 +111,8 @@ impl<'a> Check<'a> {
     }
 
     pub(crate) fn validate_actor(&mut self, actor: &Actor) {
-        self.at_most("context.actor", actor.actor.len(), ACTOR_BYTES_MAX, "bytes");
-        self.at_most("context.reason", actor.reason.len(), REASON_BYTES_MAX, "bytes");
+        self.require_at_most("context.actor", actor.actor.len(), ACTOR_BYTES_MAX, "bytes");
+        self.require_at_most("context.reason", actor.reason.len(), REASON_BYTES_MAX, "bytes");
         let trace = &actor.trace_id;
         let hex = trace.len() == 32 && trace.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
         self.require(
@@ -136,11 +136,11 @@ impl<'a> Check<'a> {
         self.check_time_zone(&new.time_zone);
         self.check_labels(&new.labels);
         self.check_restrictions(&new.restrictions);
-        self.check_terms(&new.restriction_terms);
+        self.check_restriction_terms(&new.restriction_terms);
         self.check_attributes("account.attributes", &new.attributes);
         self.check_credentials(&new.credentials);
         self.check_secrets(new);
-        let mut seen = Duplicates::default();
+        let mut seen = SeenIdentifiers::default();
         let identifiers = new.identifiers.iter().enumerate();
         identifiers
             .filter_map(|(at, new)| {
@@ -188,7 +188,7 @@ impl<'a> Check<'a> {
         if let Some(restrictions) = restrictions {
             self.check_restrictions(restrictions);
         }
-        self.check_terms(restriction_terms);
+        self.check_restriction_terms(restriction_terms);
         self.check_attributes("set_attributes", set_attributes);
         for name in remove_attributes {
             let also_set = set_attributes.contains_key(name);
@@ -203,8 +203,8 @@ impl<'a> Check<'a> {
     pub(crate) fn validate_changes(&mut self, change: &'a ChangeIdentifiers) -> Vec<CheckedChange<'a>> {
         let count = change.changes.len();
         self.require(count > 0, "changes", "must not be empty");
-        self.at_most("changes", count, CHANGES_MAX, "changes");
-        let mut seen = Duplicates::default();
+        self.require_at_most("changes", count, CHANGES_MAX, "changes");
+        let mut seen = SeenIdentifiers::default();
         let changes = change.changes.iter().enumerate();
         changes
             .filter_map(|(at, change)| self.check_change(at, change, &mut seen))
@@ -215,7 +215,7 @@ impl<'a> Check<'a> {
         &mut self,
         at: usize,
         change: &'a IdentifierChange,
-        seen: &mut Duplicates,
+        seen: &mut SeenIdentifiers,
     ) -> Option<CheckedChange<'a>> {
         match change {
             IdentifierChange::Add(new) => {
@@ -272,10 +272,10 @@ impl<'a> Check<'a> {
         path: &dyn fmt::Display,
         new: &'a NewIdentifier,
         at: usize,
-        seen: &mut Duplicates,
+        seen: &mut SeenIdentifiers,
     ) -> Option<IdentifierToAdd<'a>> {
         if let Some(NewVerification::Verified { method, time }) = &new.verification {
-            if !is_name(method, "_") {
+            if !is_valid_name(method, "_") {
                 self.reject_identifier(path, "verification.method", new.kind, NAME_RULE);
             }
             if time.is_some_and(|time| time > self.ctx.now.plus(CLOCK_SKEW_MS_MAX)) {
@@ -345,7 +345,7 @@ impl<'a> Check<'a> {
         &mut self,
         path: &dyn fmt::Display,
         canonical: &CanonicalIdentifier,
-        seen: &mut Duplicates,
+        seen: &mut SeenIdentifiers,
     ) {
         let bytes = canonical.claim_bytes();
         if seen.replaced.as_ref() != Some(&bytes) && !seen.identifiers.insert(bytes) {
@@ -356,9 +356,9 @@ impl<'a> Check<'a> {
 
     fn check_display_name(&mut self, name: &str) {
         let field = "account.display_name";
-        self.at_most(field, name.len(), DISPLAY_NAME_BYTES_MAX, "bytes");
+        self.require_at_most(field, name.len(), DISPLAY_NAME_BYTES_MAX, "bytes");
         // Counts grapheme clusters: a letter with its marks is one character, and so is an emoji.
-        self.at_most(
+        self.require_at_most(
             field,
             name.graphemes(true).count(),
             DISPLAY_NAME_CHARACTERS_MAX,
@@ -411,10 +411,10 @@ impl<'a> Check<'a> {
     }
 
     fn check_labels(&mut self, labels: &BTreeMap<String, String>) {
-        self.at_most("account.labels", labels.len(), LABELS_MAX, "labels");
+        self.require_at_most("account.labels", labels.len(), LABELS_MAX, "labels");
         for (name, value) in labels {
             self.require(
-                is_name(name, "_-"),
+                is_valid_name(name, "_-"),
                 "account.labels",
                 "a key must be a lower-case letter followed by at most 62 lower-case letters, digits, _ or -",
             );
@@ -428,7 +428,7 @@ impl<'a> Check<'a> {
     }
 
     fn check_restrictions(&mut self, codes: &BTreeSet<String>) {
-        self.at_most(
+        self.require_at_most(
             "account.restrictions",
             codes.len(),
             RESTRICTIONS_MAX,
@@ -436,7 +436,7 @@ impl<'a> Check<'a> {
         );
         for code in codes {
             self.require(
-                is_name(code, "_"),
+                is_valid_name(code, "_"),
                 "account.restrictions",
                 format_args!("a code {NAME_RULE}"),
             );
@@ -445,7 +445,7 @@ impl<'a> Check<'a> {
 
     fn check_attributes(&mut self, path: &str, attributes: &BTreeMap<String, NewAttribute>) {
         for (name, attribute) in attributes {
-            if !is_name(name, "_.") {
+            if !is_valid_name(name, "_.") {
                 let rule = "a name must be a lower-case letter followed by at most 62 lower-case letters, digits, _ or dots";
                 let shown: String = name
                     .chars()
@@ -456,7 +456,7 @@ impl<'a> Check<'a> {
                     .push(FieldViolation::new(path, format!("\"{shown}\": {rule}")));
                 continue;
             }
-            self.at_most(
+            self.require_at_most(
                 format_args!("{path}[\"{name}\"].source"),
                 attribute.source.len(),
                 SOURCE_BYTES_MAX,
@@ -484,7 +484,7 @@ impl<'a> Check<'a> {
                 );
             }
             AttributeValue::Strings(texts) => {
-                self.at_most(
+                self.require_at_most(
                     format_args!("{path}.string_list_value.values"),
                     texts.len(),
                     STRINGS_MAX,
@@ -498,7 +498,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn at_most(&mut self, field: impl fmt::Display, actual: usize, limit: usize, what: &str) {
+    fn require_at_most(&mut self, field: impl fmt::Display, actual: usize, limit: usize, what: &str) {
         self.require(
             actual <= limit,
             field,
@@ -525,7 +525,7 @@ fn is_bare_phone_number(new: &NewIdentifier) -> bool {
 
 /// Detects duplicates: the identifiers found in the request so far.
 #[derive(Default)]
-struct Duplicates {
+struct SeenIdentifiers {
     identifiers: BTreeSet<Vec<u8>>,
     primaries: BTreeSet<IdentifierKind>,
     /// The identifier that the current `Replace` change removes. The new identifier may be the same
@@ -541,7 +541,7 @@ fn is_bidi_control(c: char) -> bool {
 
 const NAME_RULE: &str = "must be a lower-case letter followed by at most 62 lower-case letters, digits or _";
 
-pub(crate) fn is_name(name: &str, punctuation: &str) -> bool {
+pub(crate) fn is_valid_name(name: &str, punctuation: &str) -> bool {
     name.len() <= NAME_BYTES_MAX
         && name.starts_with(|c: char| c.is_ascii_lowercase())
         && name.bytes().all(|b| is_name_byte(b, punctuation))

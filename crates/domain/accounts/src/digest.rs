@@ -83,7 +83,7 @@ impl DigestInput {
                 self.put_tag(8);
                 self.put_flag(*skip_existing);
                 self.put_account(account);
-                self.put_past(past);
+                self.put_account_history(past);
             }
             // The credential's id is derived from the request id, which the digest leaves out.
             Operation::AddCredential { new, etag, .. } => {
@@ -115,7 +115,7 @@ impl DigestInput {
             Operation::Transact(transaction) => self.put_transaction(transaction),
             Operation::Mirror(mirroring) => self.put_source_row(&mirroring.row),
             Operation::Privacy(change) => self.put_privacy(change),
-            // These have no request id, so their digest is never stored.
+            // These operations have no request id, so their digest is never stored.
             Operation::Tidy(_) | Operation::Expire(_) | Operation::ExpireSession { .. } => self.put_tag(41),
         }
     }
@@ -164,7 +164,7 @@ impl DigestInput {
         self.put_secrets(account);
     }
 
-    fn put_past(&mut self, past: &Past) {
+    fn put_account_history(&mut self, past: &Past) {
         let Past {
             create_time,
             deletion,

@@ -82,7 +82,7 @@ impl Effect {
     }
 
     /// Sets the reason for the change log.
-    pub(crate) fn because(self, reason: &'static str) -> Self {
+    pub(crate) fn with_reason(self, reason: &'static str) -> Self {
         Effect {
             reason: Some(reason),
             ..self
@@ -171,15 +171,15 @@ impl<'a, V: View> Draft<'a, V> {
     }
 
     /// Like [`Self::find`], but an absent row yields the default (empty) value.
-    pub(crate) fn as_stored<K: Kind<Value: Default>>(&mut self, key: &K::Key) -> OpResult<K::Value, V> {
+    pub(crate) fn read_or_default<K: Kind<Value: Default>>(&mut self, key: &K::Key) -> OpResult<K::Value, V> {
         Ok(self.find::<K>(key)?.unwrap_or_default())
     }
 
-    /// Like `as_stored`, but includes the plan's pending writes.
-    pub(crate) fn as_planned<K: Kind<Value: Default>>(&mut self, key: &K::Key) -> OpResult<K::Value, V> {
+    /// Like `read_or_default`, but includes the plan's pending writes.
+    pub(crate) fn read_planned<K: Kind<Value: Default>>(&mut self, key: &K::Key) -> OpResult<K::Value, V> {
         match self.written(&K::key(key.clone())) {
             Some(row) => Ok(row.cloned().map(K::value).unwrap_or_default()),
-            None => self.as_stored::<K>(key),
+            None => self.read_or_default::<K>(key),
         }
     }
 
@@ -242,9 +242,9 @@ impl<'a, V: View> Draft<'a, V> {
 
     /// The credentials of this account before the plan, with their last uses.
     pub(crate) fn credentials_of(&mut self, id: &AccountId) -> OpResult<Vec<Credential>, V> {
-        let mut found = self.as_stored::<kind::Credentials>(id)?;
+        let mut found = self.read_or_default::<kind::Credentials>(id)?;
         if self.has(Feature::WholeLogins) {
-            self.as_stored::<kind::Activity>(id)?.complete(&mut found);
+            self.read_or_default::<kind::Activity>(id)?.complete(&mut found);
         }
         self.credentials_read.insert(id.clone(), found.clone());
         Ok(found)

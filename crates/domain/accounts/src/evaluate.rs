@@ -108,7 +108,7 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Effect, V> {
     draft.check.validate_actor(&request.actor);
     let kept = request.operation.kept_session();
     draft.check.validate_kept_session(kept.map(|kept| &kept.place));
-    mirrored::check_allowed(&draft.ctx.realm.config, request)?;
+    mirrored::check_mirror_allows(&draft.ctx.realm.config, request)?;
     let effect = match &request.operation {
         Operation::Create(account) => operation::create(draft, account),
         Operation::Import { mode, account, edit } => operation::import(draft, *mode, account, edit),
@@ -131,13 +131,13 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Effect, V> {
             operation::revoke_credential(draft, *id, etag.as_deref())
         }
         Operation::RecordLogin(login) => operation::record_login(draft, login),
-        Operation::Identifier(operation) => operation::on_identifier(draft, operation),
-        Operation::Lifecycle(change) => operation::lifecycle(draft, change),
+        Operation::Identifier(operation) => operation::run_identifier_operation(draft, operation),
+        Operation::Lifecycle(change) => operation::run_lifecycle(draft, change),
         Operation::Transact(transaction) => operation::transact(draft, transaction),
         Operation::Tidy(step) => operation::clean_up_items(draft, step),
         Operation::Expire(step) => operation::expire(draft, step),
         Operation::ExpireSession { place, deadline } => operation::expire_session(draft, place, *deadline),
-        Operation::Privacy(change) => operation::privacy(draft, change),
+        Operation::Privacy(change) => operation::run_privacy_change(draft, change),
     }?;
     crate::items::require_session(draft, &effect.after.id)?;
     // Logins are exempt from the limits: a failed login must count, and may restrict the account,
@@ -163,7 +163,7 @@ type OperationResult = (Outcome, Vec<ChangeEvent>, Option<Account>);
 
 /// Writes the accounts that the operation changed, and the side effects of those changes.
 fn write_effect<V: View>(draft: &mut Draft<'_, V>, effect: Effect) -> OpResult<OperationResult, V> {
-    side_effects::after_credentials(draft, &effect)?;
+    side_effects::add_credential_effects(draft, &effect)?;
     let request = draft.request;
     let account = request.account.clone();
     let Effect {
@@ -280,7 +280,7 @@ fn write_account<V: View>(
         other_account: None,
         items: Vec::new(),
     };
-    side_effects::after_change(draft, kind, before, after)?;
+    side_effects::add_account_effects(draft, kind, before, after)?;
     if let Some(before) = before {
         retention::track_idle_time(draft, kind, before, after)?;
     }
@@ -295,7 +295,7 @@ pub(crate) fn check_limits(
     after: &Account,
     record_bytes_max: u64,
 ) -> Result<(), Refusal> {
-    operation::at_most(ATTRIBUTES_MAX, "attributes", after.attributes.len())?;
+    operation::check_count_limit(ATTRIBUTES_MAX, "attributes", after.attributes.len())?;
     let bytes = record_bytes(after);
     let grows = || before.is_none_or(|before| bytes > record_bytes(before));
     if bytes > record_bytes_max && grows() {

@@ -1,8 +1,8 @@
 //! The list of an account's identifiers, and the claims on them. A claim is the row that reserves
 //! an identifier for one account.
 //!
-//! An operation only describes the new list, and [`List::finish`] changes the claims to match.
-//! Claims are written nowhere else, so they cannot contradict the accounts.
+//! An operation only describes the new list, and [`IdentifierList::finish`] changes the claims to
+//! match. Claims are written nowhere else, so they cannot contradict the accounts.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +15,13 @@ use crate::check::{IdentifierArg, IdentifierToAdd};
 use crate::draft::{Draft, OpResult, Stop};
 use crate::limits::IDENTIFIERS_MAX;
 use crate::normalize::{current_form, form_as_typed, is_legacy, is_same, is_same_mailbox, other_forms};
-use crate::operation::at_most;
+use crate::operation::check_count_limit;
 use crate::{Claim, ClaimState, IdentifierOperation, NewVerification, Operation, Row, RowKey, View};
 
-/// The new list of an account's identifiers, while an operation builds it. [`List::finish`] chooses
-/// the primary ones.
+/// The new list of an account's identifiers, while an operation builds it.
+/// [`IdentifierList::finish`] chooses the primary ones.
 #[derive(Default)]
-pub(crate) struct List {
+pub(crate) struct IdentifierList {
     entries: Vec<Entry>,
 }
 
@@ -33,7 +33,7 @@ struct Entry {
     index: Option<u32>,
 }
 
-impl List {
+impl IdentifierList {
     /// The current identifiers of an account.
     pub(crate) fn of(identifiers: &[Identifier]) -> Self {
         let entry = |identifier: &Identifier| Entry {
@@ -41,7 +41,7 @@ impl List {
             wish: None,
             index: None,
         };
-        List {
+        IdentifierList {
             entries: identifiers.iter().map(entry).collect(),
         }
     }
@@ -142,7 +142,7 @@ impl List {
         draft: &mut Draft<'_, V>,
         before: &[Identifier],
     ) -> OpResult<Vec<Identifier>, V> {
-        at_most(IDENTIFIERS_MAX, "identifiers", self.entries.len())?;
+        check_count_limit(IDENTIFIERS_MAX, "identifiers", self.entries.len())?;
         self.choose_primaries();
         self.update_claims(draft, before)?;
         let mut identifiers: Vec<Identifier> =
@@ -325,7 +325,7 @@ fn take_from_owner<V: View>(
             Operation::Restore { .. } | Operation::Mirror(_)
         );
     if displaces {
-        draft.displace(&claim.owner, &identifier.canonical)?;
+        draft.displace_identifier(&claim.owner, &identifier.canonical)?;
     }
     Ok(displaces)
 }
@@ -496,7 +496,7 @@ mod tests {
             ("unwanted", [(Some(false), true, 1), (None, false, 2)], 1),
             ("no other", [(Some(false), false, 2), (Some(false), true, 1)], 1),
         ] {
-            let list = List {
+            let list = IdentifierList {
                 entries: entries.map(entry).into(),
             };
             let primary: Vec<bool> = list.into_remaining().iter().map(|kept| kept.primary).collect();

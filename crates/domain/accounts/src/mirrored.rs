@@ -9,7 +9,7 @@ use holdfast_types::{RealmConfig, Refusal, Rejection};
 use crate::draft::Stop;
 use crate::{Lifecycle, Mirroring, Operation, Privacy, Request};
 
-pub(crate) fn check_allowed<E>(config: &RealmConfig, request: &Request) -> Result<(), Stop<E>> {
+pub(crate) fn check_mirror_allows<E>(config: &RealmConfig, request: &Request) -> Result<(), Stop<E>> {
     let mirror = config.mirrored();
     let is_allowed = match &request.operation {
         Operation::Mirror(Mirroring { generation: None, .. }) => true,

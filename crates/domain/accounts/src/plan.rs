@@ -36,7 +36,8 @@ impl Context<'_> {
     }
 }
 
-/// What to propose. It is applied as a whole if every guard still holds, and otherwise not at all.
+/// The guards, writes and events to propose for one request. It is applied as a whole if every
+/// guard still holds, and otherwise not at all.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Plan {
     /// The rows that the plan depends on, each with the state that it must still have. Absent rows

@@ -184,12 +184,12 @@ fn list_limit_checks(config: &RealmConfig) -> [FieldCheck; 5] {
 
 /// Whether a realm may declare a collection with this name: `[a-z][a-z0-9_-]{0,62}`.
 pub fn is_collection_name(name: &str) -> bool {
-    crate::check::is_name(name, "_-")
+    crate::check::is_valid_name(name, "_-")
 }
 
 /// Whether an attribute may have this name: `[a-z][a-z0-9_.]{0,62}`.
 pub fn is_attribute_name(name: &str) -> bool {
-    crate::check::is_name(name, "_.")
+    crate::check::is_valid_name(name, "_.")
 }
 
 fn violation((ok, field, rule): FieldCheck) -> Option<FieldViolation> {

@@ -41,7 +41,7 @@ pub struct Request {
     pub operation: Operation,
 }
 
-/// The mutations.
+/// The mutations that a request can make to an account.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Operation {
     /// Creates an account. Refused if the id is in use or has ever been used.
@@ -239,7 +239,7 @@ impl Operation {
     }
 
     /// Whether the operation only compares. It then writes nothing, not even a request record.
-    pub(crate) fn compares(&self) -> bool {
+    pub(crate) fn is_compare_only(&self) -> bool {
         matches!(self, Operation::Mirror(Mirroring { generation: None, .. }))
     }
 

@@ -55,8 +55,8 @@ pub(crate) fn is_inactive<V: View>(draft: &mut Draft<'_, V>, account: &Account) 
     let Some(limit) = inactivity_cutoff(&ctx.realm.config.retention, account, ctx.sure_time()) else {
         return Ok(false);
     };
-    let activity = draft.as_stored::<kind::Activity>(id)?;
-    let items = draft.as_stored::<kind::Inventory>(id)?;
+    let activity = draft.read_or_default::<kind::Activity>(id)?;
+    let items = draft.read_or_default::<kind::Inventory>(id)?;
     let [own, of_items] = [RowKey::Account(id.clone()), RowKey::Inventory(id.clone())]
         .map(|key| draft.stamp_as_read(&key).unwrap_or_default());
     Ok(last_use(account, own, &activity).max(items.last_use(of_items)) <= limit)
@@ -114,7 +114,7 @@ pub(crate) fn track_idle_time<V: View>(
             .count()
     };
     if is_upkeep && bans(before) == bans(after) && draft.has(Feature::IdleTime) {
-        let mut activity = draft.as_planned::<kind::Activity>(&before.id)?;
+        let mut activity = draft.read_planned::<kind::Activity>(&before.id)?;
         let stamp = draft.stamp_as_read(&RowKey::Account(before.id.clone()));
         activity.idle = stamp.map(|stamp| Idle {
             since: last_change(before, stamp, &activity),

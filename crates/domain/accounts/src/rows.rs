@@ -176,7 +176,7 @@ impl RequestKey {
         let operation = &request.operation;
         let id = request
             .request_id
-            .filter(|_| !operation.compares() && !operation.slides())?;
+            .filter(|_| !operation.is_compare_only() && !operation.slides())?;
         Some(RequestKey {
             home: request.account.clone(),
             request: id,

@@ -15,7 +15,7 @@ use holdfast_types::{
 };
 use unicode_segmentation::UnicodeSegmentation;
 
-use crate::check::is_name;
+use crate::check::is_valid_name;
 use crate::limits::{INDEXED_TEXT_BYTES_MAX, INDEXED_VALUES_MAX};
 use crate::normalize::{is_unspaced, national_digits, phone_digits, searchable, words};
 
@@ -84,10 +84,10 @@ pub enum Wanted {
 pub fn search_field(name: &str) -> Result<SearchField, &'static str> {
     const NOT_A_FIELD: &str = "must be email, phone, username, display_name, create_time, update_time, attributes.NAME or labels.NAME";
     match SearchField::named(name) {
-        Some(SearchField::Attribute(name)) if !is_name(&name, "_.") => {
+        Some(SearchField::Attribute(name)) if !is_valid_name(&name, "_.") => {
             Err("must have the name of an attribute after the dot: lower-case letters, digits, _ and dots")
         }
-        Some(SearchField::Label(name)) if !is_name(&name, "_-") => {
+        Some(SearchField::Label(name)) if !is_valid_name(&name, "_-") => {
             Err("must have the name of a label after the dot: lower-case letters, digits, _ and -")
         }
         field => field.ok_or(NOT_A_FIELD),

@@ -84,8 +84,8 @@ pub(crate) fn is_retired(realm: &Realm, value: &CredentialValue, retired: &[Reti
     !retired.is_empty() && to_retired(realm, value).iter().all(is_among)
 }
 
-/// The highest known usage value of each secret, by fingerprint.
-pub(crate) fn max_usages(known: impl Iterator<Item = RetiredSecret>) -> BTreeMap<[u8; 16], u64> {
+/// The highest known replay counter of each secret, by fingerprint.
+pub(crate) fn max_counters(known: impl Iterator<Item = RetiredSecret>) -> BTreeMap<[u8; 16], u64> {
     let mut highest = BTreeMap::new();
     for secret in known {
         let used: &mut u64 = highest.entry(secret.fingerprint).or_default();
@@ -94,7 +94,8 @@ pub(crate) fn max_usages(known: impl Iterator<Item = RetiredSecret>) -> BTreeMap
     highest
 }
 
-/// Sets each secret's usage to its value in `highest`, which must contain all their fingerprints.
+/// Sets each secret's replay counter to its value in `highest`, which must contain all their
+/// fingerprints.
 pub(crate) fn raise_usage(realm: &Realm, credentials: &mut [Credential], highest: &BTreeMap<[u8; 16], u64>) {
     for credential in credentials {
         for (at, secret) in to_retired(realm, &credential.value).into_iter().enumerate() {

@@ -28,12 +28,12 @@ struct RandomRequest {
     operation: Operation,
     /// One of a few request ids, so that ids are reused.
     request: u8,
-    /// How many plans old the rows are that the request is evaluated on.
+    /// How stale the view is on which the request is evaluated, as a number of applied plans.
     stale: usize,
     wait_hours: u64,
 }
 
-fn reference() -> impl Strategy<Value = IdentifierRef> {
+fn any_identifier_ref() -> impl Strategy<Value = IdentifierRef> {
     (select(&IDENTIFIERS[..]), 0..2_usize).prop_map(|((kind, spellings), spelling)| IdentifierRef {
         kind,
         issuer: String::new(),
@@ -48,7 +48,7 @@ fn identifier() -> impl Strategy<Value = NewIdentifier> {
         1 => Just(Some(NewVerification::Verified { method: "link".into(), time: None })),
     ];
     let primary = select(vec![None, None, Some(true), Some(false)]);
-    (reference(), primary, any::<Option<bool>>(), verification).prop_map(
+    (any_identifier_ref(), primary, any::<Option<bool>>(), verification).prop_map(
         |(IdentifierRef { kind, issuer, value }, primary, login_enabled, verification)| NewIdentifier {
             kind,
             issuer,
@@ -74,8 +74,8 @@ fn new_account() -> impl Strategy<Value = NewAccount> {
 fn change() -> impl Strategy<Value = IdentifierChange> {
     prop_oneof![
         identifier().prop_map(IdentifierChange::Add),
-        reference().prop_map(IdentifierChange::Remove),
-        (reference(), identifier()).prop_map(|(old, new)| IdentifierChange::Replace { old, new }),
+        any_identifier_ref().prop_map(IdentifierChange::Remove),
+        (any_identifier_ref(), identifier()).prop_map(|(old, new)| IdentifierChange::Replace { old, new }),
         identifier().prop_map(|new| {
             let old = IdentifierRef {
                 kind: new.kind,
@@ -84,7 +84,7 @@ fn change() -> impl Strategy<Value = IdentifierChange> {
             };
             IdentifierChange::Replace { old, new }
         }),
-        (select(&ACCOUNTS[..]), reference()).prop_map(|(from, identifier)| IdentifierChange::Move {
+        (select(&ACCOUNTS[..]), any_identifier_ref()).prop_map(|(from, identifier)| IdentifierChange::Move {
             from: AccountId::new(from).unwrap(),
             identifier,
         }),
@@ -105,7 +105,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         3 => (mode, new_account(), imported_credentials()).prop_map(|(mode, account, credentials)| {
             Operation::Import { mode, account: NewAccount { credentials, ..account }, edit: Default::default() }
         }),
-        2 => (any::<bool>(), new_account(), any::<Option<bool>>(), 0..80_u64).prop_map(restore),
+        2 => (any::<bool>(), new_account(), any::<Option<bool>>(), 0..80_u64).prop_map(restore_operation),
         2 => ("[a-z]{1,3}", etag.clone()).prop_map(|(name, etag)| {
             Operation::Update(Update { etag, display_name: Some(name), ..Update::default() })
         }),
@@ -126,8 +126,8 @@ fn operation() -> impl Strategy<Value = Operation> {
 /// seed.
 fn identifier_operation() -> impl Strategy<Value = IdentifierOperation> {
     prop_oneof![
-        2 => reference().prop_map(IdentifierOperation::Release),
-        1 => (0..4_u8, reference(), 1..40_u64).prop_map(|(seed, identifier, hours)| {
+        2 => any_identifier_ref().prop_map(IdentifierOperation::Release),
+        1 => (0..4_u8, any_identifier_ref(), 1..40_u64).prop_map(|(seed, identifier, hours)| {
             IdentifierOperation::CreateCode(NewVerificationCode {
                 seed: seed_of_code(seed),
                 identifier,
@@ -251,7 +251,9 @@ fn check_held_revisions(view: &MemoryView) {
 }
 
 /// Restores an account that is in use, waits for a purge that may already be due, or was purged.
-fn restore((skip_existing, account, purged, purge_hour): (bool, NewAccount, Option<bool>, u64)) -> Operation {
+fn restore_operation(
+    (skip_existing, account, purged, purge_hour): (bool, NewAccount, Option<bool>, u64),
+) -> Operation {
     let purged_account = purged == Some(true);
     let deletion = purged.map(|purged| Deletion {
         request_time: START_TIME.minus(HOUR_MS),
@@ -308,7 +310,7 @@ proptest! {
         for step in steps {
             history.run(step);
         }
-        history.retry_any(&pick);
+        history.check_random_retry(&pick);
     }
 }
 
@@ -321,7 +323,8 @@ fn check_only_identifiers_lost(old: &Account, new: &Account) {
             .collect()
     };
     assert!(names(new).len() < names(old).len() && names(new).is_subset(&names(old)));
-    // The loss is a change, so holds begin to keep the account as it was.
+    // Losing an identifier changes the account, so its legal holds start keeping the previous
+    // revision.
     let placed = |hold: &LegalHold| LegalHold {
         kept_revision: None,
         ..hold.clone()
@@ -631,7 +634,7 @@ impl History {
     }
 
     /// A retry of any recorded request gets the same outcome and proposes nothing.
-    fn retry_any(&self, pick: &Index) {
+    fn check_random_retry(&self, pick: &Index) {
         let with_id: Vec<_> = self
             .applied
             .iter()

@@ -245,7 +245,7 @@ fn owners_find_their_accounts_and_no_other_account_takes_their_identifiers() {
             "ｔａｎａｋａ@example.jp",
             &["tanaka@example.jp", "TANAKA@example.jp"],
         ),
-        // Rejected today, but still found.
+        // Today's rules reject this identifier, but a lookup still finds its account.
         (Email, "\u{430}nn@example.com", "\u{430}nn@example.com", &[]),
         (
             Phone,

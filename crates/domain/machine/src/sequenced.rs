@@ -1,4 +1,4 @@
-//! Commands with the rows of many requests, which were evaluated one after the other.
+//! Commands with the rows of many requests, each evaluated on the previous one's result.
 //!
 //! An ordinary mutation has a guard for each row that its evaluation read. A sequenced command has
 //! a single guard: the state that it was evaluated on. If the shard still has that state, all the
@@ -39,7 +39,7 @@ pub struct Sequenced {
 /// One change of a sequenced command, as it was evaluated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Evaluated {
-    /// The stamp of its rows.
+    /// The stamp of the rows that this change writes.
     pub stamp: Stamp,
     /// The change, with the guards of the rows that were read.
     pub mutation: Mutation,

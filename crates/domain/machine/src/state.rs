@@ -38,11 +38,11 @@ pub struct CorruptState;
 /// The storage format of the state while each entry has at most one change. It lacks
 /// [`State::extra_changes`].
 const FORMAT: u8 = 1;
-const LEN: usize = 1 + 4 + 8 + 8 + 4 + 8 + 8 + 16;
+const ENCODED_LEN: usize = 1 + 4 + 8 + 8 + 4 + 8 + 8 + 16;
 /// The storage format that is used from the first entry with many changes on. Older releases can
 /// read neither that entry nor this format.
 const FORMAT_WITH_EXTRA: u8 = 2;
-const LEN_WITH_EXTRA: usize = LEN + 8;
+const LEN_WITH_EXTRA: usize = ENCODED_LEN + 8;
 
 impl State {
     /// The state of a shard before its first command.
@@ -78,7 +78,7 @@ impl State {
         }
     }
 
-    /// The stored form: format byte, then fixed-width big-endian fields.
+    /// Encodes the state for storage: format byte, then fixed-width big-endian fields.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(LEN_WITH_EXTRA);
         out.put_u8(match self.extra_changes {
@@ -98,12 +98,12 @@ impl State {
         out.freeze()
     }
 
-    /// Reads the stored form.
+    /// Decodes a stored state.
     pub fn decode(bytes: &[u8]) -> Result<Self, CorruptState> {
         let extra_changes = match bytes.first() {
-            Some(&FORMAT) if bytes.len() == LEN => 0,
+            Some(&FORMAT) if bytes.len() == ENCODED_LEN => 0,
             Some(&FORMAT_WITH_EXTRA) if bytes.len() == LEN_WITH_EXTRA => {
-                u64::from_be_bytes(to_array(&bytes[LEN..]))
+                u64::from_be_bytes(to_array(&bytes[ENCODED_LEN..]))
             }
             _ => return Err(CorruptState),
         };

@@ -218,9 +218,9 @@ fn request_born_at(birth: u64, writes: Vec<Write>) -> Body {
 #[test]
 fn story() {
     let mut replica = Replica::new();
-    guards_and_stamps(&mut replica);
-    expiry_of_requests(&mut replica);
-    trimming_and_levels(&mut replica);
+    run_guard_cases(&mut replica);
+    run_expiry_cases(&mut replica);
+    run_trim_and_level_cases(&mut replica);
 
     if std::env::var_os("UPDATE_SCRIPTS").is_some() {
         std::fs::write(
@@ -237,7 +237,7 @@ fn story() {
     }
 }
 
-fn guards_and_stamps(replica: &mut Replica) {
+fn run_guard_cases(replica: &mut Replica) {
     let (account, claim) = (Family::Account, Family::Claim);
 
     // Create an account and its claim, guarded by their absence, with two events. All rows get one
@@ -317,7 +317,7 @@ fn guards_and_stamps(replica: &mut Replica) {
     replica.apply("tick", 5_000, Body::Tick);
 }
 
-fn expiry_of_requests(replica: &mut Replica) {
+fn run_expiry_cases(replica: &mut Replica) {
     // Expiry deletes the records of old requests, only in the buckets that the command names. But
     // it refuses old requests in all buckets at once.
     for (bucket, birth) in [(4, 5_000), (5, 5_999), (5, 6_000), (6, 5_000)] {
@@ -368,7 +368,7 @@ fn expiry_of_requests(replica: &mut Replica) {
     );
 }
 
-fn trimming_and_levels(replica: &mut Replica) {
+fn run_trim_and_level_cases(replica: &mut Replica) {
     // The change log is trimmed from its start, and its floor only rises.
     let event = Mutation {
         events: vec![bytes("renamed")],
@@ -472,8 +472,8 @@ fn digests_agree_and_differ() {
     let digest = run(&base, 1);
     assert_eq!(digest, run(&base, 1));
     assert_ne!(digest, run(&base, 2), "time");
-    type Change = fn(&mut Mutation);
-    let changes: [(&str, Change); 6] = [
+    type MutationEdit = fn(&mut Mutation);
+    let changes: [(&str, MutationEdit); 6] = [
         ("a body", |mutation| {
             mutation.writes[1] = put(Family::Claim, "email", "bob's")
         }),

@@ -230,13 +230,13 @@ impl AccessRules {
 
     /// The names of the rules that are patterns. A name may occur twice.
     pub fn patterns(&self) -> impl Iterator<Item = &str> {
-        fn of<T>(rules: &BTreeMap<String, T>) -> impl Iterator<Item = &str> {
+        fn rule_names<T>(rules: &BTreeMap<String, T>) -> impl Iterator<Item = &str> {
             let later = rules.range::<str, _>((Bound::Included(PATTERN), Bound::Unbounded));
             later
                 .map(|(name, _)| name.as_str())
                 .take_while(|name| name.starts_with(PATTERN))
         }
-        of(&self.roles).chain(of(&self.realm_roles))
+        rule_names(&self.roles).chain(rule_names(&self.realm_roles))
     }
 
     fn has_rule(&self, caller: &str) -> bool {

@@ -29,7 +29,7 @@ pub struct CallerPattern<'a> {
 }
 
 impl<'a> CallerPattern<'a> {
-    /// Reads what follows [`PATTERN`].
+    /// Parses the text after the prefix [`PATTERN`].
     ///
     /// # Errors
     /// What the text must look like.

@@ -143,7 +143,7 @@ features! {
 pub const FEATURE_LEVEL: u32 = Feature::ALL[Feature::ALL.len() - 1].level();
 
 impl Feature {
-    /// Whether a cluster with this feature level has it.
+    /// Whether this feature is available at the feature level `level`.
     pub const fn is_in(self, level: u32) -> bool {
         level >= self.level()
     }

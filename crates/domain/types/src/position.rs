@@ -10,7 +10,7 @@ use crate::{AccountId, Millis, Stamp};
 pub struct StreamPosition {
     /// Log index of the next change to read.
     pub index: u64,
-    /// The position of that change within its log entry, from 0.
+    /// The position of the next change within its log entry, from 0.
     pub sequence: u32,
     /// The part of the snapshot that has been delivered.
     pub accounts: Delivered,
@@ -18,21 +18,21 @@ pub struct StreamPosition {
 
 impl StreamPosition {
     /// A sentinel sequence number. No log entry has this many changes.
-    const ENDING: u32 = u32::MAX;
+    const REALM_PURGED_SEQUENCE: u32 = u32::MAX;
 
     /// The position of a stream whose realm is purged. It stopped reading the log at `index`, and
     /// has delivered the purges of `accounts`, in the order of their ids.
     pub fn ending(index: u64, accounts: Delivered) -> Self {
         StreamPosition {
             index,
-            sequence: Self::ENDING,
+            sequence: Self::REALM_PURGED_SEQUENCE,
             accounts,
         }
     }
 
     /// Whether this is the position of a stream whose realm is purged.
     pub fn is_ending(&self) -> bool {
-        self.sequence == Self::ENDING
+        self.sequence == Self::REALM_PURGED_SEQUENCE
     }
 }
 

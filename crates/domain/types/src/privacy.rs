@@ -111,11 +111,11 @@ impl Consents {
 pub struct CaseId(pub [u8; 8]);
 
 impl CaseId {
-    const PREFIX: &str = "restored-";
+    const PLACEHOLDER_PREFIX: &str = "restored-";
 
     /// The id of a case. A case and its [placeholder](CaseId::placeholder) have the same one.
     pub fn of(realm: &Realm, case_reference: &str) -> Self {
-        let digits = case_reference.strip_prefix(Self::PREFIX);
+        let digits = case_reference.strip_prefix(Self::PLACEHOLDER_PREFIX);
         let named = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok());
         let named = named.map(|number| CaseId(number.to_be_bytes()));
         named
@@ -129,7 +129,7 @@ impl CaseId {
 
     /// The case reference of a hold that a restore has re-applied.
     pub fn placeholder(self) -> String {
-        format!("{}{:016x}", Self::PREFIX, u64::from_be_bytes(self.0))
+        format!("{}{:016x}", Self::PLACEHOLDER_PREFIX, u64::from_be_bytes(self.0))
     }
 }
 

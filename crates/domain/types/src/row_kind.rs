@@ -173,7 +173,7 @@ row_kinds! {
     Retaining: Meta, Prefix(b't'), Realm, Plain, Plain;
     /// The number of the newest erasure. Prefix.
     LastErasure: Meta, Single(b'e'), Cluster, Plain, Plain;
-    /// The stages that erasures have reached. Prefix.
+    /// The progress of erasures through their stages. Prefix.
     Stages: Meta, Single(b'g'), Cluster, Plain, Plain;
     /// The data keys and the receipt key, wrapped by the root key. Prefix.
     Keys: Meta, Single(b'k'), Cluster, Plain, Plain;

@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 use crate::{Account, AccountId, Collection, ItemPlace, Millis, Realm, RealmConfig, Stamp};
 
 /// A session in use is extended (it *slides*) this many times within its idle timeout.
-const SLIDES_PER_TIMEOUT: u64 = 10;
+const RENEWALS_PER_TIMEOUT: u64 = 10;
 /// A session in use is extended at least this often, so that retention and lists of devices see its
 /// use.
-const SLIDE_INTERVAL_MS_MAX: u64 = 3_600_000;
+const RENEWAL_INTERVAL_MS_MAX: u64 = 3_600_000;
 
 /// The session data of an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl Session {
     /// and ends at `end`.
     pub fn slide_time(&self, rules: &Collection, written: Millis, end: Millis) -> Millis {
         let Some(idle_ms) = self.idle_ms(rules) else {
-            return written.plus(SLIDE_INTERVAL_MS_MAX);
+            return written.plus(RENEWAL_INTERVAL_MS_MAX);
         };
         // A write of only the value does not restart the idle timeout.
         let can_last_longer = self.end(rules, end.plus(1)) > end;
@@ -67,7 +67,7 @@ impl Session {
         } else {
             written
         };
-        used.plus((idle_ms / SLIDES_PER_TIMEOUT).min(SLIDE_INTERVAL_MS_MAX))
+        used.plus((idle_ms / RENEWALS_PER_TIMEOUT).min(RENEWAL_INTERVAL_MS_MAX))
     }
 
     /// When the session ends: at `expiry`, or earlier if the absolute timeout requires it.
@@ -177,15 +177,15 @@ impl SessionReach {
     /// The collections affected by ending one account's sessions. Those that the realm owns are
     /// left out.
     pub fn of_account(config: &RealmConfig) -> Self {
-        Self::among(config, |rules| rules.of_realm.is_none())
+        Self::of_collections(config, |rules| rules.of_realm.is_none())
     }
 
     /// The collections affected by ending all sessions of the realm.
     pub fn of_realm(config: &RealmConfig) -> Self {
-        Self::among(config, |_| true)
+        Self::of_collections(config, |_| true)
     }
 
-    fn among(config: &RealmConfig, counts: impl Fn(&Collection) -> bool) -> Self {
+    fn of_collections(config: &RealmConfig, counts: impl Fn(&Collection) -> bool) -> Self {
         let mut reach = Self::default();
         for (name, rules) in config.collections.iter().filter(|(_, rules)| counts(rules)) {
             if rules.sessions {

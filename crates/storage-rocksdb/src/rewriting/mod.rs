@@ -45,9 +45,9 @@ const OPERATION: &str = "rewriting files";
 /// A key that no row has. Deleting it gives RocksDB something to flush, and the key is long enough
 /// to fill the manifest within a few rounds.
 static PADDING: [u8; 64 << 10] = [0xff; _];
-/// The logs and the manifest need a few rounds of padding. After this many, the caller is told to
-/// wait between them.
-const ROUNDS_MAX: u32 = 32;
+/// The number of padding writes that rotate the logs and the manifest without a pause. After this
+/// many, the caller is told to wait between them.
+const PADDING_ROUNDS_MAX: u32 = 32;
 /// The free space that every step leaves for other writers.
 const HEADROOM_BYTES: u64 = 16 << 20;
 
@@ -136,7 +136,7 @@ impl Rewriting for RocksEngine {
 }
 
 impl RocksRewrite {
-    async fn with_work<T: Send + 'static>(
+    async fn with_state<T: Send + 'static>(
         &self,
         act: fn(&mut RewriteState, &Core) -> Result<T, EngineError>,
     ) -> Result<T, EngineError> {
@@ -165,45 +165,45 @@ impl Rewrite for RocksRewrite {
     }
 
     async fn rewrite_some(&mut self) -> Result<Option<Progress>, EngineError> {
-        self.with_work(RewriteState::step).await
+        self.with_state(RewriteState::run_next_stage).await
     }
 
     async fn earlier_kept_view(&self) -> Result<Option<String>, EngineError> {
-        self.with_work(|work, core| files::kept_view_before(core, work.first_clean_manifest))
+        self.with_state(|work, core| files::kept_view_before(core, work.first_clean_manifest))
             .await
     }
 
     async fn leftover(&self) -> Result<Option<Obstacle>, EngineError> {
-        self.with_work(|work, core| files::leftover(core, work.first_clean_manifest))
+        self.with_state(|work, core| files::delete_stale(core, work.first_clean_manifest))
             .await
     }
 }
 
 impl RewriteState {
     /// Takes a step of the first stage that has something left to do.
-    fn step(&mut self, core: &Core) -> Result<Option<Progress>, EngineError> {
+    fn run_next_stage(&mut self, core: &Core) -> Result<Option<Progress>, EngineError> {
         loop {
             self.stage = match self.stage {
                 Stage::Settling => return self.await_compactions(core).map(Some),
                 Stage::Tables => {
                     let (began, first_settled) = (self.began, self.first_settled);
                     let is_stale = |table: &Table| table.may_have_dead_rows(began, first_settled);
-                    if let Some(progress) = self.compact_next(core, is_stale)? {
+                    if let Some(progress) = self.compact_next_table(core, is_stale)? {
                         return Ok(Some(progress));
                     }
-                    self.first_clean_blob = files::next_number(core)?;
+                    self.first_clean_blob = files::next_file_number(core)?;
                     Stage::Blobs
                 }
                 Stage::Blobs => {
                     let first_clean = self.first_clean_blob;
                     let is_stale = |table: &Table| table.oldest_blob.is_some_and(|blob| blob < first_clean);
-                    if let Some(progress) = self.compact_next(core, is_stale)? {
+                    if let Some(progress) = self.compact_next_table(core, is_stale)? {
                         return Ok(Some(progress));
                     }
                     self.done_bytes = self.total_bytes;
                     Stage::Logs
                 }
-                Stage::Logs if self.logs.are_all_clean(core, self.first_settled)? => {
+                Stage::Logs if self.logs.are_old_bytes_gone(core, self.first_settled)? => {
                     self.first_clean_manifest = files::newest_manifest(&core.layout.db())? + 1;
                     Stage::Manifest
                 }
@@ -236,22 +236,22 @@ impl RewriteState {
         let _before_padding = core.db.snapshot();
         flush_padding(core)?;
         tables::compact(core, Family::RaftMeta, &PADDING, &PADDING, true);
-        self.first_settled = files::next_number(core)?;
+        self.first_settled = files::next_file_number(core)?;
         for family in Family::ALL {
-            self.total_bytes += tables::bytes_from(&tables::of(core, family)?, &[]);
+            self.total_bytes += tables::bytes_from(&tables::list_family(core, family)?, &[]);
         }
         self.stage = Stage::Tables;
         Ok(self.progress())
     }
 
     /// Compacts the stale table with the smallest key, in the first family that has one.
-    fn compact_next(
+    fn compact_next_table(
         &mut self,
         core: &Core,
         is_stale: impl Fn(&Table) -> bool,
     ) -> Result<Option<Progress>, EngineError> {
         let first_stale = |family| {
-            let stale = tables::of(core, family)?.into_iter().filter(&is_stale);
+            let stale = tables::list_family(core, family)?.into_iter().filter(&is_stale);
             Ok::<_, EngineError>(stale.min_by(|one, other| one.first_key.cmp(&other.first_key)))
         };
         for family in Family::ALL {
@@ -275,7 +275,7 @@ impl RewriteState {
                 }
                 let next = first_stale(family)?;
                 if next.as_ref().is_none_or(|next| next.first_key != table.first_key) {
-                    self.count_done(core, family, next)?;
+                    self.set_progress(core, family, next)?;
                     return Ok(Some(self.progress()));
                 }
             }
@@ -289,7 +289,7 @@ impl RewriteState {
 
     /// The maximum disk space that one step needs before it frees any.
     fn step_bytes_max(&self, core: &Core, family: Family) -> Result<u64, EngineError> {
-        let tables = tables::bytes_from(&tables::of(core, family)?, &[]).min(COMPACTION_BYTES_MAX);
+        let tables = tables::bytes_from(&tables::list_family(core, family)?, &[]).min(COMPACTION_BYTES_MAX);
         Ok(match self.stage {
             Stage::Blobs => tables + usage::needed_blob_bytes(core, family)?,
             _ => tables,
@@ -297,9 +297,9 @@ impl RewriteState {
     }
 
     /// Updates the progress: everything before the table `next` of this family counts as done.
-    fn count_done(&mut self, core: &Core, family: Family, next: Option<Table>) -> Result<(), EngineError> {
+    fn set_progress(&mut self, core: &Core, family: Family, next: Option<Table>) -> Result<(), EngineError> {
         let mut left = match next {
-            Some(next) => tables::bytes_from(&tables::of(core, family)?, &next.first_key),
+            Some(next) => tables::bytes_from(&tables::list_family(core, family)?, &next.first_key),
             None => 0,
         };
         for later in Family::ALL
@@ -307,7 +307,7 @@ impl RewriteState {
             .skip_while(|other| *other != family)
             .skip(1)
         {
-            left += tables::bytes_from(&tables::of(core, later)?, &[]);
+            left += tables::bytes_from(&tables::list_family(core, later)?, &[]);
         }
         self.done_bytes = self.done_bytes.max(self.total_bytes.saturating_sub(left));
         Ok(())
@@ -327,7 +327,7 @@ impl RewriteState {
         tables::compact(core, Family::RaftMeta, &PADDING, &PADDING, false);
         self.rounds += 1;
         Ok(match self.rounds {
-            ..ROUNDS_MAX => self.progress(),
+            ..PADDING_ROUNDS_MAX => self.progress(),
             _ => Progress::Waiting(Obstacle::ObsoleteFiles),
         })
     }
@@ -348,7 +348,7 @@ fn flush_padding(core: &Core) -> Result<(), EngineError> {
 
 /// The obstacle, if the disk has no room for a flush plus `bytes`.
 fn space_obstacle(core: &Core, bytes: u64) -> Result<Option<Obstacle>, EngineError> {
-    let usage = usage::record(core)?;
+    let usage = usage::measure_and_publish(core)?;
     let stored: u64 = usage.families.iter().map(|(_, bytes)| bytes).sum();
     let needed = bytes + stored.saturating_sub(usage.disk_bytes) + HEADROOM_BYTES;
     let Some(left) = usage.disk_free_bytes.unwrap_or(u64::MAX).checked_sub(needed) else {

@@ -39,7 +39,7 @@ impl Table {
 }
 
 /// The tables of a family.
-pub(super) fn of(core: &Core, family: Family) -> Result<Vec<Table>, EngineError> {
+pub(super) fn list_family(core: &Core, family: Family) -> Result<Vec<Table>, EngineError> {
     let listing = core
         .db
         .property_value_cf(&core.handle(family), properties::SSTABLES);

@@ -30,7 +30,7 @@ fn open(directory: &Path) -> Arc<RocksEngine> {
 }
 
 /// Opens a store in which a few hundred KiB fill several levels.
-fn open_tiny(directory: &Path) -> Arc<RocksEngine> {
+fn open_with_tiny_levels(directory: &Path) -> Arc<RocksEngine> {
     let engine = open(directory);
     let options = [
         ("max_bytes_for_level_base", "32768"),
@@ -68,7 +68,7 @@ fn all_rows(engine: &RocksEngine) -> BTreeMap<Family, Vec<Row>> {
 
 /// Writes rows over many flushes, each of which also has doomed rows. Returns the texts in those,
 /// and the batch that removes them.
-fn write_doomed_rows(engine: &RocksEngine, random: &mut SplitMix64) -> (Vec<String>, Batch) {
+fn write_rows_to_erase(engine: &RocksEngine, random: &mut SplitMix64) -> (Vec<String>, Batch) {
     let (mut texts, mut removal) = (Vec::new(), Batch::default());
     for round in 0..20 {
         bulk_operations::flush(&engine.core).unwrap();
@@ -99,8 +99,8 @@ fn write_doomed_rows(engine: &RocksEngine, random: &mut SplitMix64) -> (Vec<Stri
 #[tokio::test]
 async fn planted_texts_leave_every_file() {
     let directory = tempfile::tempdir().unwrap();
-    let engine = open_tiny(directory.path());
-    let (texts, removal) = write_doomed_rows(&engine, &mut SplitMix64::new(1));
+    let engine = open_with_tiny_levels(directory.path());
+    let (texts, removal) = write_rows_to_erase(&engine, &mut SplitMix64::new(1));
     let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
     fs::write(directory.path().join("db/LOG.old.1"), texts[0]).unwrap();
     let view = engine.view();
@@ -162,8 +162,8 @@ fn write_until(engine: &RocksEngine, is_over: &AtomicBool) -> usize {
 #[tokio::test]
 async fn a_step_rewrites_only_a_part_and_a_second_pass_no_table() {
     let directory = tempfile::tempdir().unwrap();
-    let engine = open_tiny(directory.path());
-    let (_, removal) = write_doomed_rows(&engine, &mut SplitMix64::new(3));
+    let engine = open_with_tiny_levels(directory.path());
+    let (_, removal) = write_rows_to_erase(&engine, &mut SplitMix64::new(3));
     engine.write(removal).unwrap();
     let mut pass = Pass::begin(engine.clone()).unwrap();
     let mut shares = BTreeSet::new();
@@ -180,7 +180,7 @@ async fn a_step_rewrites_only_a_part_and_a_second_pass_no_table() {
     assert_eq!((shares.first(), shares.last()), (Some(&0), Some(&100)));
 
     let numbers = || -> Vec<_> {
-        let tables = tables::of(&engine.core, Family::Account).unwrap();
+        let tables = tables::list_family(&engine.core, Family::Account).unwrap();
         tables.iter().map(|table| table.number).collect()
     };
     let before = numbers();
@@ -230,7 +230,7 @@ async fn a_pass_does_not_end_if_its_compaction_finds_damage() {
     let engine = open(directory.path());
     write(&engine, Op::Put(Family::Account, "ada".into(), "lovelace".into()));
     engine.flush().await.unwrap();
-    let number = tables::of(&engine.core, Family::Account).unwrap()[0].number;
+    let number = tables::list_family(&engine.core, Family::Account).unwrap()[0].number;
     let table = directory.path().join(format!("db/{number:06}.sst"));
     let mut bytes = fs::read(&table).unwrap();
     bytes[5] ^= 1;

@@ -89,7 +89,7 @@ impl ChildReport {
             "failed" => self.failed.push(rest.to_owned()),
             "refused" => drop(self.refused.insert(rest.to_owned())),
             "LIED" => self.lies.push(rest.to_owned()),
-            // Lines of the test harness.
+            // Ignore the lines that the test harness prints.
             _ => {}
         }
     }
@@ -179,7 +179,7 @@ impl TestedStore {
     }
 
     /// The file in which the library records the calls that faults hit, one per line.
-    fn hits(&self) -> PathBuf {
+    fn fault_hits_file(&self) -> PathBuf {
         self.root.path().join("hits")
     }
 
@@ -194,7 +194,7 @@ impl TestedStore {
         command
             .env("LD_PRELOAD", libc.library())
             .env("HOLDFAST_FAULT_TRACE", self.trace())
-            .env("HOLDFAST_FAULT_HIT", self.hits());
+            .env("HOLDFAST_FAULT_HIT", self.fault_hits_file());
         self.note(format!(
             "a child starts, with the fault {}",
             fault.unwrap_or("none")
@@ -224,11 +224,11 @@ impl TestedStore {
 
     /// Waits for a child to end, and reads what it reported.
     pub(crate) fn wait(&mut self, child: Child) -> (ExitStatus, ChildReport) {
-        self.listen(child, |_, _| {})
+        self.wait_with_callback(child, |_, _| {})
     }
 
     /// Like [`TestedStore::wait`], and calls `then` after each line.
-    pub(crate) fn listen(
+    pub(crate) fn wait_with_callback(
         &mut self,
         mut child: Child,
         mut then: impl FnMut(&mut Child, &ChildReport),
@@ -240,7 +240,7 @@ impl TestedStore {
             then(&mut child, &reported);
         }
         let status = child.wait().unwrap();
-        let hits = fs::read_to_string(self.hits()).unwrap_or_default();
+        let hits = fs::read_to_string(self.fault_hits_file()).unwrap_or_default();
         self.note(format!(
             "its end: {status}; the fault hit {:?}; {reported:?}",
             hits.lines().last().unwrap_or("nothing")
@@ -255,7 +255,7 @@ impl TestedStore {
             // The operation in progress may have been completed. The outcome of a refused write is
             // unknown too.
             self.written = (reported.written, reported.written + 1);
-            if reported.synced > self.safe_batches() {
+            if reported.synced > self.durable_batches() {
                 self.safe.advance(reported.synced);
             }
         }
@@ -265,15 +265,15 @@ impl TestedStore {
     }
 
     /// The number of batches that every image must contain.
-    pub(crate) fn safe_batches(&self) -> u64 {
+    pub(crate) fn durable_batches(&self) -> u64 {
         self.safe.batches()
     }
 
     /// Checks what the child's death left without a power failure: everything written must be
     /// there.
     pub(crate) fn check(&self) {
-        let image = self.image("as it was left");
-        self.check_image(&image, self.written);
+        let image = self.copy_directory("as it was left");
+        self.check_copy(&image, self.written);
         let _ = fs::remove_dir_all(image);
     }
 
@@ -282,15 +282,15 @@ impl TestedStore {
     /// are assumed to be durable. So are file lengths, unless the child ran with
     /// `HOLDFAST_FAULT_UNCUT`.
     pub(crate) fn lose_power(&self, seed: u64) {
-        if !load::data(&self.directory()).exists() {
-            // Killed before it created the first directory.
+        if !load::store_path(&self.directory()).exists() {
+            // The child was killed before it created the first directory.
             return;
         }
         let mut random = SplitMix64::new(seed);
         self.note(format!("a power failure, seed {seed}"));
-        let image = self.image("after a power failure");
-        let (by_path, by_inode) = self.durable();
-        for (path, len) in files(&load::data(&self.directory())) {
+        let image = self.copy_directory("after a power failure");
+        let (by_path, by_inode) = self.durable_lengths();
+        for (path, len) in files(&load::store_path(&self.directory())) {
             let relative = path.strip_prefix(self.directory()).unwrap();
             let name = path.file_name().unwrap().to_str().unwrap();
             let durable = if name.ends_with(".log") {
@@ -320,13 +320,13 @@ impl TestedStore {
                 fs::write(target, bytes).unwrap();
             }
         }
-        self.check_image(&image, (self.safe_batches(), self.written.1));
+        self.check_copy(&image, (self.durable_batches(), self.written.1));
         let _ = fs::remove_dir_all(image);
     }
 
     /// Up to where each file was durable. Logs are found by path. Other files are found by inode,
     /// because they keep their contents when they are renamed.
-    fn durable(&self) -> (BTreeMap<PathBuf, u64>, BTreeMap<u64, u64>) {
+    fn durable_lengths(&self) -> (BTreeMap<PathBuf, u64>, BTreeMap<u64, u64>) {
         let (mut by_path, mut by_inode) = (BTreeMap::new(), BTreeMap::new());
         for line in fs::read_to_string(self.trace()).unwrap_or_default().lines() {
             let mut words = line.splitn(4, ' ');
@@ -341,17 +341,17 @@ impl TestedStore {
     }
 
     /// A copy of the directory, so that the next child finds what this one left.
-    fn image(&self, what: &str) -> PathBuf {
+    fn copy_directory(&self, what: &str) -> PathBuf {
         let image = self.root.path().join(what);
-        if load::data(&self.directory()).exists() {
-            copy(&load::data(&self.directory()), &load::data(&image));
+        if load::store_path(&self.directory()).exists() {
+            copy(&load::store_path(&self.directory()), &load::store_path(&image));
         }
         image
     }
 
-    fn check_image(&self, image: &Path, batches: (u64, u64)) {
+    fn check_copy(&self, image: &Path, batches: (u64, u64)) {
         let what = image.file_name().unwrap().display();
-        let engine = open(&load::data(image)).unwrap_or_else(|error| panic!("{what}: {error}"));
+        let engine = open(&load::store_path(image)).unwrap_or_else(|error| panic!("{what}: {error}"));
         let n = load::batches(&engine, &self.safe);
         assert!(
             (batches.0..=batches.1).contains(&n),
@@ -369,13 +369,13 @@ impl TestedStore {
     /// Checks the checkpoints that this child created. One that returned must open. One that opens
     /// must contain everything written before it began.
     pub(crate) fn check_checkpoints(&self, reported: &ChildReport) {
-        let copies = load::copies(&self.directory());
+        let copies = load::checkpoints_path(&self.directory());
         for entry in fs::read_dir(&copies).into_iter().flatten() {
             let path = entry.unwrap().path();
             let name = path.file_name().unwrap().to_str().unwrap();
             let returned = reported.checkpointed.contains(name);
             if !returned && fs::read_dir(&path).unwrap().next().is_none() {
-                // So far, only the empty directory exists.
+                // The checkpoint had created only its empty directory.
                 continue;
             }
             match open(&path) {

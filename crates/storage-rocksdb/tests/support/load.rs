@@ -54,16 +54,16 @@ const INGESTED_ROWS: u64 = 40;
 const BATCHES_MAX: u64 = 100_000;
 
 /// The store below a child's directory.
-pub(crate) fn data(root: &Path) -> PathBuf {
+pub(crate) fn store_path(root: &Path) -> PathBuf {
     root.join("data")
 }
 
-/// Where checkpoints go.
-pub(crate) fn copies(root: &Path) -> PathBuf {
+/// The directory for a child's checkpoints.
+pub(crate) fn checkpoints_path(root: &Path) -> PathBuf {
     root.join("copies")
 }
 
-/// Batch `n`; the first one is 1.
+/// Builds batch number `n`, counting from 1.
 pub(crate) fn batch(n: u64) -> Batch {
     let mut random = SplitMix64::new(n);
     let mut batch = Batch::default();
@@ -74,9 +74,9 @@ pub(crate) fn batch(n: u64) -> Batch {
     } else {
         random.below(600)
     };
-    batch.put(Family::RaftLog, key(n), noise(&mut random, len));
+    batch.put(Family::RaftLog, key(n), random_bytes(&mut random, len));
     for family in [Family::Account, Family::Claim] {
-        batch.put(family, key(random.below(64)), noise(&mut random, 40));
+        batch.put(family, key(random.below(64)), random_bytes(&mut random, 40));
         if n.is_multiple_of(5) {
             batch.delete(family, key(random.below(64)));
         }
@@ -87,7 +87,7 @@ pub(crate) fn batch(n: u64) -> Batch {
     batch
 }
 
-fn noise(random: &mut SplitMix64, len: u64) -> Bytes {
+fn random_bytes(random: &mut SplitMix64, len: u64) -> Bytes {
     let words = (0..len.div_ceil(8)).flat_map(|_| random.next_u64().to_be_bytes());
     words.take(len as usize).collect()
 }
@@ -135,7 +135,7 @@ impl Model {
 /// prefix of what was written.
 pub(crate) fn batches(engine: &RocksEngine, base: &Model) -> u64 {
     let view = engine.view();
-    let n = count(&*view);
+    let n = stored_batch_count(&*view);
     assert!(
         n >= base.batches,
         "{n} batches are there, {} were safe",
@@ -165,7 +165,7 @@ pub(crate) fn generations(engine: &RocksEngine) -> Vec<u64> {
     INGESTED_FAMILIES
         .map(|family| {
             let rows = scan(&*view, family);
-            let g = rows.first().map_or(0, |(_, value)| number(value));
+            let g = rows.first().map_or(0, |(_, value)| decode_number(value));
             let whole: Vec<Row> = (0..INGESTED_ROWS).map(|n| (key(n), key(g))).collect();
             assert!(g == 0 || rows == whole, "{family:?} holds part of generation {g}");
             g
@@ -173,12 +173,12 @@ pub(crate) fn generations(engine: &RocksEngine) -> Vec<u64> {
         .to_vec()
 }
 
-fn count(view: &dyn View) -> u64 {
+fn stored_batch_count(view: &dyn View) -> u64 {
     let count = view.get(Family::RaftMeta, COUNT_KEY).unwrap();
-    count.map_or(0, |count| number(&count))
+    count.map_or(0, |count| decode_number(&count))
 }
 
-fn number(bytes: &Bytes) -> u64 {
+fn decode_number(bytes: &Bytes) -> u64 {
     u64::from_be_bytes(bytes[..].try_into().unwrap())
 }
 
@@ -199,7 +199,7 @@ fn report_line(line: String) {
 /// to run it. If no directory is named, it does nothing and passes.
 #[test]
 fn child() {
-    run(async |root| match start(root) {
+    run_child(async |root| match open_store(root) {
         Ok((engine, found, generation)) => load(root, engine, found, generation).await,
         Err(_) => FATAL_EXIT_CODE,
     });
@@ -209,7 +209,7 @@ fn child() {
 /// it writes nothing.
 #[test]
 fn child_that_ingests() {
-    run(async |root| match start(root) {
+    run_child(async |root| match open_store(root) {
         Ok((engine, found, generation)) => {
             match write_around_ingests(root, &engine, found, generation).await {
                 Ok(()) => 0,
@@ -226,8 +226,8 @@ fn child_that_ingests() {
 /// A child that runs one erasure compaction after another, beside its writes.
 #[test]
 fn child_that_makes_passes() {
-    run(async |root| {
-        let Ok((engine, found, _)) = start(root) else {
+    run_child(async |root| {
+        let Ok((engine, found, _)) = open_store(root) else {
             return FATAL_EXIT_CODE;
         };
         let passes = tokio::spawn(run_compactions(engine.clone()));
@@ -250,7 +250,7 @@ async fn run_compactions(engine: Arc<RocksEngine>) -> Result<(), EngineError> {
     }
 }
 
-fn run(body: impl AsyncFnOnce(&Path) -> i32) {
+fn run_child(body: impl AsyncFnOnce(&Path) -> i32) {
     let Some(root) = std::env::var_os(DIRECTORY) else {
         return;
     };
@@ -265,10 +265,10 @@ fn run(body: impl AsyncFnOnce(&Path) -> i32) {
 }
 
 /// Opens the store. Returns it with its number of batches and its generation.
-fn start(root: &Path) -> Result<(Arc<RocksEngine>, u64, u64), EngineError> {
+fn open_store(root: &Path) -> Result<(Arc<RocksEngine>, u64, u64), EngineError> {
     report_line("begin open".into());
-    let engine = open(&data(root)).inspect_err(|error| report_line(format!("failed open: {error}")))?;
-    let found = count(&*engine.view());
+    let engine = open(&store_path(root)).inspect_err(|error| report_line(format!("failed open: {error}")))?;
+    let found = stored_batch_count(&*engine.view());
     let generation = generations(&engine).into_iter().max().unwrap_or(0);
     report_line("end open".into());
     report_line(format!("found {found}"));
@@ -293,7 +293,7 @@ async fn write_around_ingests(
         Ok::<_, EngineError>(n)
     };
     while write_and_sync(5).await? < end {
-        let log = log_file(&data(root));
+        let log = log_file(&store_path(root));
         generation += 1;
         report_line("begin ingest".into());
         report_line(format!("ingesting {generation}"));
@@ -301,7 +301,7 @@ async fn write_around_ingests(
             let engine = engine.clone();
             async move { ingest_rows(&*engine, generation_rows(generation)).await }
         });
-        while log_file(&data(root)) == log && !ingest.is_finished() {
+        while log_file(&store_path(root)) == log && !ingest.is_finished() {
             tokio::time::sleep(Duration::from_micros(100)).await;
         }
         write_and_sync(5).await?;
@@ -389,7 +389,7 @@ async fn run_bulk_operations(
         let before = written.load(Ordering::SeqCst);
         report_line("begin checkpoint".into());
         report_line(format!("checkpointing {name} {before}"));
-        engine.checkpoint(&copies(root).join(&name)).await?;
+        engine.checkpoint(&checkpoints_path(root).join(&name)).await?;
         report_line("end checkpoint".into());
         report_line(format!("checkpointed {name}"));
 

@@ -55,11 +55,11 @@ pub fn slot(realm: &Realm, id: &AccountId) -> Slot {
 
 /// The key of an account.
 pub fn key(realm: &Realm, id: &AccountId) -> Bytes {
-    key_with(realm, id, &[])
+    key_with_suffix(realm, id, &[])
 }
 
 /// The key of an account, followed by these parts.
-pub(super) fn key_with(realm: &Realm, id: &AccountId, parts: &[&[u8]]) -> Bytes {
+pub(super) fn key_with_suffix(realm: &Realm, id: &AccountId, parts: &[&[u8]]) -> Bytes {
     let (head, id) = (
         slotted::key_prefix(slot(realm, id), realm.number),
         id.as_str().as_bytes(),
@@ -91,12 +91,12 @@ pub fn decode_key(key: &[u8]) -> Result<AccountKey, Damaged> {
 
 /// Encodes the record of an account.
 pub fn encode(account: &Account) -> Bytes {
-    encode_with(account, None)
+    encode_with_creation(account, None)
 }
 
 /// Encodes the record of an account, with the request that created it (see
 /// [`creation`](super::creation)).
-pub(super) fn encode_with(account: &Account, creation: Option<proto::Creation>) -> Bytes {
+pub(super) fn encode_with_creation(account: &Account, creation: Option<proto::Creation>) -> Bytes {
     let body = proto::AccountBody {
         display_name: account.display_name.clone(),
         locale: account.locale.clone(),

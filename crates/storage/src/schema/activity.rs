@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use holdfast_types::{CredentialId, Family, Idle, LoginActivity, LoginAttempt, Millis, PasswordUse, RowKind};
 
-use super::{Damaged, array, bytes, message};
+use super::{Damaged, bytes, message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Activity;
@@ -41,7 +41,7 @@ pub fn decode(record: Bytes) -> Result<LoginActivity, Damaged> {
     };
     let password_use = |used: proto::PasswordUse| {
         Ok(PasswordUse {
-            credential: CredentialId::from_bytes(array(FAMILY, "the id of a password", &used.credential)?),
+            credential: CredentialId::from_bytes(to_array(FAMILY, "the id of a password", &used.credential)?),
             revision: used.revision,
             time: Millis(used.time_ms),
         })

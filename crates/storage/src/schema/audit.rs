@@ -65,8 +65,9 @@ pub fn append(view: &dyn View, place: AuditPosition, records: &Bytes) -> Result<
     Ok(row::put(KIND, key(place), record.into()))
 }
 
-/// Deletes of the oldest rows of a kind, at most `limit`. A row is deleted if it is older than
-/// `oldest`, or if it has more than `bytes_max` bytes together with all newer rows of its kind.
+/// The writes that delete up to `limit` of the oldest rows of a kind. A row is deleted if it is
+/// older than `oldest`, or if it has more than `bytes_max` bytes together with all newer rows of
+/// its kind.
 ///
 /// # Errors
 /// If a stored row cannot be read.
@@ -243,7 +244,7 @@ mod tests {
     use crate::memory_store::MemoryStore;
     use crate::schema::arbitrary::hex;
 
-    fn at(time: u64, kind: AuditKind) -> AuditPosition {
+    fn audit_position(time: u64, kind: AuditKind) -> AuditPosition {
         AuditPosition {
             time: Millis(time),
             node: 2,
@@ -251,7 +252,7 @@ mod tests {
         }
     }
 
-    /// Reads of one account's credentials, twice in a row and once more.
+    /// Sample records: reads of one account's credentials, two consecutive ones and a separate one.
     fn records() -> Vec<AuditGroup> {
         let entry = |time, count| AuditEntry {
             time: Millis(time),
@@ -292,7 +293,7 @@ mod tests {
 
     #[test]
     fn golden_bytes() {
-        let place = at(258, AuditKind::CredentialRead);
+        let place = audit_position(258, AuditKind::CredentialRead);
         assert_eq!(hex(&key(place)), "00000000750300000000000001020000000000000002");
         assert_eq!(super::decode_key(&key(place)), Some(place));
         assert_eq!(
@@ -314,17 +315,17 @@ mod tests {
         let engine = MemoryStore::default();
         let stored = encode(Millis(100), AuditKind::Export, &records());
         for time in [100, 300, 200] {
-            store(&engine, at(time, AuditKind::Export), &stored);
+            store(&engine, audit_position(time, AuditKind::Export), &stored);
         }
-        store(&engine, at(250, AuditKind::Act), &stored);
+        store(&engine, audit_position(250, AuditKind::Act), &stored);
         let view = engine.view();
         let from = |time| {
-            let rows = newest_first(&*view, at(time, AuditKind::Export));
+            let rows = newest_first(&*view, audit_position(time, AuditKind::Export));
             rows.map(|row| row.unwrap().0.time.0).collect::<Vec<_>>()
         };
         assert_eq!(from(u64::MAX), [300, 200, 100]);
         assert_eq!(from(200), [200, 100]);
-        let (_, found) = newest_first(&*view, at(100, AuditKind::Export))
+        let (_, found) = newest_first(&*view, audit_position(100, AuditKind::Export))
             .next()
             .unwrap()
             .unwrap();
@@ -338,9 +339,9 @@ mod tests {
         let engine = MemoryStore::default();
         let stored = encode(Millis(100), AuditKind::Export, &records());
         for time in 0..100 {
-            store(&engine, at(time, AuditKind::Refusal), &stored);
+            store(&engine, audit_position(time, AuditKind::Refusal), &stored);
         }
-        store(&engine, at(0, AuditKind::Act), &stored);
+        store(&engine, audit_position(0, AuditKind::Act), &stored);
         let view = engine.view();
         let expired = |oldest, bytes_max, limit| {
             let deletes = expired(&*view, AuditKind::Refusal, Millis(oldest), bytes_max, limit);
@@ -361,10 +362,10 @@ mod tests {
         let engine = MemoryStore::default();
         let stored = encode(Millis(100), AuditKind::Export, &records());
         for time in 0..20 {
-            let behind = at(time, AuditKind::Act);
+            let behind = audit_position(time, AuditKind::Act);
             let ahead = AuditPosition {
                 node: 3,
-                ..at(time + 5, AuditKind::Act)
+                ..audit_position(time + 5, AuditKind::Act)
             };
             store(&engine, ahead, &stored);
             store(&engine, behind, &stored);
@@ -393,6 +394,6 @@ mod tests {
         let stored = encode(Millis(100), AuditKind::Read, &read);
         assert_eq!(hex(&stored), "0a0e3a08120172220161280742023466");
         let stored = message(FAMILY, stored).unwrap();
-        assert_eq!(decode_groups(at(100, AuditKind::Read), stored), read);
+        assert_eq!(decode_groups(audit_position(100, AuditKind::Read), stored), read);
     }
 }

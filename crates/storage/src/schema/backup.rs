@@ -20,11 +20,11 @@ const KEY: [u8; 5] = KIND.prefix(SHARD);
 /// A complete backup.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Backup {
-    /// Its name in the folder or bucket.
+    /// The backup's name in the folder or bucket.
     pub name: String,
     /// The log clock of the state in the backup.
     pub state_time: Millis,
-    /// Its size, bytes.
+    /// The backup's size, bytes.
     pub size_bytes: u64,
 }
 

@@ -38,7 +38,8 @@ pub fn default_realm(oldest_normalizer: u32, feature_level: u32) -> Result<Mutat
     };
     let mut mutation = realm::mutation(&realm, Expect::Absent);
     mutation.writes.push(write(feature_level));
-    // In that case all members run this release, which tracks usage from the first account on.
+    // With the current normalizer, all members run this release, which tracks usage from the first
+    // account on.
     if oldest_normalizer == NORMALIZER_VERSION {
         mutation
             .writes

@@ -18,7 +18,7 @@ use holdfast_types::{
 use uuid::Uuid;
 
 use super::cursor::Cursor;
-use super::{Damaged, array, bytes, identifier_kind, message, row};
+use super::{Damaged, bytes, identifier_kind, message, row, to_array};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
 
@@ -125,7 +125,7 @@ fn request_id(id: &[u8]) -> Result<Option<RequestId>, Damaged> {
     if id.is_empty() {
         return Ok(None);
     }
-    let id = Uuid::from_bytes(array(FAMILY, "the request id", id)?);
+    let id = Uuid::from_bytes(to_array(FAMILY, "the request id", id)?);
     RequestId::from_uuid(id)
         .map(Some)
         .map_err(|error| Damaged::new(FAMILY, error.reason))

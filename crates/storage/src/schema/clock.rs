@@ -80,7 +80,7 @@ impl Record<Clock> {
 }
 
 /// Corrects the expiries in a row that were computed from a wrong clock.
-pub(super) fn correct(
+pub(super) fn correct_expiries(
     view: &dyn View,
     realm: &Realm,
     name: &RowKey,
@@ -127,7 +127,7 @@ pub(super) fn correct_item(
         // because a session must not outlive its `ttl`.
         item.expire_time = Some(corrections.end_of(stamp, end));
     }
-    session::complete(realm, &corrections, (key, stamp), item);
+    session::fill_session_data(realm, &corrections, (key, stamp), item);
     Ok(())
 }
 

@@ -8,14 +8,14 @@ use holdfast_types::{
     AccountId, Consents, Decision, Family, Millis, Origin, Purpose, PurposeKey, Realm, RowKind, Secret,
 };
 
-use super::{Damaged, account_ids, array, bytes, credential, message};
+use super::{Damaged, account_ids, bytes, credential, message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Consents;
 const FAMILY: Family = KIND.family();
 
 pub(super) fn key(realm: &Realm, account: &AccountId) -> Bytes {
-    credential::key_beside(realm, account, &KIND.suffix())
+    credential::auxiliary_key(realm, account, &KIND.suffix())
 }
 
 pub(super) fn encode(consents: &Consents) -> Bytes {
@@ -55,8 +55,8 @@ pub(super) fn decode(record: Bytes) -> Result<Consents, Damaged> {
     let keys = stored.keys.into_iter().map(|one| {
         Ok(PurposeKey {
             purpose: one.purpose,
-            id: array(FAMILY, "the id of a purpose key", &one.id)?,
-            key: Secret(array(FAMILY, "a purpose key", &one.key)?),
+            id: to_array(FAMILY, "the id of a purpose key", &one.id)?,
+            key: Secret(to_array(FAMILY, "a purpose key", &one.key)?),
             origin: account_ids(FAMILY, one.origin)?,
         })
     });

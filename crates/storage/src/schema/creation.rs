@@ -13,11 +13,11 @@ use holdfast_types::{AccountId, Bucket, Family, Feature, Millis, Realm};
 use parking_lot::Mutex;
 
 use super::account::Header;
-use super::{Damaged, RowView, array, request};
+use super::{Damaged, RowView, request, to_array};
 use crate::proto;
 
 /// The state with which a request's view reads and writes embedded request records.
-pub(super) struct Creations {
+pub(super) struct CreationRecords {
     /// Whether new accounts may embed request records, because all members support that.
     may_write: bool,
     /// Request ids created before this time are refused permanently.
@@ -29,11 +29,11 @@ pub(super) struct Creations {
     read: Mutex<Vec<(AccountId, Option<Header>)>>,
 }
 
-impl Creations {
-    /// `state` may be slightly older than the rows.
+impl CreationRecords {
+    /// Creates the context for one view. `state` may be slightly older than the view's rows.
     pub(super) fn at(state: &State, realm: &Realm, unconfirmed_ms: u64) -> Self {
         let window_ms = realm.config.request_window_ms;
-        Creations {
+        CreationRecords {
             may_write: state.has(Feature::Sequencer),
             floor: state.request_floor,
             oldest: state
@@ -52,7 +52,7 @@ impl Creations {
     }
 
     /// Remembers an account that was read.
-    pub(super) fn remember(&self, id: &AccountId, account: &Option<Header>) {
+    pub(super) fn cache_account(&self, id: &AccountId, account: &Option<Header>) {
         let mut read = self.read.lock();
         read.push((id.clone(), account.clone()));
     }
@@ -76,7 +76,7 @@ impl Creations {
             revision: 1,
             action: request::action_from_proto(creation.action()),
         };
-        let digest = array(Family::Account, "the digest of its creation", &creation.digest)?;
+        let digest = to_array(Family::Account, "the digest of its creation", &creation.digest)?;
         Ok(Some(Versioned {
             value: RequestRecord { digest, outcome },
             stamp: account.stamp,

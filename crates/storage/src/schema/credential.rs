@@ -7,7 +7,7 @@ use holdfast_types::{
     PasswordSet, Realm, RecoveryCode, RowKind, Secret, Totp, TotpAlgorithm,
 };
 
-use super::{Damaged, account, array, bytes, message};
+use super::{Damaged, account, bytes, message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Credentials;
@@ -15,8 +15,8 @@ const FAMILY: Family = KIND.family();
 
 /// The key of an auxiliary row next to an account's credentials. `suffix` begins with `/`, which no
 /// account id contains, so it cannot collide with a credentials key.
-pub(super) fn key_beside(realm: &Realm, account: &AccountId, suffix: &[u8]) -> Bytes {
-    account::key_with(realm, account, &[suffix])
+pub(super) fn auxiliary_key(realm: &Realm, account: &AccountId, suffix: &[u8]) -> Bytes {
+    account::key_with_suffix(realm, account, &[suffix])
 }
 
 /// Encodes the credentials of an account.
@@ -77,7 +77,7 @@ fn from_proto(credential: proto::Credential) -> Result<Credential, Damaged> {
         .value
         .ok_or_else(|| Damaged::new(FAMILY, "a credential has an unknown kind"))?;
     Ok(Credential {
-        id: CredentialId::from_bytes(array(FAMILY, "the id of a credential", &credential.id)?),
+        id: CredentialId::from_bytes(to_array(FAMILY, "the id of a credential", &credential.id)?),
         revision: credential.revision,
         display_name: credential.display_name,
         create_time: Millis(credential.create_time_ms),

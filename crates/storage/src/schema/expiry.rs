@@ -33,7 +33,7 @@ pub(super) fn key(realm: &Realm, entry: &ExpiryKey) -> Bytes {
 /// The start of the entries with this stamp or a later one.
 fn start_key(realm: &Realm, end: Stamp) -> Bytes {
     let rest = [&KIND.suffix()[..], &end.0.to_be_bytes()].concat();
-    credential::key_beside(realm, &AccountId::realm(), &rest)
+    credential::auxiliary_key(realm, &AccountId::realm(), &rest)
 }
 
 /// Decodes the part of a key that starts with the stamp.

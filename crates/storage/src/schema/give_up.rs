@@ -97,7 +97,7 @@ pub fn step(
         }
     }
     for (realm, by) in step.growth {
-        step.mutation.extend(usage::correct(&**view, realm, by)?);
+        step.mutation.extend(usage::adjust_usage(&**view, realm, by)?);
     }
     Ok(Some((step.mutation, next)))
 }
@@ -130,7 +130,7 @@ impl DiscardStep<'_> {
                 }
             }
             RowKind::Claim => self.free_claim(key, value)?,
-            RowKind::Usage => self.mutation.extend(usage::without_items(&**self.view, key)?),
+            RowKind::Usage => self.mutation.extend(usage::reset_item_usage(&**self.view, key)?),
             _ => self.mutation.writes.push(row::delete(kind, key.clone())),
         }
         Ok(())

@@ -12,7 +12,7 @@ const SUFFIX: &[u8] = &KIND.suffix();
 
 /// The key of a kept revision.
 pub fn key(realm: &Realm, account: &AccountId, revision: u64) -> Bytes {
-    credential::key_beside(realm, account, &[SUFFIX, &revision.to_be_bytes()].concat())
+    credential::auxiliary_key(realm, account, &[SUFFIX, &revision.to_be_bytes()].concat())
 }
 
 /// The account as it was at this revision, if a hold keeps that.

@@ -89,14 +89,14 @@ fn entry_start(field: &SearchField, state: AccountState) -> BytesMut {
     start
 }
 
-/// Sorts later times first.
+/// Encodes a time so that later times sort first.
 fn newest_first(ms: i64) -> [u8; 8] {
     const SIGN: u64 = 1 << 63;
     (!(ms.cast_unsigned() ^ SIGN)).to_be_bytes()
 }
 
 /// The values that a search finds: from the first bytes (inclusive) to the second (exclusive).
-fn range(wanted: &Wanted) -> (Vec<u8>, Vec<u8>) {
+fn value_range(wanted: &Wanted) -> (Vec<u8>, Vec<u8>) {
     let text = |text: &str, end: &[u8]| [&[TYPE_TEXT][..], text.as_bytes(), end].concat();
     let time = |ms: i64| [&[TYPE_TIME][..], &newest_first(ms), &[AFTER_IDS]].concat();
     match wanted {
@@ -146,7 +146,7 @@ pub fn find<'v>(
     search: &Search,
     after: Option<&[u8]>,
 ) -> impl Iterator<Item = Result<Found, EngineError>> + Send + use<'v> {
-    let ranges: Vec<_> = search.forms().iter().map(range).collect();
+    let ranges: Vec<_> = search.forms().iter().map(value_range).collect();
     let mut sources = Vec::new();
     for (first, end) in &ranges {
         let from = after.filter(|after| **after > **first).unwrap_or(first);
@@ -190,7 +190,7 @@ fn next_match(
     let first = sources.iter_mut().enumerate().filter_map(|(at, source)| {
         let position = match source.rows.peek()? {
             Ok((key, _)) => key.slice(source.value_at..),
-            // Sorts first, so that the error is returned at once.
+            // An empty key sorts first, so the error is returned at once.
             Err(_) => Bytes::new(),
         };
         Some((position, at))

@@ -15,7 +15,7 @@ pub(super) use self::scan::STEP_BYTES_MAX;
 pub use self::scan::{
     Census, KeyRange, Scanned, Scope, census_step, cleanup_step, find_session, inventory, next_move, scan,
 };
-use super::{Damaged, account, array, bytes, credential, message, session};
+use super::{Damaged, account, bytes, credential, message, session, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Item;
@@ -24,13 +24,13 @@ const SUFFIX: &[u8] = &KIND.suffix();
 
 /// The key of an inventory.
 pub fn inventory_key(realm: &Realm, account: &AccountId) -> Bytes {
-    credential::key_beside(realm, account, &RowKind::Inventory.suffix())
+    credential::auxiliary_key(realm, account, &RowKind::Inventory.suffix())
 }
 
 /// The key of an item.
 pub fn key(realm: &Realm, item: &ItemKey) -> Bytes {
     let ItemPlace { collection, key } = &item.place;
-    account::key_with(
+    account::key_with_suffix(
         realm,
         &item.account,
         &[SUFFIX, collection.as_bytes(), b"/", key.as_bytes()],
@@ -145,7 +145,7 @@ pub fn decode_inventory(record: Bytes) -> Result<Inventory, Damaged> {
     let stored: proto::Inventory = message(FAMILY, record)?;
     let tally = |(name, stored): (String, proto::Tally)| {
         let stamp = Some(&stored.session_stamp).filter(|stamp| !stamp.is_empty());
-        let stamp = stamp.map(|stamp| array(FAMILY, "a session stamp", stamp));
+        let stamp = stamp.map(|stamp| to_array(FAMILY, "a session stamp", stamp));
         let tally = Tally {
             items: stored.items,
             deleted: stored.deleted,

@@ -17,7 +17,7 @@ pub use crate::proto::{Keys, WrappedKey};
 /// The id of the key that signs receipts. In an envelope it means that the record is not sealed.
 pub const RECEIPT_KEY: u8 = PLAIN;
 
-/// The keys. A cluster without any has the generation 0.
+/// Reads the cluster's wrapped keys. If it has none, their generation is 0.
 pub fn read(view: &dyn View) -> Result<Record<Keys>, EngineError> {
     Record::single(view, RowKind::Keys)
 }
@@ -87,7 +87,7 @@ impl Keys {
 }
 
 impl WrappedKey {
-    /// Its id in a keyring.
+    /// This key's id in a keyring.
     pub fn key_id(&self) -> u8 {
         self.id as u8
     }

@@ -19,7 +19,7 @@ use holdfast_types::{
 };
 
 use super::cursor::Cursor;
-use super::{Damaged, Record, SHARD, account_ids, array, bytes, message, realm_key, row};
+use super::{Damaged, Record, SHARD, account_ids, bytes, message, realm_key, row, to_array};
 use crate::engine::{EngineError, View};
 use crate::proto::{self, ErasureKind, ErasureNumber};
 pub use crate::proto::{LogMark, Order, Stages};
@@ -30,7 +30,7 @@ const FAMILY: Family = KIND.family();
 /// An entry of the ledger.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Its number, from 1.
+    /// The entry's number in the ledger, from 1.
     pub number: u64,
     /// The stamp of the change that it records.
     pub stamp: Stamp,
@@ -54,7 +54,7 @@ impl Entry {
         let envelope = envelope::decode(value).map_err(|error| Damaged::new(FAMILY, error.to_string()))?;
         let stored: proto::Erasure = message(FAMILY, envelope.body)?;
         let (kind, accounts) = (stored.kind(), account_ids(FAMILY, stored.accounts)?);
-        let case = || array(FAMILY, "the id of a case", &stored.key_id).map(CaseId);
+        let case = || to_array(FAMILY, "the id of a case", &stored.key_id).map(CaseId);
         let erasure = match (kind, &accounts[..]) {
             (ErasureKind::Purged, [account, merged @ ..]) => Erasure::Purged {
                 account: account.clone(),
@@ -66,7 +66,7 @@ impl Entry {
             },
             (ErasureKind::MergeUndone, [account]) => Erasure::MergeUndone(account.clone()),
             (ErasureKind::Withdrawn, _) => Erasure::Withdrawn {
-                key: array(FAMILY, "the id of a purpose key", &stored.key_id)?,
+                key: to_array(FAMILY, "the id of a purpose key", &stored.key_id)?,
                 accounts,
             },
             (ErasureKind::RealmPurged, []) => Erasure::RealmPurged,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_accounts::{Moved, Remains};
 use holdfast_types::{AccountId, CredentialId, Family, Merge, MergeObstacle, Millis, Realm, RowKind};
 
-use super::{Damaged, account, activity, array, bytes, credential, lifecycle, message};
+use super::{Damaged, account, activity, bytes, credential, lifecycle, message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Remains;
@@ -15,7 +15,7 @@ const SUFFIX: &[u8] = &KIND.suffix();
 
 /// The key of the undo data of the merges into this account.
 pub fn key(realm: &Realm, survivor: &AccountId) -> Bytes {
-    credential::key_beside(realm, survivor, SUFFIX)
+    credential::auxiliary_key(realm, survivor, SUFFIX)
 }
 
 /// Encodes the undo data of the merges into one account.
@@ -53,7 +53,7 @@ fn to_proto(remains: &Remains) -> proto::Remains {
 fn from_proto(remains: proto::Remains) -> Result<Remains, Damaged> {
     let id = AccountId::new(remains.account_id).map_err(|error| Damaged::new(FAMILY, error.reason))?;
     let credential_id =
-        |id: Bytes| array(FAMILY, "the id of a credential", &id).map(CredentialId::from_bytes);
+        |id: Bytes| to_array(FAMILY, "the id of a credential", &id).map(CredentialId::from_bytes);
     Ok(Remains {
         account: account::decode(id, remains.account)?,
         credentials: credential::decode(remains.credentials)?,

@@ -141,7 +141,7 @@ fn realm_key(kind: RowKind, realm: RealmNumber, rest: &str) -> Bytes {
 }
 
 /// Checks that the bytes have the expected length.
-fn array<const N: usize>(family: Family, what: &str, bytes: &[u8]) -> Result<[u8; N], Damaged> {
+fn to_array<const N: usize>(family: Family, what: &str, bytes: &[u8]) -> Result<[u8; N], Damaged> {
     bytes.try_into().map_err(|_| {
         let found = counted(bytes.len(), "byte", "bytes");
         Damaged::new(family, format!("{what} has {found} instead of {N}"))

@@ -30,18 +30,18 @@ pub fn encode_plan(view: &RowView, plan: &Plan) -> Result<Mutation, EngineError>
         }
     }
     guards.push(realm::guard(view.realm_as_read()));
-    let changes = changes(view, plan, &mut guards)?;
+    let changes = build_mutation(view, plan, &mut guards)?;
     Ok(Mutation { guards, ..changes })
 }
 
 /// The mutation of a plan, without guards. For the sequencer, whose commands identify the state
 /// that they were evaluated on.
 pub fn encode_changes(view: &RowView, plan: &Plan) -> Result<Mutation, EngineError> {
-    changes(view, plan, &mut Vec::new())
+    build_mutation(view, plan, &mut Vec::new())
 }
 
 /// The mutation of a plan, without guards. Those of search indexes are added to `guards`.
-fn changes(view: &RowView, plan: &Plan, guards: &mut Vec<Guard>) -> Result<Mutation, EngineError> {
+fn build_mutation(view: &RowView, plan: &Plan, guards: &mut Vec<Guard>) -> Result<Mutation, EngineError> {
     let realm = view.realm();
     let creations = view.creations();
     let creation = creations.and_then(|creations| creations.record_for_plan(view, plan));
@@ -136,7 +136,7 @@ fn encode_row(view: &RowView, name: &RowKey, row: &Row, creation: Option<&proto:
         1 => creation.cloned(),
         _ => creations.kept_record(&written.id),
     };
-    account::encode_with(written, creation)
+    account::encode_with_creation(written, creation)
 }
 
 #[cfg(test)]
@@ -170,20 +170,23 @@ mod tests {
     }
 
     /// An engine with one realm.
-    fn bootstrapped() -> (MemoryStore, State) {
+    fn bootstrapped_store() -> (MemoryStore, State) {
         let engine = MemoryStore::default();
         let mut state = State::new(ShardId(0));
         let founded = realm::mutation(&arbitrary::realm(1), Expect::Absent);
-        assert!(matches!(run(&engine, &mut state, founded), Reply::Applied { .. }));
+        assert!(matches!(
+            apply_mutation(&engine, &mut state, founded),
+            Reply::Applied { .. }
+        ));
         (engine, state)
     }
 
     /// Encodes a plan on this view and applies it.
     fn apply_plan(engine: &MemoryStore, state: &mut State, view: &RowView, plan: &Plan) -> Reply {
-        run(engine, state, encode_plan(view, plan).unwrap())
+        apply_mutation(engine, state, encode_plan(view, plan).unwrap())
     }
 
-    fn run(engine: &MemoryStore, state: &mut State, mutation: Mutation) -> Reply {
+    fn apply_mutation(engine: &MemoryStore, state: &mut State, mutation: Mutation) -> Reply {
         let command = Command {
             era: holdfast_types::Era::FIRST,
             epoch: ShardEpoch(1),
@@ -238,7 +241,7 @@ mod tests {
 
     #[test]
     fn what_a_plan_writes_is_read_back() {
-        let (engine, mut state) = bootstrapped();
+        let (engine, mut state) = bootstrapped_store();
         let account = arbitrary::plain_account("ann");
         let request = RequestKey {
             home: account.id.clone(),
@@ -316,7 +319,7 @@ mod tests {
     /// requests of that age are refused.
     #[test]
     fn a_retry_finds_the_account_that_it_created() {
-        let (engine, mut state) = bootstrapped();
+        let (engine, mut state) = bootstrapped_store();
         state.feature_level = holdfast_types::Feature::Sequencer.level();
         let account = arbitrary::plain_account("ann");
         let request = RequestKey {
@@ -385,7 +388,7 @@ mod tests {
     /// when it is written.
     #[test]
     fn claims_outlive_a_rotation_of_their_key() {
-        let (engine, mut state) = bootstrapped();
+        let (engine, mut state) = bootstrapped_store();
         let name = || RowKey::Claim(identifier());
         let put = |expect, verified| {
             plan(
@@ -405,7 +408,7 @@ mod tests {
         let before = under_the_old.realm_as_read();
         let mut rotated = before.value.clone();
         rotated.claim_keys.push(ClaimKey { id: 2, key: [8; 32] });
-        let changed = run(&engine, &mut state, realm::change(before, &rotated));
+        let changed = apply_mutation(&engine, &mut state, realm::change(before, &rotated));
         assert!(matches!(changed, Reply::Applied { .. }), "{changed:?}");
         let rows = view(&engine);
         // `Absent` means absent under every claim key.
@@ -436,7 +439,7 @@ mod tests {
     }
 
     /// The same realm with another rule for emails.
-    fn other_emails(realm: &Realm) -> Realm {
+    fn with_other_email_rule(realm: &Realm) -> Realm {
         let mut realm = realm.clone();
         realm.revision += 1;
         let folded = &mut realm.config.email_local_part_case_insensitive;
@@ -446,13 +449,13 @@ mod tests {
 
     #[test]
     fn what_was_evaluated_under_other_rules_has_no_effect() {
-        let (engine, mut state) = bootstrapped();
+        let (engine, mut state) = bootstrapped_store();
         let evaluated = view(&engine);
         let before = evaluated.realm_as_read();
-        let changed = run(
+        let changed = apply_mutation(
             &engine,
             &mut state,
-            realm::change(before, &other_emails(&before.value)),
+            realm::change(before, &with_other_email_rule(&before.value)),
         );
         assert!(matches!(changed, Reply::Applied { .. }), "{changed:?}");
         let late = apply_plan(&engine, &mut state, &evaluated, &create("ann"));
@@ -465,7 +468,7 @@ mod tests {
     /// empty realm. The create is applied first.
     #[test]
     fn claims_are_not_renamed_once_there_was_an_account() {
-        let (engine, mut state) = bootstrapped();
+        let (engine, mut state) = bootstrapped_store();
         let evaluated = view(&engine);
         let before = evaluated.realm_as_read();
         // Two concurrent first creates do not conflict.
@@ -473,13 +476,16 @@ mod tests {
             let created = apply_plan(&engine, &mut state, &evaluated, &create(id));
             assert!(matches!(created, Reply::Applied { .. }), "{created:?}");
         }
-        let renames = realm::change(before, &other_emails(&before.value));
-        assert_eq!(run(&engine, &mut state, renames), Reply::GuardFailed { guard: 1 });
+        let renames = realm::change(before, &with_other_email_rule(&before.value));
+        assert_eq!(
+            apply_mutation(&engine, &mut state, renames),
+            Reply::GuardFailed { guard: 1 }
+        );
         // Other rules may still change, and a later create does not record the realm again.
         let rows = view(&engine);
         let mut longer = rows.realm().clone();
         longer.config.quarantine_ms += 1;
-        let changed = run(&engine, &mut state, realm::change(rows.realm_as_read(), &longer));
+        let changed = apply_mutation(&engine, &mut state, realm::change(rows.realm_as_read(), &longer));
         assert!(matches!(changed, Reply::Applied { .. }), "{changed:?}");
         assert_eq!(
             encode_plan(&view(&engine), &create("cid")).unwrap().writes.len(),

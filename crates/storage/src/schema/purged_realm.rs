@@ -26,15 +26,15 @@ const FAMILY: Family = REALM.family();
 /// A realm whose purge has begun.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PurgedRealm {
-    /// Its name, which a later realm may have, too.
+    /// The realm's name, which a later realm may reuse.
     pub id: RealmId,
-    /// Its number.
+    /// The realm's number.
     pub number: RealmNumber,
-    /// The number of its purge in the ledger.
+    /// The number of the ledger entry for the realm's purge.
     pub entry: u64,
-    /// The stamp of that entry.
+    /// The stamp of the ledger entry for the realm's purge.
     pub stamp: Stamp,
-    /// The callers that lost the right to follow its changes with the purge.
+    /// The callers that had the right to follow the realm's changes until the purge.
     pub pipelines: Vec<String>,
 }
 
@@ -80,7 +80,7 @@ pub fn named(view: &dyn View, name: &RealmId) -> Result<Vec<PurgedRealm>, Engine
 
 impl PurgedRealm {
     /// The write that keeps the id of an account whose row the purge deletes.
-    pub(super) fn keep(&self, view: &dyn View, account: &Account) -> Result<Write, EngineError> {
+    pub(super) fn keep_account_id(&self, view: &dyn View, account: &Account) -> Result<Write, EngineError> {
         let earlier = account.deletion.filter(|deletion| deletion.purged);
         let own_entry = match earlier {
             Some(_) => ledger::purge_of(view, self.number, &account.id)?,

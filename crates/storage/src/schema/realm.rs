@@ -19,8 +19,8 @@ use holdfast_types::{
 
 use super::cursor::Cursor;
 use super::{
-    Damaged, SHARD, account, array, bytes, collection, consent, identifier_kind, inhabited, message,
-    retaining, row, sweep, usage,
+    Damaged, SHARD, account, bytes, collection, consent, identifier_kind, inhabited, message, retaining, row,
+    sweep, to_array, usage,
 };
 use crate::engine::{EngineError, View};
 use crate::proto;
@@ -234,7 +234,7 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
     Ok(Realm {
         id: RealmId::new(realm.id).map_err(|error| Damaged::new(FAMILY, error.reason))?,
         number: RealmNumber(realm.number),
-        slot_key: array(FAMILY, "a slot key", &realm.slot_key)?,
+        slot_key: to_array(FAMILY, "a slot key", &realm.slot_key)?,
         claim_keys: realm.claim_keys.iter().map(claim_key).collect::<Result<_, _>>()?,
         config: RealmConfig {
             quarantine_ms: config.quarantine_ms,
@@ -281,7 +281,7 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
         code_generation: realm.code_generation,
         session_seed: match realm.session_seed.is_empty() {
             true => [0; 16],
-            false => array(FAMILY, "a seed of sessions", &realm.session_seed)?,
+            false => to_array(FAMILY, "a seed of sessions", &realm.session_seed)?,
         },
     })
 }
@@ -323,7 +323,7 @@ fn claim_key(key: &proto::ClaimKey) -> Result<ClaimKey, Damaged> {
     Ok(ClaimKey {
         id: u8::try_from(key.id)
             .map_err(|_| Damaged::new(FAMILY, format!("{} is not a claim key id", key.id)))?,
-        key: array(FAMILY, "a claim key", &key.key)?,
+        key: to_array(FAMILY, "a claim key", &key.key)?,
     })
 }
 

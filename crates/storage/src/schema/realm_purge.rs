@@ -157,7 +157,7 @@ pub fn step(
         };
         if let Some(remains) = remains.as_ref().filter(|_| family == Family::Account) {
             let account = account::read(account::decode_key(&key)?.id, &key, &value)?;
-            step.writes.push(remains.keep(view, &account.value)?);
+            step.writes.push(remains.keep_account_id(view, &account.value)?);
         }
         step.writes.push(Write::Delete { family, key });
     }

@@ -138,7 +138,7 @@ impl Redactor {
         })
     }
 
-    /// `if_absent`: the answer for an account that the realm does not have.
+    /// Whether the account has been erased. Returns `if_absent` if the realm has no such account.
     fn is_erased(&self, rows: Option<&RowView>, account: &str, if_absent: bool) -> Result<bool, EngineError> {
         let (Some(rows), Ok(account)) = (rows, AccountId::new(account)) else {
             return Ok(true);

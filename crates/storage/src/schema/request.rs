@@ -12,7 +12,7 @@ use holdfast_types::{
     AccountId, AccountState, Caller, Family, ItemObstacle, Millis, Realm, Refusal, RowKind,
 };
 
-use super::{Damaged, account, array, bytes, identifier_kind, merge, message};
+use super::{Damaged, account, bytes, identifier_kind, merge, message, to_array};
 use crate::proto;
 use crate::proto::item_refused::Obstacle;
 
@@ -96,7 +96,7 @@ pub fn decode(record: Bytes) -> Result<RequestRecord, Damaged> {
         .outcome
         .ok_or_else(|| Damaged::new(FAMILY, "its outcome has an unknown kind"))?;
     Ok(RequestRecord {
-        digest: array(FAMILY, "the digest", &record.digest)?,
+        digest: to_array(FAMILY, "the digest", &record.digest)?,
         outcome: match outcome {
             Kind::Done(done) => Outcome::Done {
                 action: action_from_proto(done.action()),

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use holdfast_types::{AccountId, Family, Realm, RetiredSecret, RowKind};
 
-use super::{Damaged, array, bytes, credential, message};
+use super::{Damaged, bytes, credential, message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Retired;
@@ -12,7 +12,7 @@ const SUFFIX: &[u8] = &KIND.suffix();
 
 /// The key of an account's retired secrets.
 pub fn key(realm: &Realm, account: &AccountId) -> Bytes {
-    credential::key_beside(realm, account, SUFFIX)
+    credential::auxiliary_key(realm, account, SUFFIX)
 }
 
 /// Encodes the retired secrets of an account.
@@ -31,7 +31,7 @@ pub fn decode(record: Bytes) -> Result<Vec<RetiredSecret>, Damaged> {
     let row: proto::RetiredSecrets = message(FAMILY, record)?;
     let secret = |secret: proto::RetiredSecret| {
         Ok(RetiredSecret {
-            fingerprint: array(FAMILY, "the fingerprint of a secret", &secret.fingerprint)?,
+            fingerprint: to_array(FAMILY, "the fingerprint of a secret", &secret.fingerprint)?,
             used: secret.used,
         })
     };

@@ -12,10 +12,10 @@ use holdfast_types::{Account, AccountId, CanonicalIdentifier, Family, Realm};
 use parking_lot::Mutex;
 
 use super::account::{Detail, Header};
-use super::creation::Creations;
+use super::creation::CreationRecords;
 use super::{account, claim, clock, decode, inhabited, key, row};
 use crate::engine::{EngineError, View};
-use crate::reading::USUAL_ROWS;
+use crate::reading::ROWS_CAPACITY;
 
 /// One realm's rows in a snapshot. A request is evaluated on this view, and then its plan is
 /// encoded with it.
@@ -30,7 +30,7 @@ pub struct RowView {
     /// The cache of computed storage keys, if this view has one.
     keys: Option<Mutex<Keys>>,
     /// The state for request records that are embedded in accounts, if this is the view of a plan.
-    creations: Option<Creations>,
+    creations: Option<CreationRecords>,
     /// The feature level of the state, if this is the view of a plan.
     feature_level: u32,
     /// The keyring that decrypts sealed rows.
@@ -76,8 +76,8 @@ impl RowView {
     /// them, and computing a key needs hashing.
     pub fn for_a_plan(self, state: &State, unconfirmed_ms: u64) -> Self {
         RowView {
-            keys: Some(Mutex::new(Vec::with_capacity(USUAL_ROWS))),
-            creations: Some(Creations::at(state, self.realm(), unconfirmed_ms)),
+            keys: Some(Mutex::new(Vec::with_capacity(ROWS_CAPACITY))),
+            creations: Some(CreationRecords::at(state, self.realm(), unconfirmed_ms)),
             feature_level: state.feature_level,
             detail: Detail::Whole,
             ..self
@@ -89,7 +89,7 @@ impl RowView {
     pub fn without_account(self, id: &AccountId) -> Self {
         self.creations
             .iter()
-            .for_each(|creations| creations.remember(id, &None));
+            .for_each(|creations| creations.cache_account(id, &None));
         self
     }
 
@@ -138,7 +138,7 @@ impl RowView {
         };
         let mut row = value.map(open).transpose()?;
         if let Some(row) = &mut row {
-            clock::correct(&*self.view, self.realm(), name, row)?;
+            clock::correct_expiries(&*self.view, self.realm(), name, row)?;
         }
         Ok(row)
     }
@@ -181,7 +181,7 @@ impl RowView {
     }
 
     /// The state for request records that are embedded in accounts, if this is the view of a plan.
-    pub(super) fn creations(&self) -> Option<&Creations> {
+    pub(super) fn creations(&self) -> Option<&CreationRecords> {
         self.creations.as_ref()
     }
 
@@ -204,7 +204,7 @@ impl RowView {
             .map(|value| account::read_header(&key, &value))
             .transpose()?;
         if let Some(creations) = &self.creations {
-            creations.remember(id, &account);
+            creations.cache_account(id, &account);
         }
         Ok(account)
     }

@@ -15,7 +15,7 @@ use holdfast_types::{
 };
 
 use super::cursor::Cursor;
-use super::{Damaged, SHARD, array, bytes, message};
+use super::{Damaged, SHARD, bytes, message, to_array};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
@@ -40,7 +40,7 @@ pub(super) fn to_proto(session: Session) -> proto::Session {
 
 pub(super) fn from_proto(stored: proto::Session) -> Result<Session, Damaged> {
     Ok(Session {
-        id: SessionId(array(RowKind::Item.family(), "a session's ID", &stored.id)?),
+        id: SessionId(to_array(RowKind::Item.family(), "a session's ID", &stored.id)?),
         start: Stamp(stored.start_stamp),
         idle: match stored.idle_ms {
             None => IdleTimeout::OfCollection,
@@ -54,7 +54,7 @@ pub(super) fn from_proto(stored: proto::Session) -> Result<Session, Damaged> {
 
 /// Fills in the session data of an item that was read from a row with the stamp `row`, and caps its
 /// expiry at the absolute timeout. Every read goes through this, so no write can bypass the cap.
-pub(super) fn complete(
+pub(super) fn fill_session_data(
     realm: &Realm,
     corrections: &Corrections,
     (key, row): (&ItemKey, Stamp),

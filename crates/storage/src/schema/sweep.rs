@@ -27,9 +27,9 @@ const KIND: RowKind = RowKind::Sweep;
 const FAMILY: Family = KIND.family();
 const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 
-/// The maximum number of portions in a round.
-const PORTIONS_MAX: usize = 64;
-/// A portion ends once it has this many accounts, or their rows have this size, in bytes.
+/// The maximum number of account batches in one round of index building.
+const ROUND_BATCHES_MAX: usize = 64;
+/// A batch of accounts ends once it has this many accounts, or their rows have this size, in bytes.
 const ACCOUNTS_MAX: usize = 256;
 const ACCOUNTS_BYTES: usize = 512 * 1024;
 /// A step ends once its writes have this size, in bytes.
@@ -76,9 +76,9 @@ pub fn percent(view: &dyn View, realm: &Realm) -> Result<u32, EngineError> {
     }))
 }
 
-/// The next accounts of a sweep.
+/// The next accounts whose search index rows are to be updated.
 pub struct Round {
-    /// The rules for which they are visited.
+    /// The realm, whose rules say which indexes the accounts get.
     pub realm: Versioned<Realm>,
     /// The accounts, in batches. Accounts that are created later get their index rows when they are
     /// written.
@@ -90,7 +90,7 @@ pub struct Round {
 
 /// The next round of a realm's sweep. `None`: no sweep is due.
 pub fn round(view: &dyn View, number: RealmNumber) -> Result<Option<Round>, EngineError> {
-    round_of(view, number, PORTIONS_MAX)
+    round_of(view, number, ROUND_BATCHES_MAX)
 }
 
 fn round_of(view: &dyn View, number: RealmNumber, portions_max: usize) -> Result<Option<Round>, EngineError> {
@@ -122,7 +122,7 @@ fn round_of(view: &dyn View, number: RealmNumber, portions_max: usize) -> Result
             end.guards.push(realm::guard(&realm));
             end.writes.push(row::put(KIND, key(number), encode(last)));
         }
-        None => finish(&mut end, &realm),
+        None => mark_indexes_ready(&mut end, &realm),
     }
     Ok(Some(Round { realm, portions, end }))
 }
@@ -146,7 +146,7 @@ pub fn lists_on_disk(
 
 /// The mutation that updates the index rows of some accounts.
 pub struct SweepStep {
-    /// It has no writes if the index rows are right already.
+    /// The mutation. It has no writes if the index rows are already correct.
     pub mutation: Mutation,
     /// The number of accounts that the step covers, starting from the first.
     pub visited: usize,
@@ -188,7 +188,7 @@ pub fn step(
 
 /// Ends the sweep: all indexes can be searched. The realm keeps its revision, because its rules
 /// stay the same.
-fn finish(mutation: &mut Mutation, realm: &Versioned<Realm>) {
+fn mark_indexes_ready(mutation: &mut Mutation, realm: &Versioned<Realm>) {
     let mut complete = realm.value.clone();
     complete.config.search.complete();
     let Mutation { guards, writes, .. } = realm::mutation(&complete, Expect::Stamp(realm.stamp));

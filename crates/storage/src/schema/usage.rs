@@ -40,12 +40,12 @@ fn read(view: &dyn View, key: &[u8]) -> Result<Option<Usage>, EngineError> {
     Ok(row::get(view, KIND, key, decode)?.map(|row| row.value))
 }
 
-/// The sum of a payer's growth.
+/// The storage usage that a realm or a caller has added since usage tracking began.
 pub fn grown(view: &dyn View, realm: RealmNumber, payer: &Payer) -> Result<Usage, EngineError> {
     Ok(read(view, &key(realm, payer))?.unwrap_or_default())
 }
 
-/// The write that stores a new sum of a payer's growth.
+/// The write that stores the new usage sum of a realm or a caller.
 pub fn write(realm: RealmNumber, payer: &Payer, sum: Usage) -> Write {
     match key(realm, payer) {
         // Delete empty rows: callers without a certificate choose their own names, so the rows
@@ -60,7 +60,8 @@ pub fn base(view: &dyn View, realm: RealmNumber) -> Result<Option<Usage>, Engine
     read(view, &key_of_part(realm, BASE, ""))
 }
 
-/// The mutation that stores the base, unless there is one.
+/// The mutation that stores the realm's usage from before tracking began, unless it is stored
+/// already.
 pub fn set_base(realm: RealmNumber, base: Usage) -> Mutation {
     row::put_if(KIND, key_of_part(realm, BASE, ""), Expect::Absent, encode(base))
 }
@@ -86,7 +87,7 @@ pub fn of_callers(view: &dyn View, realm: RealmNumber) -> Result<BTreeMap<String
 
 /// The mutation that adjusts a realm's usage outside the sequencer. It changes the base if there is
 /// one, because a guard on the growth row would rarely hold in a busy realm.
-pub(super) fn correct(view: &dyn View, realm: RealmNumber, by: Usage) -> Result<Mutation, EngineError> {
+pub(super) fn adjust_usage(view: &dyn View, realm: RealmNumber, by: Usage) -> Result<Mutation, EngineError> {
     let key = match base(view, realm)? {
         Some(_) => key_of_part(realm, BASE, ""),
         None => key(realm, &Payer::Realm),
@@ -99,7 +100,7 @@ pub(super) fn correct(view: &dyn View, realm: RealmNumber, by: Usage) -> Result<
 }
 
 /// The mutation that resets the item usage in the row with this key.
-pub(super) fn without_items(view: &dyn View, key: &Bytes) -> Result<Mutation, EngineError> {
+pub(super) fn reset_item_usage(view: &dyn View, key: &Bytes) -> Result<Mutation, EngineError> {
     let parts = key[PREFIX.len()..].split_first_chunk::<4>();
     let (realm, part) = parts.ok_or_else(|| Damaged::new(FAMILY, "its key has the wrong format"))?;
     let (realm, mut mutation) = (RealmNumber(u32::from_be_bytes(*realm)), Mutation::default());
@@ -113,7 +114,7 @@ pub(super) fn without_items(view: &dyn View, key: &Bytes) -> Result<Mutation, En
                 item_bytes: -sum.item_bytes,
                 ..Usage::default()
             };
-            mutation = correct(view, realm, by)?;
+            mutation = adjust_usage(view, realm, by)?;
         }
         _ => {}
     }

@@ -5,7 +5,7 @@ use holdfast_types::{
     AccountId, CodePurpose, Family, Millis, PendingIdentifier, Realm, RowKind, Secret, VerificationCode,
 };
 
-use super::{Damaged, array, bytes, credential, identifier_kind, message};
+use super::{Damaged, bytes, credential, identifier_kind, message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::VerificationCodes;
@@ -14,7 +14,7 @@ const SUFFIX: &[u8] = &KIND.suffix();
 
 /// The key of an account's verification codes.
 pub fn key(realm: &Realm, account: &AccountId) -> Bytes {
-    credential::key_beside(realm, account, SUFFIX)
+    credential::auxiliary_key(realm, account, SUFFIX)
 }
 
 /// Encodes the verification codes of an account.
@@ -56,8 +56,8 @@ pub fn decode(record: Bytes) -> Result<Vec<VerificationCode>, Damaged> {
 
 fn from_proto(code: proto::VerificationCode) -> Result<VerificationCode, Damaged> {
     Ok(VerificationCode {
-        hash: Secret(array(FAMILY, "the hash of a verification code", &code.hash)?),
-        identifier: array(FAMILY, "the hash of an identifier", &code.identifier)?,
+        hash: Secret(to_array(FAMILY, "the hash of a verification code", &code.hash)?),
+        identifier: to_array(FAMILY, "the hash of an identifier", &code.identifier)?,
         method: code.method,
         expire_time: Millis(code.expire_time_ms),
         use_time: code.use_time_ms.map(Millis),
@@ -76,7 +76,7 @@ fn from_proto(code: proto::VerificationCode) -> Result<VerificationCode, Damaged
 
 fn pending_from_proto(pending: proto::PendingIdentifier) -> Result<PendingIdentifier, Damaged> {
     let replaces = Some(pending.replaces).filter(|hash| !hash.is_empty());
-    let replaces = replaces.map(|hash| array(FAMILY, "the hash of an identifier", &hash));
+    let replaces = replaces.map(|hash| to_array(FAMILY, "the hash of an identifier", &hash));
     Ok(PendingIdentifier {
         kind: identifier_kind(FAMILY, pending.kind)?,
         issuer: pending.issuer,

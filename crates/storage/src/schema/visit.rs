@@ -35,7 +35,7 @@ const FAMILIES: [Family; 4] = [
     Family::Account,
     Family::Claim,
 ];
-/// The time from the end of a visit to the next one.
+/// The time from the end of one scan of all rows to the start of the next.
 const INTERVAL_MS: u64 = 7 * 86_400_000;
 /// A step ends early once it has read this much.
 const BYTES_MAX: usize = 1024 * 1024;
@@ -230,7 +230,8 @@ impl VisitStep<'_> {
         else {
             return Ok(());
         };
-        // By then, no retry of the request that created the account is accepted.
+        // Once the request window has passed, no retry of the request that created the account is
+        // accepted.
         let is_unneeded = stamp
             .millis()
             .plus(2 * rules.config.request_window_ms + CLOCK_SKEW_MS_MAX)

@@ -6,7 +6,7 @@ use std::fmt;
 
 use holdfast_types::{CredentialValue, FieldViolation, Passkey, PasskeyDetails, Secret, Totp};
 
-use super::{Check, NAME_RULE, hash, is_bidi_control, is_name};
+use super::{Check, NAME_RULE, hash, is_bidi_control, is_valid_name};
 use crate::limits::*;
 use crate::{ImportedCredential, Login, NewCredential};
 
@@ -38,7 +38,7 @@ impl Check<'_> {
 
     /// Checks a login.
     pub(crate) fn validate_login(&mut self, login: &Login) {
-        self.require(is_name(&login.method, "_"), "method", NAME_RULE);
+        self.require(is_valid_name(&login.method, "_"), "method", NAME_RULE);
         let latest = self.ctx.now.plus(CLOCK_SKEW_MS_MAX);
         self.require(
             login.time.is_none_or(|time| time <= latest),
@@ -83,7 +83,7 @@ fn field_violations(path: &str, display_name: &str, value: Option<&CredentialVal
         path,
         faults: Vec::new(),
     };
-    form.at_most(
+    form.require_at_most(
         "display_name",
         display_name.len(),
         CREDENTIAL_NAME_BYTES_MAX,
@@ -102,7 +102,7 @@ fn field_violations(path: &str, display_name: &str, value: Option<&CredentialVal
         Some(CredentialValue::RecoveryCodes(codes)) => {
             let field = "recovery_codes.codes";
             form.require(!codes.is_empty(), field, "must not be empty");
-            form.at_most(field, codes.len(), RECOVERY_CODES_MAX, "codes");
+            form.require_at_most(field, codes.len(), RECOVERY_CODES_MAX, "codes");
             let mut seen = BTreeSet::new();
             for (at, code) in codes.iter().enumerate() {
                 let field = format!("{field}[{at}].hash");
@@ -132,7 +132,7 @@ impl CredentialCheck<'_> {
         }
     }
 
-    fn at_most(&mut self, field: &str, actual: usize, limit: usize, what: &str) {
+    fn require_at_most(&mut self, field: &str, actual: usize, limit: usize, what: &str) {
         self.require(
             actual <= limit,
             field,
@@ -142,7 +142,7 @@ impl CredentialCheck<'_> {
 
     /// Checks that a text is a complete hash, and not a password that was passed by mistake.
     fn check_hash(&mut self, field: &str, hash: &str) {
-        self.at_most(field, hash.len(), HASH_BYTES_MAX, "bytes");
+        self.require_at_most(field, hash.len(), HASH_BYTES_MAX, "bytes");
         if let Some(fault) = hash::fault(hash) {
             self.require(false, field, fault);
         }
@@ -159,7 +159,7 @@ impl CredentialCheck<'_> {
         self.check_passkey_details(details);
         let field = "passkey.raw_id";
         self.require(!raw_id.is_empty(), field, "must not be empty");
-        self.at_most(field, raw_id.len(), PASSKEY_ID_BYTES_MAX, "bytes");
+        self.require_at_most(field, raw_id.len(), PASSKEY_ID_BYTES_MAX, "bytes");
         let field = "passkey.public_key";
         // A COSE key is a CBOR map, so its first byte has major type 5. Other key encodings begin
         // with other bytes.
@@ -169,11 +169,11 @@ impl CredentialCheck<'_> {
             field,
             "must be a COSE key, as the registration returned it",
         );
-        self.at_most(field, public_key.len(), PUBLIC_KEY_BYTES_MAX, "bytes");
+        self.require_at_most(field, public_key.len(), PUBLIC_KEY_BYTES_MAX, "bytes");
         let field = "passkey.transports";
-        self.at_most(field, transports.len(), TRANSPORTS_MAX, "transports");
+        self.require_at_most(field, transports.len(), TRANSPORTS_MAX, "transports");
         self.require(
-            transports.iter().all(|transport| is_name(transport, "-")),
+            transports.iter().all(|transport| is_valid_name(transport, "-")),
             field,
             "must be names such as usb, internal or smart-card",
         );
@@ -208,7 +208,7 @@ impl CredentialCheck<'_> {
                 CLIENT_DATA_BYTES_MAX,
             ),
         ] {
-            self.at_most(field, length, limit, "bytes");
+            self.require_at_most(field, length, limit, "bytes");
         }
     }
 

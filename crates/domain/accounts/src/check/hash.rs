@@ -15,7 +15,7 @@ use std::sync::LazyLock;
 
 use regex::bytes::{Regex, RegexBuilder};
 
-use self::forms::{HASH_FORMATS, LABELS, SuffixRule};
+use self::forms::{HASH_FORMATS, SCHEME_LABELS, SuffixRule};
 
 const TRUNCATED_HASH: &str = "is not a whole hash: it begins like one, but the rest is missing or damaged";
 
@@ -39,7 +39,7 @@ static KNOWN_FORMATS: LazyLock<Vec<HashFormat>> = LazyLock::new(|| {
     HASH_FORMATS.iter().map(form).collect()
 });
 
-static LABEL_PATTERN: LazyLock<Regex> = LazyLock::new(|| compile_pattern(&format!("^(?:{LABELS})")));
+static LABEL_PATTERN: LazyLock<Regex> = LazyLock::new(|| compile_pattern(&format!("^(?:{SCHEME_LABELS})")));
 
 fn compile_pattern(text: &str) -> Regex {
     let mut builder = RegexBuilder::new(&forms::expand_pattern(text));

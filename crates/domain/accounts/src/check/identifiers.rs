@@ -2,7 +2,7 @@
 
 use holdfast_types::{CodePurpose, Rejection};
 
-use super::{Check, Duplicates, IdentifierArg, IdentifierToAdd, NAME_RULE, is_name};
+use super::{Check, IdentifierArg, IdentifierToAdd, NAME_RULE, SeenIdentifiers, is_valid_name};
 use crate::limits::VERIFICATION_CODE_MS;
 use crate::{IdentifierRef, NewIdentifier, NewVerificationCode, Redemption};
 
@@ -29,7 +29,7 @@ impl<'a> Check<'a> {
         &mut self,
         new: &'a NewVerificationCode,
     ) -> Result<(IdentifierArg<'a>, Option<IdentifierArg<'a>>), Rejection> {
-        self.require(is_name(&new.method, "_"), "method", NAME_RULE);
+        self.require(is_valid_name(&new.method, "_"), "method", NAME_RULE);
         self.require(
             VERIFICATION_CODE_MS.contains(&new.lifetime_ms),
             "ttl",
@@ -81,7 +81,7 @@ impl<'a> Check<'a> {
         'a: 'n,
     {
         let mut check = Check::new(self.ctx);
-        let wanted = check.check_identifier(&"identifier", new, 0, &mut Duplicates::default());
+        let wanted = check.check_identifier(&"identifier", new, 0, &mut SeenIdentifiers::default());
         check.finish()?;
         wanted.ok_or_else(|| Rejection::Invalid(Vec::new()))
     }

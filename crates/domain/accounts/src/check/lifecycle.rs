@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use holdfast_types::LegalHold;
 
-use super::{Check, NAME_RULE, is_name};
+use super::{Check, NAME_RULE, is_valid_name};
 use crate::limits::{ACTOR_BYTES_MAX, CASE_REFERENCE_BYTES_MAX, LEGAL_HOLDS_MAX, TIMESTAMP_SECONDS};
 use crate::{NewRestriction, RestrictionEnd, RestrictionTerms};
 
 impl Check<'_> {
     /// Checks a restriction to add.
     pub(crate) fn validate_restriction(&mut self, new: &NewRestriction) {
-        self.validate_code(&new.code);
+        self.validate_restriction_code(&new.code);
         self.check_case_reference("case_reference", &new.case_reference);
         let now = self.ctx.now;
         match new.end {
@@ -35,13 +35,13 @@ impl Check<'_> {
     }
 
     /// Checks the code of a single restriction.
-    pub(crate) fn validate_code(&mut self, code: &str) {
-        self.require(is_name(code, "_"), "code", NAME_RULE);
+    pub(crate) fn validate_restriction_code(&mut self, code: &str) {
+        self.require(is_valid_name(code, "_"), "code", NAME_RULE);
     }
 
     /// Checks the terms of restrictions that are set with other fields of an account. Their end may
     /// have passed since they were exported.
-    pub(super) fn check_terms(&mut self, terms: &BTreeMap<String, RestrictionTerms>) {
+    pub(super) fn check_restriction_terms(&mut self, terms: &BTreeMap<String, RestrictionTerms>) {
         for terms in terms.values() {
             self.check_case_reference("account.restrictions.case_reference", &terms.case_reference);
         }
@@ -73,7 +73,7 @@ impl Check<'_> {
     /// Checks the legal holds of an account to restore. `holds` is sorted by case.
     pub(crate) fn validate_holds(&mut self, holds: &[LegalHold]) {
         let field = "account.legal_holds";
-        self.at_most(field, holds.len(), LEGAL_HOLDS_MAX, "legal holds");
+        self.require_at_most(field, holds.len(), LEGAL_HOLDS_MAX, "legal holds");
         let is_once = holds
             .windows(2)
             .all(|pair| pair[0].case_reference < pair[1].case_reference);
@@ -81,7 +81,7 @@ impl Check<'_> {
         for hold in holds {
             self.validate_case("account.legal_holds.case_reference", &hold.case_reference);
             let field = "account.legal_holds.actor";
-            self.at_most(field, hold.actor.len(), ACTOR_BYTES_MAX, "bytes");
+            self.require_at_most(field, hold.actor.len(), ACTOR_BYTES_MAX, "bytes");
         }
     }
 
@@ -89,12 +89,12 @@ impl Check<'_> {
     pub(crate) fn validate_actors(&mut self, actors: &BTreeMap<String, String>) {
         let field = "account.restrictions.actor";
         for actor in actors.values() {
-            self.at_most(field, actor.len(), ACTOR_BYTES_MAX, "bytes");
+            self.require_at_most(field, actor.len(), ACTOR_BYTES_MAX, "bytes");
         }
     }
 
     fn check_case_reference(&mut self, field: &str, reference: &str) {
-        self.at_most(field, reference.len(), CASE_REFERENCE_BYTES_MAX, "bytes");
+        self.require_at_most(field, reference.len(), CASE_REFERENCE_BYTES_MAX, "bytes");
         self.require(
             !reference.chars().any(char::is_control),
             field,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Check, NAME_RULE, is_name};
+use super::{Check, NAME_RULE, is_valid_name};
 use crate::NewAccount;
 use crate::limits::{CLOCK_SKEW_MS_MAX, CONSENT_TEXT_BYTES_MAX, DECISIONS_MAX};
 
@@ -26,7 +26,7 @@ impl Check<'_> {
         ] {
             let Some(attempt) = attempt else { continue };
             self.require(
-                is_name(&attempt.method, "_"),
+                is_valid_name(&attempt.method, "_"),
                 format_args!("secrets.activity.{name}.method"),
                 NAME_RULE,
             );
@@ -44,17 +44,17 @@ impl Check<'_> {
             "must be below 2^32",
         );
         let consents = &secrets.consents;
-        self.at_most("secrets.consent_keys", consents.keys.len(), DECISIONS_MAX, "keys");
+        self.require_at_most("secrets.consent_keys", consents.keys.len(), DECISIONS_MAX, "keys");
         for (at, one) in consents.decisions.iter().enumerate() {
             let field = |name| format!("secrets.consents[{at}].{name}");
             self.require(
-                is_name(&one.purpose, "_-"),
+                is_valid_name(&one.purpose, "_-"),
                 field("purpose"),
                 "must match [a-z][a-z0-9_-]{0,62}",
             );
             self.require(one.time <= latest, field("time"), IN_THE_FUTURE);
             for (name, text) in [("text_version", &one.text_version), ("source", &one.source)] {
-                self.at_most(field(name), text.len(), CONSENT_TEXT_BYTES_MAX, "bytes");
+                self.require_at_most(field(name), text.len(), CONSENT_TEXT_BYTES_MAX, "bytes");
             }
         }
         let (mut ids, mut own) = (BTreeSet::new(), BTreeSet::new());

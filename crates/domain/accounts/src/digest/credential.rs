@@ -58,16 +58,16 @@ impl DigestInput {
         // These fields are hashed first, and only if they are set, so that the digests of earlier
         // releases stay the same.
         self.put_extension(password.is_some() || session.is_some(), |hash| {
-            hash.put_option(password.as_ref(), Self::put_use);
+            hash.put_option(password.as_ref(), Self::put_credential_use);
             hash.put_option(session.as_deref(), Self::put_transaction);
         });
         self.put_flag(*succeeded);
         self.put_text(method);
         self.put_option(*time, |hash, Millis(time)| hash.put_number(time));
-        self.put_option(used.as_ref(), Self::put_use);
+        self.put_option(used.as_ref(), Self::put_credential_use);
     }
 
-    fn put_use(&mut self, used: &UsedCredential) {
+    fn put_credential_use(&mut self, used: &UsedCredential) {
         let (tag, number, flags) = match used.what {
             Use::Passkey {
                 sign_count,
@@ -282,7 +282,7 @@ pub(super) mod tests {
         ]
     }
 
-    /// Operations that differ in one part each.
+    /// Sample operations that differ in one field each, and so must have different digests.
     pub(in crate::digest) fn operations() -> Vec<Operation> {
         let id = CredentialId::from_bytes([1; 16]);
         let replace = |etag: Option<&str>, value| {

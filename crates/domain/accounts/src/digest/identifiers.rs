@@ -72,7 +72,7 @@ pub(super) mod tests {
     use super::*;
     use crate::{ChangeIdentifiers, IdentifierChange, IdentifierRef, Operation};
 
-    /// Operations that differ in one part each.
+    /// Sample operations that differ in one field each, and so must have different digests.
     pub(in crate::digest) fn operations() -> Vec<Operation> {
         let email = |value: &str| IdentifierRef {
             kind: IdentifierKind::Email,

@@ -182,7 +182,7 @@ pub(super) mod tests {
         changes.into_iter().map(Operation::Lifecycle).collect()
     }
 
-    /// Operations that differ in one part each.
+    /// Sample operations that differ in one field each, and so must have different digests.
     pub(in crate::digest) fn operations() -> Vec<Operation> {
         let codes = || BTreeSet::from(["fraud".to_owned()]);
         let terms = |expire_time, case: &str| {

@@ -16,7 +16,7 @@ impl DigestInput {
             SourceRow::Present(row) => {
                 self.put_tag(70);
                 self.put_account(&row.0);
-                self.put_past(&row.1);
+                self.put_account_history(&row.1);
             }
             SourceRow::Absent => self.put_tag(71),
             SourceRow::Unreadable => self.put_tag(72),

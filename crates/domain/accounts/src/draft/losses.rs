@@ -14,7 +14,7 @@ use holdfast_types::{Account, AccountId, CanonicalIdentifier, Identifier};
 
 use super::{Draft, OpResult, Stop};
 use crate::check::IdentifierArg;
-use crate::identifiers::List;
+use crate::identifiers::IdentifierList;
 use crate::lookup::stored_id;
 use crate::{ChangeKind, View};
 
@@ -25,7 +25,7 @@ pub(super) struct IdentifierLoss {
     /// them.
     rest: Account,
     /// The identifiers that the account keeps.
-    kept: List,
+    kept: IdentifierList,
     /// The identifiers that the account loses, as `claim_bytes`.
     lost: Vec<Vec<u8>>,
     kind: ChangeKind,
@@ -47,7 +47,7 @@ impl<V: View> Draft<'_, V> {
 
     /// Takes the identifier that a request names from another account. `None`: that account does
     /// not have it.
-    pub(crate) fn take_from(
+    pub(crate) fn take_identifier_from(
         &mut self,
         owner: &AccountId,
         named: &IdentifierArg<'_>,
@@ -62,7 +62,7 @@ impl<V: View> Draft<'_, V> {
     }
 
     /// Takes an unverified identifier from the account that holds it.
-    pub(crate) fn displace(
+    pub(crate) fn displace_identifier(
         &mut self,
         owner: &AccountId,
         identifier: &CanonicalIdentifier,
@@ -83,8 +83,8 @@ impl<V: View> Draft<'_, V> {
 
     /// Changes another account, which the request has read. The request's account can take the
     /// identifiers that `after` lacks.
-    pub(crate) fn change_other(&mut self, kind: ChangeKind, before: Account, after: Account) {
-        let kept = List::of(&after.identifiers);
+    pub(crate) fn change_other_account(&mut self, kind: ChangeKind, before: Account, after: Account) {
+        let kept = IdentifierList::of(&after.identifiers);
         let claim = |identifier: &Identifier| identifier.canonical.claim_bytes();
         let stays: BTreeSet<Vec<u8>> = after.identifiers.iter().map(claim).collect();
         let mut lost: Vec<Vec<u8>> = before.identifiers.iter().map(claim).collect();
@@ -131,7 +131,7 @@ impl<V: View> Draft<'_, V> {
                     return Ok(None);
                 };
                 self.losses.push(IdentifierLoss {
-                    kept: List::of(&before.identifiers),
+                    kept: IdentifierList::of(&before.identifiers),
                     rest: before.clone(),
                     before,
                     lost: Vec::new(),

@@ -8,7 +8,7 @@ use crate::draft::{Draft, OpResult};
 use crate::{Right, View, kind};
 
 /// Applies the effects of an account change to the account's items.
-pub(crate) fn after_change<V: View>(
+pub(crate) fn update_items<V: View>(
     draft: &mut Draft<'_, V>,
     before: &Account,
     after: &Account,
@@ -21,7 +21,7 @@ pub(crate) fn after_change<V: View>(
             return Ok(());
         }
         // Accounts that were merged into this one belong to the same person.
-        let merged = draft.as_stored::<kind::Remains>(&after.id)?;
+        let merged = draft.read_or_default::<kind::Remains>(&after.id)?;
         for id in merged
             .iter()
             .map(|remains| &remains.account.id)
@@ -43,7 +43,7 @@ pub(crate) fn after_change<V: View>(
 }
 
 /// Hides the items of a merged account, deletes some, and begins to move others.
-pub(crate) fn merge<V: View>(
+pub(crate) fn merge_items<V: View>(
     draft: &mut Draft<'_, V>,
     merged: &AccountId,
     survivor: &AccountId,
@@ -73,7 +73,7 @@ pub(crate) fn merge<V: View>(
 }
 
 /// Unhides the items of a merged account, and starts moving back those that went to the survivor.
-pub(crate) fn undo_merge<V: View>(
+pub(crate) fn unmerge_items<V: View>(
     draft: &mut Draft<'_, V>,
     merged: &AccountId,
     survivor: &AccountId,
@@ -94,7 +94,7 @@ pub(crate) fn revoke_set_aside<V: View>(
 ) -> OpResult<(), V> {
     let rules = draft.ctx.realm.config.collections.get(name);
     if rules.is_some_and(holdfast_types::Collection::may_have_tokens) {
-        for remains in draft.as_stored::<kind::Remains>(survivor)? {
+        for remains in draft.read_or_default::<kind::Remains>(survivor)? {
             open_unless_moving(draft, &remains.account.id)?;
             draft.clear_items(&remains.account.id, |collection| collection == name);
         }

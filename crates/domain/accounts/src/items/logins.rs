@@ -23,7 +23,7 @@ fn is_login_session(rules: &Collection, item: &Item) -> bool {
 }
 
 /// Updates the list of login sessions for an item that is written or removed.
-pub(super) fn update_list(tally: &mut Tally, rules: Option<&Collection>, key: &String, new: Option<&Item>) {
+pub(super) fn update_logins(tally: &mut Tally, rules: Option<&Collection>, key: &String, new: Option<&Item>) {
     match rules.zip(new).filter(|(rules, new)| is_login_session(rules, new)) {
         Some((rules, new)) if needs_listing(tally, rules, key, new) => tally.logins.push(key.clone()),
         Some(_) => {}
@@ -34,7 +34,7 @@ pub(super) fn update_list(tally: &mut Tally, rules: Option<&Collection>, key: &S
 impl<V: View> Draft<'_, V> {
     /// If the new session at `key` exceeds the collection's limit, removes other sessions. Expired
     /// sessions go first, then the oldest if the collection evicts.
-    pub(crate) fn make_room_for(&mut self, key: &ItemKey) -> OpResult<(), V> {
+    pub(crate) fn evict_sessions_for(&mut self, key: &ItemKey) -> OpResult<(), V> {
         let ItemKey { account, place } = key;
         let rules = self.ctx.realm.config.collections.get(&place.collection);
         let tally = self.inventory(account).collections.get(&place.collection);

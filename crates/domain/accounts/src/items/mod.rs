@@ -32,9 +32,9 @@ use holdfast_types::{
 };
 
 pub use self::keys::{Keyed, key_claim, key_home, look_up_item};
-pub(crate) use self::lifecycle::{after_change, end_merge, merge, revoke_set_aside, undo_merge};
+pub(crate) use self::lifecycle::{end_merge, merge_items, revoke_set_aside, unmerge_items, update_items};
 pub use self::sessions::end_stale_sessions;
-pub(crate) use self::sessions::{keep as keep_session, require as require_session};
+pub(crate) use self::sessions::{keep_session, require_session};
 pub use self::taken::taken_by;
 pub(crate) use self::working_set::{WorkingSet, earliest};
 use crate::lookup::stored_id;

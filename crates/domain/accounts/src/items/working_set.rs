@@ -84,8 +84,7 @@ impl<V: View> Draft<'_, V> {
         opened.account = Some(after.clone());
     }
 
-    /// The inventory with the plan's pending changes. Its revision is the one that written items
-    /// get.
+    /// The inventory with the plan's pending changes. Items that the plan writes get its revision.
     pub(crate) fn inventory(&self, id: &AccountId) -> &Inventory {
         &self.working_set.accounts[id].inventory
     }
@@ -160,7 +159,7 @@ impl<V: View> Draft<'_, V> {
     pub(crate) fn set_item(&mut self, key: &ItemKey, new: Option<Item>) -> OpResult<(), V> {
         if let Some(old) = self.replace_item(key, new)?
             && !key.place.is_internal()
-            && self.is_held(key, &old)?
+            && self.is_under_legal_hold(key, &old)?
         {
             self.working_set.held_bytes += item_bytes(&key.place, &old);
             let (place, copy) = held_copy(&key.place, old);
@@ -171,7 +170,7 @@ impl<V: View> Draft<'_, V> {
 
     /// Whether a legal hold covers an item. A survivor's holds also cover the items that its merges
     /// have set aside.
-    fn is_held(&mut self, key: &ItemKey, item: &Item) -> OpResult<bool, V> {
+    fn is_under_legal_hold(&mut self, key: &ItemKey, item: &Item) -> OpResult<bool, V> {
         let has_holds = |account: Option<&Account>| account.is_some_and(|one| !one.legal_holds.is_empty());
         let OpenInventory {
             account, inventory, ..
@@ -234,7 +233,7 @@ impl<V: View> Draft<'_, V> {
         let inventory = self.inventory_mut(account);
         let tally = inventory.collections.entry(place.collection.clone()).or_default();
         let rules = realm.config.collections.get(&place.collection);
-        logins::update_list(tally, rules, &place.key, new.as_ref());
+        logins::update_logins(tally, rules, &place.key, new.as_ref());
         match old {
             Some(old) if old.revision <= tally.floor => tally.deleted = tally.deleted.saturating_sub(1),
             Some(old) => {
@@ -254,14 +253,14 @@ impl<V: View> Draft<'_, V> {
         } else if let Some(new) = &new
             // In a full collection, sessions get a cleanup too, because their own deadlines may
             // come from a wrong clock.
-            && let Some(time) = new.expire_time.filter(|_| new.due().is_none() || self.is_at_limit(account))
+            && let Some(time) = new.expire_time.filter(|_| new.due().is_none() || self.is_at_item_limit(account))
         {
             // The cleanup for the earliest item may have been delayed, or scheduled by a wrong
             // clock.
             let soonest = self
                 .inventory(account)
                 .soonest
-                .filter(|_| self.is_at_limit(account));
+                .filter(|_| self.is_at_item_limit(account));
             self.schedule_cleanup(account, soonest.map_or(time, |soonest| soonest.min(time)));
         }
         for (item, sign) in [(old, -1), (new.as_ref(), 1)] {
@@ -295,7 +294,7 @@ impl<V: View> Draft<'_, V> {
         if is_unused || tally.is_some_and(|tally| logins::needs_listing(tally, rules, &place.key, &new)) {
             let tallies = &mut self.inventory_mut(account).collections;
             let tally = tallies.entry(place.collection.clone()).or_default();
-            logins::update_list(tally, Some(rules), &place.key, Some(&new));
+            logins::update_logins(tally, Some(rules), &place.key, Some(&new));
         }
         if planted!("slide-outlives-a-ban") {
             new.revision = u64::MAX;
@@ -329,7 +328,7 @@ impl<V: View> Draft<'_, V> {
 
     /// Whether one of the account's collections is at its item limit. Expired items count until
     /// cleanup, so cleanup must not be delayed.
-    pub(crate) fn is_at_limit(&self, id: &AccountId) -> bool {
+    pub(crate) fn is_at_item_limit(&self, id: &AccountId) -> bool {
         self.inventory(id).collections.iter().any(|(name, tally)| {
             let rules = self.ctx.realm.config.collections.get(name);
             // A login evicts listed sessions itself, and needs no cleanup.
@@ -354,7 +353,7 @@ impl<V: View> Draft<'_, V> {
         // A cleanup that is due now must still be due if the log clock is set back.
         let now = self.ctx.now.minus(self.ctx.doubt.unconfirmed_ms);
         let time = if time <= self.ctx.now { time.min(now) } else { time };
-        let needs_room = self.is_at_limit(id);
+        let needs_room = self.is_at_item_limit(id);
         let inventory = self.inventory_mut(id);
         let items: u64 = inventory.collections.values().map(|tally| tally.items).sum();
         // The realm's cleanup reads only deleted collections.

@@ -115,7 +115,7 @@ pub(crate) fn canonicalize_new(
         return match number {
             Ok(number)
                 if number.text == exported.text
-                    && phone::may_mean(&new.value, &number.text, &config.default_phone_region) =>
+                    && phone::matches_in_any_region(&new.value, &number.text, &config.default_phone_region) =>
             {
                 Ok(number)
             }

@@ -51,7 +51,7 @@ pub(super) fn is_international(value: &str) -> bool {
 }
 
 /// Whether this spelling means this number (E.164) in some region.
-pub(super) fn may_mean(value: &str, number: &str, default_region: &str) -> bool {
+pub(super) fn matches_in_any_region(value: &str, number: &str, default_region: &str) -> bool {
     let Ok(dialled) = dialled_digits(value) else {
         return false;
     };

@@ -9,7 +9,7 @@ use holdfast_types::{Account, AccountId, FieldViolation, Identifier, IdentifierK
 
 use crate::check::{CheckedChange, IdentifierArg};
 use crate::draft::{Draft, Effect, OpResult, Stop};
-use crate::identifiers::List;
+use crate::identifiers::IdentifierList;
 use crate::{ChangeIdentifiers, ChangeKind, Operation, View};
 
 pub(crate) fn change_identifiers<'a, V: View>(
@@ -32,7 +32,7 @@ pub(super) fn apply_changes<'a, V: View>(
 ) -> OpResult<Vec<Identifier>, V> {
     let now = draft.ctx.now;
     let unavailable = |kind: IdentifierKind, index| Refusal::IdentifierUnavailable { kind, index };
-    let mut list = List::of(&before.identifiers);
+    let mut list = IdentifierList::of(&before.identifiers);
     for change in changes {
         match change {
             CheckedChange::Add(new) => {
@@ -81,6 +81,6 @@ fn take_identifier<V: View>(
         let violation = FieldViolation::new(field, "must be another account than the one that changes");
         return Err(Stop::Rejected(Rejection::Invalid(vec![violation])));
     }
-    let taken = draft.take_from(&from, named)?;
+    let taken = draft.take_identifier_from(&from, named)?;
     taken.ok_or(Stop::Refused(Refusal::IdentifierNotFound { index }))
 }

@@ -96,7 +96,7 @@ fn finish_cleanup<V: View>(draft: &mut Draft<'_, V>, id: &AccountId, destination
         draft.inventory_mut(id).moving = None;
     }
     let (now, unconfirmed_ms) = (draft.ctx.now, draft.ctx.doubt.unconfirmed_ms);
-    let look_again = draft.is_at_limit(id).then(|| now.plus(CLEANUP_RETRY_MS));
+    let look_again = draft.is_at_item_limit(id).then(|| now.plus(CLEANUP_RETRY_MS));
     let inventory = draft.inventory_mut(id);
     inventory.due = None;
     let has_deleted = inventory.collections.values().any(|tally| tally.deleted > 0);

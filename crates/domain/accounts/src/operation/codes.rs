@@ -10,28 +10,28 @@ use holdfast_types::{
 use super::credentials::set_password;
 use super::undelete::require_undeletable;
 use crate::draft::{Draft, Effect, OpResult, Stop};
-use crate::identifiers::List;
+use crate::identifiers::IdentifierList;
 use crate::limits::VERIFICATION_CODES_MAX;
-use crate::side_effects::{end_codes, store_codes};
+use crate::side_effects::{invalidate_codes, store_codes};
 use crate::verification::{hash_of_code, hash_of_identifier, is_code, verification_code};
 use crate::{ChangeKind, NewIdentifier, NewVerification, NewVerificationCode, Redemption, Right, View, kind};
 
-const NOT_LISTED: Refusal = Refusal::IdentifierNotFound { index: 0 };
+const IDENTIFIER_NOT_FOUND: Refusal = Refusal::IdentifierNotFound { index: 0 };
 
-pub(super) fn create<'a, V: View>(
+pub(super) fn create_code<'a, V: View>(
     draft: &mut Draft<'a, V>,
     new: &'a NewVerificationCode,
 ) -> OpResult<Effect, V> {
     let (named, replaced) = draft.check.validate_new_code(new)?;
     let account = account_for_code(draft, new.purpose)?;
     let realm = draft.ctx.realm;
-    let mut list = List::of(&account.identifiers);
+    let mut list = IdentifierList::of(&account.identifiers);
     let listed = list.remove(&named);
     if let Some(listed) = &listed {
-        require_trusted(&account, listed, new.purpose)?;
+        require_trusted_address(&account, listed, new.purpose)?;
     }
     let replaced = replaced
-        .map(|old| list.remove(&old).ok_or(NOT_LISTED))
+        .map(|old| list.remove(&old).ok_or(IDENTIFIER_NOT_FOUND))
         .transpose()?;
     let pending = PendingIdentifier {
         kind: new.identifier.kind,
@@ -48,9 +48,9 @@ pub(super) fn create<'a, V: View>(
                 Some(pending),
             )
         }
-        None => return Err(Stop::Refused(NOT_LISTED)),
+        None => return Err(Stop::Refused(IDENTIFIER_NOT_FOUND)),
     };
-    let mut codes = draft.as_planned::<kind::VerificationCodes>(&account.id)?;
+    let mut codes = draft.read_planned::<kind::VerificationCodes>(&account.id)?;
     evict_if_full(&mut codes, realm, new.purpose, draft.ctx.sure_time());
     let code = verification_code(realm, &draft.request.caller, &account.id, &new.seed);
     codes.push(VerificationCode {
@@ -84,18 +84,18 @@ fn account_for_code<V: View>(draft: &mut Draft<'_, V>, purpose: CodePurpose) -> 
     Ok(account)
 }
 
-/// Whether a code with this purpose may target an identifier that the account lacks. A code that
-/// also grants access may not, if the account already has an owner.
+/// Whether a code with this purpose may target an identifier that the account lacks. That is
+/// forbidden if the code also grants access and the account already has an owner.
 fn may_add_identifier<V: View>(draft: &mut Draft<'_, V>, purpose: CodePurpose) -> OpResult<bool, V> {
     Ok(purpose.adds_identifier() && (!purpose.lets_in() || draft.credentials()?.is_empty()))
 }
 
 /// If the account has a verified identifier, a code that grants access may not go to an unverified
 /// one. That identifier may be mistyped, or belong to someone else.
-fn require_trusted(account: &Account, to: &Identifier, purpose: CodePurpose) -> Result<(), Refusal> {
+fn require_trusted_address(account: &Account, to: &Identifier, purpose: CodePurpose) -> Result<(), Refusal> {
     let has_owner = account.identifiers.iter().any(|one| one.verification.is_some());
     match purpose.lets_in() && has_owner && to.verification.is_none() {
-        true => Err(NOT_LISTED),
+        true => Err(IDENTIFIER_NOT_FOUND),
         false => Ok(()),
     }
 }
@@ -123,7 +123,7 @@ pub(super) fn redeem<V: View>(draft: &mut Draft<'_, V>, redemption: &Redemption)
     let code = consume_code(draft, &before, redemption)?;
     let mut after = before.clone();
     after.deletion = None;
-    after.identifiers = identifiers_after(draft, &before, &code)?;
+    after.identifiers = verified_identifiers(draft, &before, &code)?;
     if let Some((id, hash)) = &redemption.password {
         set_password(draft, *id, hash)?;
     }
@@ -132,7 +132,7 @@ pub(super) fn redeem<V: View>(draft: &mut Draft<'_, V>, redemption: &Redemption)
         let is_alike = |other: &VerificationCode| {
             code.purpose != CodePurpose::Verify || other.identifier == code.identifier
         };
-        end_codes(draft, &before.id, |other| {
+        invalidate_codes(draft, &before.id, |other| {
             other.purpose == code.purpose && is_alike(other)
         })?;
     }
@@ -150,7 +150,7 @@ fn consume_code<V: View>(
     account: &Account,
     redemption: &Redemption,
 ) -> OpResult<VerificationCode, V> {
-    let mut codes = draft.as_planned::<kind::VerificationCodes>(&account.id)?;
+    let mut codes = draft.read_planned::<kind::VerificationCodes>(&account.id)?;
     let is_it = |stored: &&mut VerificationCode| {
         is_code(stored, &redemption.code) && stored.purpose == redemption.purpose
     };
@@ -162,7 +162,7 @@ fn consume_code<V: View>(
         return Err(Stop::Refused(Refusal::VerificationCodeUsed));
     }
     if !code.purpose.adds_identifier() && find_by_hash(draft.ctx.realm, account, code.identifier).is_none() {
-        return Err(Stop::Refused(NOT_LISTED));
+        return Err(Stop::Refused(IDENTIFIER_NOT_FOUND));
     }
     if !code.is_valid(draft.ctx.realm, draft.ctx.log_clock) {
         return Err(Stop::Refused(Refusal::VerificationCodeExpired));
@@ -174,23 +174,23 @@ fn consume_code<V: View>(
 }
 
 /// The account's identifiers after the code's identifier is verified, and added if necessary.
-fn identifiers_after<V: View>(
+fn verified_identifiers<V: View>(
     draft: &mut Draft<'_, V>,
     account: &Account,
     code: &VerificationCode,
 ) -> OpResult<Vec<Identifier>, V> {
     let (realm, now) = (draft.ctx.realm, draft.ctx.now);
-    let mut list = List::of(&account.identifiers);
+    let mut list = IdentifierList::of(&account.identifiers);
     let replaced = code.pending.as_ref().and_then(|pending| pending.replaces);
     let replaced = replaced
-        .map(|hash| find_by_hash(realm, account, hash).ok_or(NOT_LISTED))
+        .map(|hash| find_by_hash(realm, account, hash).ok_or(IDENTIFIER_NOT_FOUND))
         .transpose()?;
     if let Some(old) = replaced {
         list.remove_claimed(&old.canonical.claim_bytes());
     }
     match (find_by_hash(realm, account, code.identifier), &code.pending) {
         (Some(own), _) => {
-            require_trusted(account, own, code.purpose)?;
+            require_trusted_address(account, own, code.purpose)?;
             let proof = Verification {
                 method: code.method.clone(),
                 time: now,
@@ -207,7 +207,7 @@ fn identifiers_after<V: View>(
             }
             list.push(wanted, replaced.cloned(), now);
         }
-        (None, _) => return Err(Stop::Refused(NOT_LISTED)),
+        (None, _) => return Err(Stop::Refused(IDENTIFIER_NOT_FOUND)),
     }
     list.finish(draft, &account.identifiers)
 }

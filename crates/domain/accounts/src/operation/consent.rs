@@ -18,7 +18,7 @@ use crate::{ChangeKind, NewConsent, NewSecrets, Row, RowKey, View, kind};
 
 pub(super) fn record_decision<V: View>(draft: &mut Draft<'_, V>, new: &NewConsent) -> OpResult<Effect, V> {
     let id = &draft.request.account;
-    let mut consents = draft.as_stored::<kind::Consents>(id)?;
+    let mut consents = draft.read_or_default::<kind::Consents>(id)?;
     let is_known = consents.decisions.iter().any(|one| one.purpose == new.purpose);
     let is_declared = draft.ctx.realm.config.purposes.contains_key(&new.purpose);
     let check = &mut draft.check;
@@ -37,7 +37,7 @@ pub(super) fn record_decision<V: View>(draft: &mut Draft<'_, V>, new: &NewConsen
     check.finish()?;
     let before = super::read_existing(draft)?;
     // A merge by release 0.3.0 may have left keys for withdrawn purposes.
-    destroy_withdrawn(draft, id, &mut consents);
+    destroy_withdrawn_keys(draft, id, &mut consents);
     match &new.key {
         Some((key_id, key)) => {
             super::require_changeable(&before)?;
@@ -73,7 +73,7 @@ pub(super) fn record_decision<V: View>(draft: &mut Draft<'_, V>, new: &NewConsen
     add_decision(&mut consents, decision);
     // The limit applies only to grants: a withdrawal must always succeed.
     if new.key.is_some() {
-        super::at_most(DECISIONS_MAX, "consents", consents.decisions.len())?;
+        super::check_count_limit(DECISIONS_MAX, "consents", consents.decisions.len())?;
     }
     store_consents(draft, id, consents);
     Ok(Effect::new(ChangeKind::Updated, Some(before.clone()), before))
@@ -84,7 +84,7 @@ pub(super) fn reapply_withdrawal<V: View>(
     key: PurposeKeyId,
 ) -> OpResult<Effect, V> {
     let before = draft.account()?.ok_or(Refusal::AccountNotFound)?;
-    let mut consents = draft.as_stored::<kind::Consents>(&before.id)?;
+    let mut consents = draft.read_or_default::<kind::Consents>(&before.id)?;
     let realm = draft.ctx.realm;
     let is_named = |one: &PurposeKey| one.id == key || every_key_of(realm, &one.purpose) == key;
     let gone = destroy_keys(draft, &before.id, &mut consents, is_named).pop();
@@ -106,7 +106,7 @@ pub(super) fn reapply_withdrawal<V: View>(
 
 /// Replaces the decisions of the request's account by imported ones. A key is kept as long as its
 /// consent was never withdrawn. `before` is `None` for a new account.
-pub(super) fn replace<V: View>(
+pub(super) fn replace_consents<V: View>(
     draft: &mut Draft<'_, V>,
     before: Option<Consents>,
     new: &NewSecrets,
@@ -127,7 +127,7 @@ pub(super) fn replace<V: View>(
     };
     for decision in decisions {
         add_decision(&mut after, decision);
-        super::at_most(DECISIONS_MAX, "consents", after.decisions.len())?;
+        super::check_count_limit(DECISIONS_MAX, "consents", after.decisions.len())?;
     }
     for purpose in &withdrawn {
         destroy_keys(draft, id, &mut after, |key| key.purpose == *purpose);
@@ -136,7 +136,7 @@ pub(super) fn replace<V: View>(
             key: every_key_of(draft.ctx.realm, purpose),
         });
     }
-    destroy_withdrawn(draft, id, &mut after);
+    destroy_withdrawn_keys(draft, id, &mut after);
     for purpose in granted_purposes(&after) {
         for key in new.consents.keys.iter().filter(|key| key.purpose == purpose) {
             if before.keys.iter().all(|old| old.id != key.id) {
@@ -161,7 +161,7 @@ pub(super) fn replace<V: View>(
             after.keys.push(derived_key(seed, purpose));
         }
     }
-    super::at_most(DECISIONS_MAX, "consents", after.keys.len())?;
+    super::check_count_limit(DECISIONS_MAX, "consents", after.keys.len())?;
     if after != before {
         store_consents(draft, id, after);
     }
@@ -183,7 +183,7 @@ fn granted_purposes(consents: &Consents) -> BTreeSet<String> {
 }
 
 /// Destroys the keys of all purposes without consent.
-fn destroy_withdrawn<V: View>(draft: &mut Draft<'_, V>, holder: &AccountId, consents: &mut Consents) {
+fn destroy_withdrawn_keys<V: View>(draft: &mut Draft<'_, V>, holder: &AccountId, consents: &mut Consents) {
     let granted = granted_purposes(consents);
     destroy_keys(draft, holder, consents, |key| !granted.contains(&key.purpose));
 }
@@ -240,7 +240,7 @@ fn add_decision(consents: &mut Consents, mut new: Decision) {
 
 /// Gives the survivor the decisions and keys of the merged account. The latest decision about each
 /// purpose then takes effect as if the survivor had made it.
-pub(super) fn merge<V: View>(
+pub(super) fn merge_consents<V: View>(
     draft: &mut Draft<'_, V>,
     merged: &AccountId,
     survivor: &AccountId,
@@ -250,14 +250,14 @@ pub(super) fn merge<V: View>(
         return Ok(());
     };
     origins(&mut moved).for_each(|origin| origin.push(merged.clone()));
-    let mut all = draft.as_stored::<kind::Consents>(survivor)?;
-    destroy_withdrawn(draft, survivor, &mut moved);
-    destroy_withdrawn(draft, survivor, &mut all);
+    let mut all = draft.read_or_default::<kind::Consents>(survivor)?;
+    destroy_withdrawn_keys(draft, survivor, &mut moved);
+    destroy_withdrawn_keys(draft, survivor, &mut all);
     all.keys.extend(moved.keys);
     all.decisions.extend(moved.decisions);
     all.decisions.sort_by_key(|one| one.time);
-    super::at_most(DECISIONS_MAX, "consents", all.decisions.len().max(all.keys.len()))?;
-    destroy_withdrawn(draft, survivor, &mut all);
+    super::check_count_limit(DECISIONS_MAX, "consents", all.decisions.len().max(all.keys.len()))?;
+    destroy_withdrawn_keys(draft, survivor, &mut all);
     for purpose in granted_purposes(&all) {
         if let Some(seed) = key_seed.filter(|_| !has_own_key(&all, &purpose)) {
             all.keys.push(derived_key(seed, purpose));
@@ -269,12 +269,12 @@ pub(super) fn merge<V: View>(
 }
 
 /// Moves decisions and keys back to the merged account, except keys that were destroyed since.
-pub(super) fn undo_merge<V: View>(
+pub(super) fn unmerge_consents<V: View>(
     draft: &mut Draft<'_, V>,
     merged: &AccountId,
     survivor: &AccountId,
 ) -> OpResult<(), V> {
-    let mut rest = draft.as_stored::<kind::Consents>(survivor)?;
+    let mut rest = draft.read_or_default::<kind::Consents>(survivor)?;
     let joint = rest.decisions.clone();
     let goes_back = |origin: &Origin| origin.last() == Some(merged);
     let mut back = Consents {
@@ -312,7 +312,7 @@ pub(super) fn undo_merge<V: View>(
                 );
             }
         }
-        destroy_withdrawn(draft, account, &mut consents);
+        destroy_withdrawn_keys(draft, account, &mut consents);
         store_consents(draft, account, consents);
     }
     Ok(())

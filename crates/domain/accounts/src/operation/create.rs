@@ -5,7 +5,7 @@ use holdfast_types::{Account, AccountState, Identifier, Refusal};
 
 use crate::check::IdentifierToAdd;
 use crate::draft::{Draft, Effect, OpResult, Stop};
-use crate::identifiers::List;
+use crate::identifiers::IdentifierList;
 use crate::{ChangeKind, NewAccount, View};
 
 pub(crate) fn create<'a, V: View>(draft: &mut Draft<'a, V>, new: &'a NewAccount) -> OpResult<Effect, V> {
@@ -38,14 +38,14 @@ pub(super) fn create_account<V: View>(
     identifiers: Vec<IdentifierToAdd<'_>>,
 ) -> OpResult<Effect, V> {
     let now = draft.ctx.now;
-    let mut list = List::default();
+    let mut list = IdentifierList::default();
     for wanted in identifiers {
         list.push(wanted, None, now);
     }
     let identifiers = list.finish(draft, &[])?;
     match new.secrets {
         Some(_) => super::imported_secrets::store(draft, new, true)?,
-        None => super::imported_credentials::add(draft, &new.credentials),
+        None => super::imported_credentials::add_imported(draft, &new.credentials),
     }
     Ok(Effect::new(
         ChangeKind::Created,

@@ -27,7 +27,7 @@ pub(crate) fn add_credential<V: View>(
     if credentials.iter().any(exists) {
         return Err(Stop::Refused(Refusal::CredentialExists));
     }
-    super::at_most(CREDENTIALS_MAX, "credentials", credentials.len() + 1)?;
+    super::check_count_limit(CREDENTIALS_MAX, "credentials", credentials.len() + 1)?;
     credentials.push(to_credential(id, new, draft.ctx.now, false));
     Ok(write_changes(draft, account, credentials))
 }
@@ -126,7 +126,7 @@ pub(super) fn set_password<V: View>(
     match credentials.iter_mut().find(|old| old.value.excludes(&value)) {
         Some(old) => replace_value(old, value, draft.ctx.now, false),
         None => {
-            super::at_most(CREDENTIALS_MAX, "credentials", credentials.len() + 1)?;
+            super::check_count_limit(CREDENTIALS_MAX, "credentials", credentials.len() + 1)?;
             let new = NewCredential {
                 display_name: String::new(),
                 value,

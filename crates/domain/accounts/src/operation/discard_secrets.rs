@@ -40,7 +40,7 @@ pub(super) fn discard<V: View>(draft: &mut Draft<'_, V>, lost: Lost) -> OpResult
     let mut after = before.clone();
     let is_restricted = may_be_a_factor && super::restriction::add_or_extend(&mut after, restriction);
     Ok(match is_restricted.then_some(ChangeKind::Updated).or(kind) {
-        Some(kind) => Effect::new(kind, Some(before), after).because("the root key was lost"),
+        Some(kind) => Effect::new(kind, Some(before), after).with_reason("the root key was lost"),
         None => Effect::none(before),
     })
 }

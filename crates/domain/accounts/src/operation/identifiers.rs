@@ -7,13 +7,13 @@ use crate::availability::quarantine_forms;
 use crate::draft::{Draft, Effect, OpResult, Stop};
 use crate::{ChangeKind, Claim, ClaimState, IdentifierOperation, IdentifierRef, RowKey, View};
 
-pub(crate) fn on_identifier<'a, V: View>(
+pub(crate) fn run_identifier_operation<'a, V: View>(
     draft: &mut Draft<'a, V>,
     operation: &'a IdentifierOperation,
 ) -> OpResult<Effect, V> {
     match operation {
         IdentifierOperation::Release(identifier) => release(draft, identifier),
-        IdentifierOperation::CreateCode(new) => codes::create(draft, new),
+        IdentifierOperation::CreateCode(new) => codes::create_code(draft, new),
         IdentifierOperation::RedeemCode(redemption) => codes::redeem(draft, redemption),
     }
 }

@@ -4,7 +4,7 @@
 use holdfast_types::{Account, AccountState, Refusal};
 
 use crate::draft::{Draft, Effect, OpResult, Stop};
-use crate::identifiers::List;
+use crate::identifiers::IdentifierList;
 use crate::operation::create::{create_account, refuse_other_spellings};
 use crate::operation::patch::patch;
 use crate::{ChangeKind, ImportEdit, ImportMode, NewAccount, View};
@@ -37,10 +37,10 @@ pub(crate) fn import<'a, V: View>(
     if mode == ImportMode::Patch {
         return patch(draft, new, &edit.remove_attributes, identifiers, found);
     }
-    super::imported_credentials::update(draft, &new.credentials)?;
+    super::imported_credentials::update_imported(draft, &new.credentials)?;
     let now = draft.ctx.now;
-    let mut had = List::of(&found.identifiers);
-    let mut list = List::default();
+    let mut had = IdentifierList::of(&found.identifiers);
+    let mut list = IdentifierList::default();
     for wanted in identifiers {
         let before = had.remove(&wanted.named);
         list.push(wanted, before, now);

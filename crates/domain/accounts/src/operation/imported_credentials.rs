@@ -6,7 +6,7 @@
 
 use holdfast_types::{Credential, CredentialValue, Millis, Totp};
 
-use super::at_most;
+use super::check_count_limit;
 use super::credentials::{replace_value, store, to_credential};
 use crate::draft::{Draft, OpResult};
 use crate::limits::CREDENTIALS_MAX;
@@ -14,7 +14,7 @@ use crate::secrets::{has_same_secrets, is_retired};
 use crate::{ImportedCredential, View, kind};
 
 /// Stores the credentials of a new account.
-pub(super) fn add<V: View>(draft: &mut Draft<'_, V>, imported: &[ImportedCredential]) {
+pub(super) fn add_imported<V: View>(draft: &mut Draft<'_, V>, imported: &[ImportedCredential]) {
     if !imported.is_empty() {
         let credentials = merge_imported(&[], imported, |_| false, draft.ctx.now);
         let account = &draft.request.account;
@@ -23,7 +23,7 @@ pub(super) fn add<V: View>(draft: &mut Draft<'_, V>, imported: &[ImportedCredent
 }
 
 /// Stores the credentials of an account that exists. Returns whether they changed anything.
-pub(super) fn update<V: View>(
+pub(super) fn update_imported<V: View>(
     draft: &mut Draft<'_, V>,
     imported: &[ImportedCredential],
 ) -> OpResult<bool, V> {
@@ -32,10 +32,10 @@ pub(super) fn update<V: View>(
     }
     let before = draft.credentials()?;
     let account = &draft.request.account;
-    let retired = draft.as_stored::<kind::Retired>(account)?;
+    let retired = draft.read_or_default::<kind::Retired>(account)?;
     let is_outdated = |value: &CredentialValue| is_retired(draft.ctx.realm, value, &retired);
     let after = merge_imported(&before, imported, is_outdated, draft.ctx.now);
-    at_most(CREDENTIALS_MAX, "credentials", after.len())?;
+    check_count_limit(CREDENTIALS_MAX, "credentials", after.len())?;
     for ImportedCredential { new, .. } in imported {
         draft.credentials_ignored += u32::from(!after.iter().any(|one| is_same(&one.value, &new.value)));
     }

@@ -6,7 +6,7 @@ use holdfast_types::{Credential, CredentialValue, LoginActivity};
 
 use super::credentials::{replace_value, to_credential};
 use crate::draft::{Draft, OpResult};
-use crate::secrets::{has_same_secrets, max_usages, raise_usage, secret_usages};
+use crate::secrets::{has_same_secrets, max_counters, raise_usage, secret_usages};
 use crate::{Context, NewAccount, NewSecrets, Row, RowKey, View, hash, kind};
 
 /// Writes the rows that differ. If the account `is_new`, no stored rows are read.
@@ -17,19 +17,19 @@ pub(super) fn store<V: View>(draft: &mut Draft<'_, V>, new: &NewAccount, is_new:
         true => Default::default(),
         false => (
             draft.credentials()?,
-            draft.as_stored::<kind::Activity>(id)?,
-            Some(draft.as_stored::<kind::Consents>(id)?),
+            draft.read_or_default::<kind::Activity>(id)?,
+            Some(draft.read_or_default::<kind::Consents>(id)?),
         ),
     };
     let has = merge_credentials(draft.ctx, &had, new, secrets);
     if has != had {
         super::store_credentials(draft, id, has);
     }
-    let later = later_logins(&activity, &secrets.activity);
+    let later = merge_login_activity(&activity, &secrets.activity);
     if later != activity {
         draft.put(RowKey::Activity(id.clone()), Row::Activity(later));
     }
-    Ok(super::consent::replace(draft, consents, secrets)?)
+    Ok(super::consent::replace_consents(draft, consents, secrets)?)
 }
 
 /// The credentials of the import item. Those that the account already has keep their ids, order and
@@ -46,7 +46,7 @@ fn merge_credentials(
         .map(|one| to_credential(one.id, &one.new, ctx.now, false))
         .collect();
     if !had.is_empty() {
-        let highest = max_usages(secret_usages(ctx.realm, had).chain(secret_usages(ctx.realm, &has)));
+        let highest = max_counters(secret_usages(ctx.realm, had).chain(secret_usages(ctx.realm, &has)));
         raise_usage(ctx.realm, &mut has, &highest);
     }
     // Reserve the credentials that the item names by id, so that no other one is matched to them.
@@ -94,7 +94,7 @@ fn update_credential(ctx: &Context<'_>, old: &Credential, new: &Credential) -> C
 
 /// Combines stored and imported login activity, keeping the newer attempts. Logins produce no
 /// change events, so a source that follows the realm may know only earlier ones.
-fn later_logins(stored: &LoginActivity, new: &LoginActivity) -> LoginActivity {
+fn merge_login_activity(stored: &LoginActivity, new: &LoginActivity) -> LoginActivity {
     let mut later = stored.clone();
     for (last, new_last) in [
         (&mut later.last_success, &new.last_success),

@@ -8,7 +8,7 @@ use crate::draft::{Draft, Effect, OpResult, Stop};
 use crate::limits::LEGAL_HOLDS_MAX;
 use crate::{ChangeKind, View};
 
-pub(super) fn place<V: View>(draft: &mut Draft<'_, V>, case_reference: &str) -> OpResult<Effect, V> {
+pub(super) fn place_hold<V: View>(draft: &mut Draft<'_, V>, case_reference: &str) -> OpResult<Effect, V> {
     draft.check.validate_new_case("case_reference", case_reference);
     draft.check.finish()?;
     // A legal hold can also be placed on an account that is pending deletion.
@@ -23,11 +23,11 @@ pub(super) fn place<V: View>(draft: &mut Draft<'_, V>, case_reference: &str) -> 
         kept_revision: None,
     });
     holds.sort_by(|one, other| one.case_reference.cmp(&other.case_reference));
-    super::at_most(LEGAL_HOLDS_MAX, "legal_holds", holds.len())?;
+    super::check_count_limit(LEGAL_HOLDS_MAX, "legal_holds", holds.len())?;
     Ok(Effect::new(ChangeKind::Updated, Some(before), after))
 }
 
-pub(super) fn lift<V: View>(draft: &mut Draft<'_, V>, case_reference: &str) -> OpResult<Effect, V> {
+pub(super) fn lift_hold<V: View>(draft: &mut Draft<'_, V>, case_reference: &str) -> OpResult<Effect, V> {
     draft.check.validate_case("case_reference", case_reference);
     draft.check.finish()?;
     let before = super::read_existing(draft)?;

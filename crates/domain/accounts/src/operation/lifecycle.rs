@@ -4,18 +4,18 @@ use super::{legal_hold, merge, purge, restriction};
 use crate::draft::{Draft, Effect, OpResult};
 use crate::{ChangeKind, Lifecycle, View};
 
-pub(crate) fn lifecycle<V: View>(draft: &mut Draft<'_, V>, change: &Lifecycle) -> OpResult<Effect, V> {
+pub(crate) fn run_lifecycle<V: View>(draft: &mut Draft<'_, V>, change: &Lifecycle) -> OpResult<Effect, V> {
     match change {
         Lifecycle::AddRestriction(new) => restriction::add(draft, new),
         Lifecycle::RemoveRestriction { code, etag } => restriction::remove(draft, code, etag.as_deref()),
         Lifecycle::EndRestrictions { deadline } => restriction::remove_expired(draft, *deadline),
         Lifecycle::EndSessions { .. } => end_sessions(draft),
-        Lifecycle::PlaceLegalHold { case_reference } => legal_hold::place(draft, case_reference),
-        Lifecycle::LiftLegalHold { case_reference } => legal_hold::lift(draft, case_reference),
+        Lifecycle::PlaceLegalHold { case_reference } => legal_hold::place_hold(draft, case_reference),
+        Lifecycle::LiftLegalHold { case_reference } => legal_hold::lift_hold(draft, case_reference),
         Lifecycle::PurgeNow { etag } => purge::purge_now(draft, etag.as_deref()),
         Lifecycle::MergeAccount { merged, key_seed } => merge::merge(draft, merged, key_seed.as_ref()),
-        Lifecycle::UndoMerge => merge::undo(draft),
-        Lifecycle::EndMerge { deadline } => merge::finalize(draft, *deadline),
+        Lifecycle::UndoMerge => merge::undo_merge(draft),
+        Lifecycle::EndMerge { deadline } => merge::finalize_merge(draft, *deadline),
     }
 }
 

@@ -16,9 +16,9 @@ use holdfast_types::{
     MergeObstacle, Millis, Refusal, Rejection, Restriction, Secret,
 };
 
-use super::{at_most, consent, credentials, restriction};
+use super::{check_count_limit, consent, credentials, restriction};
 use crate::draft::{Draft, Effect, OpResult, Stop};
-use crate::identifiers::List;
+use crate::identifiers::IdentifierList;
 use crate::limits::{CREDENTIALS_MAX, MERGES_MAX, RESTRICTIONS_MAX};
 use crate::secrets::is_retired;
 use crate::{ChangeKind, DueAction, DueKey, Moved, Remains, Row, RowKey, View, items, kind};
@@ -41,15 +41,15 @@ pub(super) fn merge<V: View>(
     }
     let survivor = super::read_changeable(draft, None)?;
     let other = read_mergeable(draft, &merged)?;
-    let mut all_remains = draft.as_stored::<kind::Remains>(&survivor.id)?;
-    at_most(MERGES_MAX, "merges", all_remains.len() + 1)?;
-    items::merge(draft, &other.id, &survivor.id)?;
-    consent::merge(draft, &other.id, &survivor.id, key_seed)?;
+    let mut all_remains = draft.read_or_default::<kind::Remains>(&survivor.id)?;
+    check_count_limit(MERGES_MAX, "merges", all_remains.len() + 1)?;
+    items::merge_items(draft, &other.id, &survivor.id)?;
+    consent::merge_consents(draft, &other.id, &survivor.id, key_seed)?;
     let mut after = survivor.clone();
     let mut remains = Remains {
         account: other.clone(),
         credentials: Vec::new(),
-        activity: draft.as_planned::<kind::Activity>(&other.id)?,
+        activity: draft.read_planned::<kind::Activity>(&other.id)?,
         moved: Moved::default(),
     };
     move_credentials(draft, &survivor.id, &mut remains)?;
@@ -65,15 +65,15 @@ pub(super) fn merge<V: View>(
             &after.restrictions,
         );
     }
-    at_most(RESTRICTIONS_MAX, "restrictions", after.restrictions.len())?;
+    check_count_limit(RESTRICTIONS_MAX, "restrictions", after.restrictions.len())?;
     let mut emptied = other.emptied();
     emptied.merge = Some(Merge {
         survivor: survivor.id.clone(),
         undo_time: Some(draft.ctx.now.plus(draft.ctx.realm.config.deletion_grace_ms)),
     });
     let identifiers = join_identifiers(&survivor.identifiers, &other.identifiers);
-    draft.change_other(ChangeKind::Merged, other, emptied);
-    after.identifiers = List::of(&identifiers).finish(draft, &survivor.identifiers)?;
+    draft.change_other_account(ChangeKind::Merged, other, emptied);
+    after.identifiers = IdentifierList::of(&identifiers).finish(draft, &survivor.identifiers)?;
     draft.delete(RowKey::Activity(merged.clone()));
     draft.delete(RowKey::VerificationCodes(merged));
     all_remains.push(remains);
@@ -97,7 +97,7 @@ fn read_mergeable<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> OpResult
         return forbidden(MergeObstacle::LegalHold);
     }
     // Other accounts were merged into this one, and their undo data would have to move, too.
-    if !draft.as_stored::<kind::Remains>(id)?.is_empty() {
+    if !draft.read_or_default::<kind::Remains>(id)?.is_empty() {
         return forbidden(MergeObstacle::HasMerges);
     }
     Ok(account)
@@ -125,7 +125,7 @@ fn move_credentials<V: View>(
     if !moved.is_empty() {
         remains.moved.credentials = moved.iter().map(|credential| credential.id).collect();
         credentials.extend(moved);
-        at_most(CREDENTIALS_MAX, "credentials", credentials.len())?;
+        check_count_limit(CREDENTIALS_MAX, "credentials", credentials.len())?;
         store_sorted(draft, survivor, credentials);
     }
     remains.credentials = kept;
@@ -183,7 +183,7 @@ fn join_identifiers(survivor: &[Identifier], other: &[Identifier]) -> Vec<Identi
     survivor.iter().cloned().chain(moved).collect()
 }
 
-pub(super) fn undo<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Effect, V> {
+pub(super) fn undo_merge<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Effect, V> {
     draft.check.finish()?;
     let forbidden = |obstacle| Err(Stop::Refused(Refusal::MergeForbidden(obstacle)));
     let before = draft.account()?.ok_or(Refusal::AccountNotFound)?;
@@ -193,7 +193,7 @@ pub(super) fn undo<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Effect, V> {
     if merge.undo_time.is_none_or(|time| draft.ctx.sure_time() >= time) {
         return forbidden(MergeObstacle::Final);
     }
-    let mut all_remains = draft.as_stored::<kind::Remains>(&merge.survivor)?;
+    let mut all_remains = draft.read_or_default::<kind::Remains>(&merge.survivor)?;
     let at = all_remains
         .iter()
         .position(|remains| remains.account.id == before.id);
@@ -201,8 +201,8 @@ pub(super) fn undo<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Effect, V> {
         // The survivor was purged, and the undo data with it.
         return forbidden(MergeObstacle::Final);
     };
-    items::undo_merge(draft, &before.id, &survivor.id)?;
-    consent::undo_merge(draft, &before.id, &survivor.id)?;
+    items::unmerge_items(draft, &before.id, &survivor.id)?;
+    consent::unmerge_consents(draft, &before.id, &survivor.id)?;
     let remains = all_remains.remove(at);
     if remains.activity != LoginActivity::default() {
         let activity = Row::Activity(remains.activity.clone());
@@ -211,12 +211,12 @@ pub(super) fn undo<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Effect, V> {
     return_credentials(draft, &survivor.id, &remains)?;
     let mut rest = survivor.clone();
     let mut after = split_account(&mut rest, remains, &mut all_remains, before.update_time);
-    store_remains(draft, &survivor.id, all_remains);
+    store_undo_data(draft, &survivor.id, all_remains);
     // The survivor's holds also covered the data that goes back. Without them, the data could now
     // be purged.
     after.legal_holds.clone_from(&rest.legal_holds);
-    draft.change_other(ChangeKind::MergeUndone, survivor, rest);
-    after.identifiers = List::of(&after.identifiers).finish(draft, &[])?;
+    draft.change_other_account(ChangeKind::MergeUndone, survivor, rest);
+    after.identifiers = IdentifierList::of(&after.identifiers).finish(draft, &[])?;
     Ok(Effect::new(ChangeKind::MergeUndone, Some(before), after))
 }
 
@@ -227,7 +227,7 @@ fn return_credentials<V: View>(
     remains: &Remains,
 ) -> OpResult<(), V> {
     let is_moved = |one: &Credential| remains.moved.credentials.contains(&one.id);
-    let retired = draft.as_stored::<kind::Retired>(survivor)?;
+    let retired = draft.read_or_default::<kind::Retired>(survivor)?;
     // The survivor had the same secret, and has replaced or revoked it since.
     let is_current = |one: &&Credential| !is_retired(draft.ctx.realm, &one.value, &retired);
     let mut credentials: Vec<Credential> = remains.credentials.iter().filter(is_current).cloned().collect();
@@ -300,7 +300,7 @@ fn split_account(
 
 /// Deletes the undo data of a merge once its deadline has passed. The account itself does not
 /// change.
-pub(super) fn finalize<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> OpResult<Effect, V> {
+pub(super) fn finalize_merge<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> OpResult<Effect, V> {
     draft.check.finish()?;
     let account = draft.account()?.ok_or(Refusal::AccountNotFound)?;
     let due = |deadline| DueKey {
@@ -320,9 +320,9 @@ pub(super) fn finalize<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> O
         let later = due(draft.ctx.now.plus(HOLD_RECHECK_MS));
         draft.put(RowKey::Due(later), Row::Due(DueAction::EndMerge));
     } else {
-        let mut all_remains = draft.as_stored::<kind::Remains>(&merge.survivor)?;
+        let mut all_remains = draft.read_or_default::<kind::Remains>(&merge.survivor)?;
         all_remains.retain(|remains| remains.account.id != account.id);
-        store_remains(draft, &merge.survivor, all_remains);
+        store_undo_data(draft, &merge.survivor, all_remains);
         items::end_merge(draft, &account.id)?;
     }
     Ok(Effect::none(account))
@@ -337,7 +337,7 @@ fn store_sorted<V: View>(draft: &mut Draft<'_, V>, account: &AccountId, mut cred
     credentials::store(draft, account, credentials);
 }
 
-fn store_remains<V: View>(draft: &mut Draft<'_, V>, survivor: &AccountId, remains: Vec<Remains>) {
+fn store_undo_data<V: View>(draft: &mut Draft<'_, V>, survivor: &AccountId, remains: Vec<Remains>) {
     let key = RowKey::Remains(survivor.clone());
     if remains.is_empty() {
         draft.delete(key);

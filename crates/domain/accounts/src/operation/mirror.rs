@@ -15,7 +15,7 @@ use super::create::{build_account, refuse_other_spellings};
 use super::restore::{check_times, restore_times};
 use crate::check::IdentifierToAdd;
 use crate::draft::{Draft, Effect, OpResult, Stop};
-use crate::identifiers::List;
+use crate::identifiers::IdentifierList;
 use crate::{
     ChangeKind, Mirroring, NewAccount, NewVerification, Past, Row, RowKey, SourceRow, View, event, kind,
 };
@@ -52,7 +52,7 @@ pub(crate) fn mirror<'a, V: View>(draft: &mut Draft<'a, V>, mirroring: &'a Mirro
             account
         };
         let (own, of_source) = (found.as_ref().map(in_force), in_force(&after));
-        require_equal(draft, own.as_ref(), &of_source, lacks_a_use)?;
+        reject_differences(draft, own.as_ref(), &of_source, lacks_a_use)?;
         return Ok(Effect {
             refusal,
             ..Effect::none(found.unwrap_or(after))
@@ -92,7 +92,7 @@ fn source_lacks_code_use(stored: &[Credential], new: &NewAccount) -> bool {
 }
 
 /// Finishes a comparison: rejects the request with the differing fields, if there are any.
-fn require_equal<V: View>(
+fn reject_differences<V: View>(
     draft: &mut Draft<'_, V>,
     found: Option<&Account>,
     after: &Account,
@@ -136,7 +136,7 @@ fn differing_parts<V: View>(
             }
         }
         "consents" => {
-            let stored = draft.as_stored::<kind::Consents>(id)?.decisions;
+            let stored = draft.read_or_default::<kind::Consents>(id)?.decisions;
             match draft.written(&RowKey::Consents(id.clone())) {
                 Some(Some(Row::Consents(source))) => parts::diff_consents(&stored, &source.decisions),
                 _ => parts::diff_consents(&stored, &[]),
@@ -184,7 +184,7 @@ fn copy_source_row<'a, V: View>(
         .restrictions
         .retain(|one| one.is_in_force(draft.ctx.log_clock));
     if let Some(found) = found {
-        keep_history(found, &mut after, &wanted);
+        keep_field_metadata(found, &mut after, &wanted);
     }
     after.create_time = past.create_time.unwrap_or(after.create_time);
     restore_times(&mut after, &wanted, past);
@@ -201,7 +201,7 @@ fn claim_available<V: View>(
 ) -> OpResult<WithRefusal<Vec<Identifier>>, V> {
     let (mut taken, mut first) = (Vec::new(), None);
     loop {
-        let mut list = List::default();
+        let mut list = IdentifierList::default();
         for one in wanted.iter().filter(|one| !taken.contains(&one.index)) {
             list.push(one.clone(), None, draft.ctx.now);
         }
@@ -216,8 +216,9 @@ fn claim_available<V: View>(
     }
 }
 
-/// Keeps the metadata of unchanged fields, such as their times, which a source usually lacks.
-fn keep_history(found: &Account, after: &mut Account, wanted: &[IdentifierToAdd<'_>]) {
+/// Keeps the stored metadata of unchanged fields, such as their times, which a source usually
+/// lacks.
+fn keep_field_metadata(found: &Account, after: &mut Account, wanted: &[IdentifierToAdd<'_>]) {
     (after.revision, after.create_time, after.update_time) =
         (found.revision, found.create_time, found.update_time);
     after.legal_holds.clone_from(&found.legal_holds);
@@ -270,7 +271,7 @@ fn mirror_deletion<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> OpResu
         purged: false,
     };
     let after = Account {
-        identifiers: List::default().finish(draft, &found.identifiers)?,
+        identifiers: IdentifierList::default().finish(draft, &found.identifiers)?,
         deletion: found.deletion.or(Some(deletion)),
         ..found.clone()
     };

@@ -47,11 +47,11 @@ pub(crate) use credentials::{
 pub(crate) use delete::delete;
 pub(crate) use expire::expire;
 pub(crate) use expire_session::expire_session;
-pub(crate) use identifiers::on_identifier;
+pub(crate) use identifiers::run_identifier_operation;
 pub(crate) use import::import;
-pub(crate) use lifecycle::lifecycle;
+pub(crate) use lifecycle::run_lifecycle;
 pub(crate) use mirror::mirror;
-pub(crate) use privacy::privacy;
+pub(crate) use privacy::run_privacy_change;
 pub(crate) use purge::purge;
 pub(crate) use record_login::record_login;
 pub use record_login::{LOCKED_OUT, LOCKOUT_REASON};
@@ -169,7 +169,7 @@ fn build_restrictions<V: View>(
 }
 
 /// Refuses a change after which a count would exceed its limit. `what` names the limit.
-pub(crate) fn at_most(limit: usize, what: &str, actual: usize) -> Result<(), Refusal> {
+pub(crate) fn check_count_limit(limit: usize, what: &str, actual: usize) -> Result<(), Refusal> {
     if actual <= limit {
         return Ok(());
     }

@@ -12,10 +12,10 @@ use std::collections::BTreeSet;
 
 use holdfast_types::{Account, AttributeValue, Identifier, Millis, Refusal};
 
-use super::at_most;
+use super::check_count_limit;
 use crate::check::IdentifierToAdd;
 use crate::draft::{Draft, Effect, OpResult, Stop};
-use crate::identifiers::List;
+use crate::identifiers::IdentifierList;
 use crate::limits::{LABELS_MAX, RESTRICTIONS_MAX};
 use crate::{ChangeKind, NewAccount, View};
 
@@ -51,10 +51,10 @@ pub(super) fn patch<V: View>(
         .attributes
         .retain(|name, _| !remove_attributes.contains(name));
     after.labels.extend(item.labels.clone());
-    at_most(LABELS_MAX, "labels", after.labels.len())?;
+    check_count_limit(LABELS_MAX, "labels", after.labels.len())?;
     let had = found.restrictions.iter().map(|restriction| &restriction.code);
     let codes: BTreeSet<String> = had.chain(&item.restrictions).cloned().collect();
-    at_most(RESTRICTIONS_MAX, "restrictions", codes.len())?;
+    check_count_limit(RESTRICTIONS_MAX, "restrictions", codes.len())?;
     after.restrictions =
         super::build_restrictions(draft, &codes, &item.restriction_terms, &found.restrictions);
     for had in &found.restrictions {
@@ -63,7 +63,7 @@ pub(super) fn patch<V: View>(
             new.expire_time = had.expire_time.and(had.expire_time.max(new.expire_time));
         }
     }
-    let mut list = List::of(&found.identifiers);
+    let mut list = IdentifierList::of(&found.identifiers);
     for wanted in identifiers {
         let before = list.remove(&wanted.named);
         // Older rules may have let the account have the same identifier twice.
@@ -77,7 +77,7 @@ pub(super) fn patch<V: View>(
     }
     after.identifiers = list.finish(draft, &found.identifiers)?;
     keep_verify_times(&mut after.identifiers, &found.identifiers, now);
-    let has_new_credentials = super::imported_credentials::update(draft, &item.credentials)?;
+    let has_new_credentials = super::imported_credentials::update_imported(draft, &item.credentials)?;
     if after != found {
         return Ok(Effect::new(ChangeKind::Updated, Some(found), after));
     }

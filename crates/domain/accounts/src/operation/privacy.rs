@@ -4,7 +4,7 @@ use super::{consent, delete, purge, reinstate};
 use crate::draft::{Draft, Effect, OpResult};
 use crate::{ChangeKind, Privacy, View, retention};
 
-pub(crate) fn privacy<V: View>(draft: &mut Draft<'_, V>, change: &Privacy) -> OpResult<Effect, V> {
+pub(crate) fn run_privacy_change<V: View>(draft: &mut Draft<'_, V>, change: &Privacy) -> OpResult<Effect, V> {
     match change {
         Privacy::Consent(new) => consent::record_decision(draft, new),
         Privacy::GiveUp(lost) => super::discard_secrets::discard(draft, *lost),
@@ -22,7 +22,7 @@ fn apply_retention<V: View>(draft: &mut Draft<'_, V>, may_delete: bool) -> OpRes
     let (before, ctx) = (super::read_existing(draft)?, draft.ctx);
     let rules = &ctx.realm.config.retention;
     if may_delete && retention::is_inactive(draft, &before)? {
-        return Ok(delete(draft, None)?.because("the account was inactive for too long"));
+        return Ok(delete(draft, None)?.with_reason("the account was inactive for too long"));
     }
     let names = retention::expired_attributes(rules, &before, ctx.sure_time());
     if names.is_empty() {
@@ -30,5 +30,5 @@ fn apply_retention<V: View>(draft: &mut Draft<'_, V>, may_delete: bool) -> OpRes
     }
     let mut after = before.clone();
     after.attributes.retain(|name, _| !names.contains(name));
-    Ok(Effect::new(ChangeKind::Updated, Some(before), after).because("the attributes have expired"))
+    Ok(Effect::new(ChangeKind::Updated, Some(before), after).with_reason("the attributes have expired"))
 }

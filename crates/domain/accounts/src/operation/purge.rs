@@ -9,7 +9,7 @@ use holdfast_markers::reached;
 use holdfast_types::{Account, AccountState, Deletion, Millis, Refusal};
 
 use crate::draft::{Draft, Effect, OpResult, Stop};
-use crate::identifiers::List;
+use crate::identifiers::IdentifierList;
 use crate::operation::create::create_account;
 use crate::{ChangeKind, DueAction, DueKey, NewAccount, RowKey, View, kind};
 
@@ -94,7 +94,7 @@ fn erase_data<V: View>(
     deletion: Option<Deletion>,
 ) -> OpResult<Effect, V> {
     let after = Account {
-        identifiers: List::default().finish(draft, &before.identifiers)?,
+        identifiers: IdentifierList::default().finish(draft, &before.identifiers)?,
         deletion,
         ..before.emptied()
     };

@@ -41,7 +41,7 @@ pub(crate) fn record_login<'a, V: View>(draft: &mut Draft<'a, V>, login: &'a Log
         method: login.method.clone(),
         time: login.time.unwrap_or(draft.ctx.now),
     };
-    let before = draft.as_planned::<kind::Activity>(id)?;
+    let before = draft.read_planned::<kind::Activity>(id)?;
     let mut activity = before.clone();
     use_credentials(draft, login, attempt.time, &mut activity)?;
     // An attempt with a time in the future would keep failures from being counted until then.
@@ -65,7 +65,7 @@ pub(crate) fn record_login<'a, V: View>(draft: &mut Draft<'a, V>, login: &'a Log
         let account = super::read_existing(draft)?;
         match with_lockout(draft.ctx, &account) {
             Some(restricted) => {
-                Effect::new(ChangeKind::Updated, Some(account), restricted).because(LOCKOUT_REASON)
+                Effect::new(ChangeKind::Updated, Some(account), restricted).with_reason(LOCKOUT_REASON)
             }
             None => Effect::none(account),
         }

@@ -6,7 +6,7 @@ use holdfast_types::{CaseId, LegalHold};
 
 use super::{credentials, restriction};
 use crate::draft::{Draft, Effect, OpResult};
-use crate::identifiers::List;
+use crate::identifiers::IdentifierList;
 use crate::{ChangeKind, Reinstatement, View};
 
 pub(super) fn reinstate<V: View>(draft: &mut Draft<'_, V>, later: &Reinstatement) -> OpResult<Effect, V> {
@@ -38,7 +38,7 @@ pub(super) fn reinstate<V: View>(draft: &mut Draft<'_, V>, later: &Reinstatement
         credentials::store(draft, &before.id, kept);
     }
     if !later.removed.is_empty() {
-        let mut list = List::of(&before.identifiers);
+        let mut list = IdentifierList::of(&before.identifiers);
         for one in &later.removed {
             list.remove_claimed(&one.claim_bytes());
         }

@@ -33,7 +33,7 @@ pub(super) fn add<V: View>(draft: &mut Draft<'_, V>, new: &NewRestriction) -> Op
             case_reference: new.case_reference.clone(),
         },
     );
-    super::at_most(RESTRICTIONS_MAX, "restrictions", after.restrictions.len())?;
+    super::check_count_limit(RESTRICTIONS_MAX, "restrictions", after.restrictions.len())?;
     Ok(Effect::new(ChangeKind::Updated, Some(before), after))
 }
 
@@ -42,7 +42,7 @@ pub(super) fn remove<V: View>(
     code: &str,
     etag: Option<&str>,
 ) -> OpResult<Effect, V> {
-    draft.check.validate_code(code);
+    draft.check.validate_restriction_code(code);
     draft.check.finish()?;
     let before = read_restrictable(draft, etag)?;
     let mut after = before.clone();

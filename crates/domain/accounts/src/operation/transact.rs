@@ -3,8 +3,8 @@
 //! A condition that fails is a refusal, and so is recorded. Unlike the etag of an account, it could
 //! hold later: an absent item can be created, and an existing one can expire.
 //!
-//! Each account in the transaction is a [`Participant`]. All participants complete a stage before
-//! any starts the next, and their rows are written in one plan.
+//! Each account in the transaction is an [`AccountPart`]. All parts complete a stage before any
+//! starts the next, and their rows are written in one plan.
 
 mod sessions;
 mod steps;
@@ -12,7 +12,7 @@ mod steps;
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, AccountId, AccountState, FieldViolation, ItemObstacle, Refusal, Rejection};
 
-use self::steps::Progress;
+use self::steps::StepResults;
 use crate::draft::{Draft, Effect, OpResult, Stop};
 use crate::evaluate::check_limits;
 use crate::items::require_usable;
@@ -36,30 +36,30 @@ pub(crate) fn transact<'a, V: View>(
         .check
         .validate_transaction(transaction, draft.request.account.is_realm());
     draft.check.finish()?;
-    let (parties, mut progress) = (participants(draft, transaction)?, Progress::default());
+    let (parties, mut progress) = (participants(draft, transaction)?, StepResults::default());
     // Read all rows before anything can be refused, so that disk reads are batched.
-    run_stage(&parties, |party| party.read_rows(draft))?;
-    run_stage(&parties, |party| party.check(draft))?;
+    for_each_part(&parties, |party| party.read_rows(draft))?;
+    for_each_part(&parties, |party| party.check_preconditions(draft))?;
     // Deletes and takes come first, so that a unique key can go from one account to another.
     for deletes in [true, false] {
-        run_stage(&parties, |party| party.run_steps(draft, deletes, &mut progress))?;
+        for_each_part(&parties, |party| party.run_steps(draft, deletes, &mut progress))?;
     }
     for key in std::mem::take(&mut progress.logins) {
-        draft.make_room_for(&key)?;
+        draft.evict_sessions_for(&key)?;
     }
-    super::at_most(HELD_BYTES_MAX, "held_bytes", draft.held_item_bytes() as usize)?;
+    super::check_count_limit(HELD_BYTES_MAX, "held_bytes", draft.held_item_bytes() as usize)?;
     // Limits are checked after all steps, so that a transaction may add one item and delete
     // another.
-    run_stage(&parties, |party| {
+    for_each_part(&parties, |party| {
         Ok(party
             .steps()
             .try_for_each(|(_, step, key)| steps::check_limits(draft, step, key))?)
     })?;
     if !transaction.parts.is_empty() {
         reached!("items.transaction-with-parts");
-        run_stage(&parties, |party| party.update(draft, &mut progress))?;
+        for_each_part(&parties, |party| party.update(draft, &mut progress))?;
     }
-    super::at_most(
+    super::check_count_limit(
         REWRITTEN_BYTES_MAX,
         "rewritten_bytes",
         progress.rewritten_bytes as usize,
@@ -82,7 +82,7 @@ pub(crate) fn transact<'a, V: View>(
         let mut after = before.clone();
         let mut kind = ChangeKind::Updated;
         if let Some(update) = &transaction.update {
-            super::update::apply(draft, update, &mut after);
+            super::update::apply_field_updates(draft, update, &mut after);
         }
         if let Some(changes) = identifiers {
             after.identifiers = super::change_identifiers::apply_changes(draft, changes, &before)?;
@@ -102,15 +102,15 @@ pub(crate) fn transact<'a, V: View>(
 fn participants<'t, V: View>(
     draft: &mut Draft<'_, V>,
     transaction: &'t Transaction,
-) -> OpResult<Vec<Participant<'t>>, V> {
+) -> OpResult<Vec<AccountPart<'t>>, V> {
     if transaction.parts.is_empty() {
         let id = match transaction.steps.first().filter(|_| transaction.by_key) {
             Some(step) => find_owner(draft, step)?,
             None => draft.request.account.clone(),
         };
-        return Ok(vec![Participant::new(None, id, transaction)]);
+        return Ok(vec![AccountPart::new(None, id, transaction)]);
     }
-    let mut parties: Vec<Participant<'_>> = Vec::with_capacity(transaction.parts.len());
+    let mut parties: Vec<AccountPart<'_>> = Vec::with_capacity(transaction.parts.len());
     for (at, part) in (0..).zip(&transaction.parts) {
         // Only the stored ids show that two spellings of a UUID are one account.
         let id = draft.stored_id(part.account.as_ref().unwrap_or(&draft.request.account))?;
@@ -119,7 +119,7 @@ fn participants<'t, V: View>(
             let violation = FieldViolation::new(format!("parts[{at}].name"), why);
             return Err(Rejection::Invalid(vec![violation]).into());
         }
-        parties.push(Participant::new(Some(at), id, &part.transaction));
+        parties.push(AccountPart::new(Some(at), id, &part.transaction));
     }
     Ok(parties)
 }
@@ -144,10 +144,10 @@ fn find_owner<V: View>(draft: &mut Draft<'_, V>, step: &ItemStep) -> OpResult<Ac
     Err(Refusal::Item { index, obstacle }.into())
 }
 
-/// Runs one stage for all participants. A refusal names its part of the transaction.
-fn run_stage<E>(
-    parties: &[Participant<'_>],
-    mut stage: impl FnMut(&Participant<'_>) -> Result<(), Stop<E>>,
+/// Runs one stage for all parts of the transaction. A refusal names the part that caused it.
+fn for_each_part<E>(
+    parties: &[AccountPart<'_>],
+    mut stage: impl FnMut(&AccountPart<'_>) -> Result<(), Stop<E>>,
 ) -> Result<(), Stop<E>> {
     parties
         .iter()
@@ -155,7 +155,7 @@ fn run_stage<E>(
 }
 
 /// One account, and what a transaction does in it.
-struct Participant<'t> {
+struct AccountPart<'t> {
     /// The position of this account's part, if the transaction has parts.
     part: Option<u32>,
     /// The account's id in its stored spelling.
@@ -165,14 +165,14 @@ struct Participant<'t> {
     keys: Vec<ItemKey>,
 }
 
-impl<'t> Participant<'t> {
+impl<'t> AccountPart<'t> {
     fn new(part: Option<u32>, id: AccountId, transaction: &'t Transaction) -> Self {
         let keys = transaction
             .steps
             .iter()
             .map(|step| ItemKey::new(&id, &step.place))
             .collect();
-        Participant {
+        AccountPart {
             part,
             id,
             transaction,
@@ -209,7 +209,7 @@ impl<'t> Participant<'t> {
     }
 
     /// Checks the account's state, its etag and the conditions.
-    fn check<V: View>(&self, draft: &mut Draft<'_, V>) -> OpResult<(), V> {
+    fn check_preconditions<V: View>(&self, draft: &mut Draft<'_, V>) -> OpResult<(), V> {
         if self.transaction.create.is_some() {
             return draft
                 .open_items(&self.id)?
@@ -269,7 +269,7 @@ impl<'t> Participant<'t> {
         &self,
         draft: &mut Draft<'_, V>,
         deletes: bool,
-        progress: &mut Progress,
+        progress: &mut StepResults,
     ) -> OpResult<(), V> {
         for step @ (_, ItemStep { action, .. }, key) in self.steps() {
             if matches!(action, ItemAction::Delete | ItemAction::Take) != deletes {
@@ -289,17 +289,17 @@ impl<'t> Participant<'t> {
     }
 
     /// Changes the fields of a part's account, and records the part's result.
-    fn update<V: View>(&self, draft: &mut Draft<'_, V>, progress: &mut Progress) -> OpResult<(), V> {
+    fn update<V: View>(&self, draft: &mut Draft<'_, V>, progress: &mut StepResults) -> OpResult<(), V> {
         // At this point, an account is absent only if the transaction creates it.
         let mut revision = draft.open_items(&self.id)?.map_or(1, |account| account.revision);
         if let Some(update) = &self.transaction.update {
             let before = draft.account_by_id(&self.id)?.ok_or(Refusal::AccountNotFound)?;
             let mut after = before.clone();
-            super::update::apply(draft, update, &mut after);
+            super::update::apply_field_updates(draft, update, &mut after);
             check_limits(Some(&before), &after, draft.record_bytes_max())?;
             // A legal hold may keep the record as it was.
             progress.rewritten_bytes += record_bytes(&before).max(record_bytes(&after));
-            draft.change_other(ChangeKind::Updated, before, after);
+            draft.change_other_account(ChangeKind::Updated, before, after);
             revision += 1;
         }
         let item_revision = draft.inventory(&self.id).revision;

@@ -10,12 +10,12 @@ pub(crate) fn update<V: View>(draft: &mut Draft<'_, V>, update: &Update) -> OpRe
     draft.check.finish()?;
     let before = super::read_changeable(draft, update.etag.as_deref())?;
     let mut after = before.clone();
-    apply(draft, update, &mut after);
+    apply_field_updates(draft, update, &mut after);
     Ok(Effect::new(ChangeKind::Updated, Some(before), after))
 }
 
 /// Gives the account the fields of a checked update.
-pub(super) fn apply<V: View>(draft: &Draft<'_, V>, update: &Update, after: &mut Account) {
+pub(super) fn apply_field_updates<V: View>(draft: &Draft<'_, V>, update: &Update, after: &mut Account) {
     let now = draft.ctx.now;
     if let Some(name) = &update.display_name {
         after.display_name.clone_from(name);

@@ -235,8 +235,8 @@ pub enum SessionAction {
     },
 }
 
-// The matches in these methods have no catch-all, so that a new action must state its rights and
-// its feature.
+// The `match` expressions in these methods have no wildcard, so that a new action must state its
+// rights and its feature.
 impl ItemAction {
     /// Whether the caller must have the right to read the collection.
     pub fn needs_read_right(&self) -> bool {
@@ -315,7 +315,7 @@ impl Expiry {
 pub struct Tidy {
     /// The revision of the inventory that the scan has seen.
     pub revision: u64,
-    /// The scan began after this item.
+    /// The scan began after this item. `None`: it began at the first item.
     pub after: Option<ItemPlace>,
     /// The scan ended with this item. `None`: there are no more.
     pub through: Option<ItemPlace>,

@@ -14,13 +14,13 @@ use crate::{Row, RowKey, View, kind};
 /// Invalidates the codes that a change of the account's record makes obsolete. A deletion or
 /// undeletion invalidates all. Adding or removing an identifier invalidates its codes, so a code
 /// does not work again when its address is added back.
-pub(super) fn after_change<V: View>(
+pub(super) fn invalidate_after_change<V: View>(
     draft: &mut Draft<'_, V>,
     before: &Account,
     after: &Account,
 ) -> OpResult<(), V> {
     if before.deletion != after.deletion {
-        return end_codes(draft, &after.id, |_| true);
+        return invalidate_codes(draft, &after.id, |_| true);
     }
     if before.identifiers == after.identifiers {
         return Ok(());
@@ -40,7 +40,7 @@ pub(super) fn after_change<V: View>(
     if changed.is_empty() {
         return Ok(());
     }
-    end_codes(draft, &after.id, |code| {
+    invalidate_codes(draft, &after.id, |code| {
         let replaced = code.pending.as_ref().and_then(|pending| pending.replaces);
         changed.contains(&code.identifier) || replaced.is_some_and(|old| changed.contains(&old))
     })
@@ -49,7 +49,7 @@ pub(super) fn after_change<V: View>(
 /// Invalidates the codes that a new or revoked password makes obsolete: the person whom the owner
 /// wants to lock out may have any of them. `first` is set if the account had no password. It is
 /// then signing up, and its addresses still have to be verified.
-pub(super) fn after_new_password<V: View>(
+pub(super) fn invalidate_after_password<V: View>(
     draft: &mut Draft<'_, V>,
     account: &AccountId,
     first: Option<&Account>,
@@ -59,7 +59,7 @@ pub(super) fn after_new_password<V: View>(
     }
     let identifiers = first.iter().flat_map(|account| &account.identifiers);
     let unverified = identifier_hashes(draft, identifiers.filter(|one| one.verification.is_none()));
-    end_codes(draft, account, |code| {
+    invalidate_codes(draft, account, |code| {
         code.purpose != CodePurpose::Verify || !unverified.contains(&code.identifier)
     })
 }
@@ -73,7 +73,7 @@ fn identifier_hashes<'i, V: View>(
 }
 
 /// Invalidates the account's valid codes for which `is_obsolete` is true.
-pub(crate) fn end_codes<V: View>(
+pub(crate) fn invalidate_codes<V: View>(
     draft: &mut Draft<'_, V>,
     account: &AccountId,
     is_obsolete: impl Fn(&VerificationCode) -> bool,
@@ -81,7 +81,7 @@ pub(crate) fn end_codes<V: View>(
     // A code that has expired only by the unconfirmed log clock would be valid again if the clock
     // were set back.
     let sure_time = draft.ctx.sure_time();
-    let mut codes = draft.as_planned::<kind::VerificationCodes>(account)?;
+    let mut codes = draft.read_planned::<kind::VerificationCodes>(account)?;
     let mut has_ended = false;
     for code in codes
         .iter_mut()

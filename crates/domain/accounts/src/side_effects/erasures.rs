@@ -29,7 +29,7 @@ pub(super) fn add_entries<V: View>(
     } else if was == Some(AccountState::Merged) {
         draft.log_erasure(Erasure::MergeUndone(account()));
     } else if after.state() == AccountState::Deleted {
-        let remains = draft.as_stored::<kind::Remains>(&after.id)?.into_iter();
+        let remains = draft.read_or_default::<kind::Remains>(&after.id)?.into_iter();
         let (account, merged) = (account(), remains.map(|remains| remains.account.id).collect());
         draft.log_erasure(Erasure::Purged { account, merged });
     }

@@ -24,10 +24,10 @@ use crate::secrets::secrets;
 use crate::size::protective_bytes;
 use crate::{ChangeKind, Right, Row, RowKey, View, items, kind, usage_of};
 
-pub(crate) use codes::{end_codes, store_codes};
+pub(crate) use codes::{invalidate_codes, store_codes};
 
 /// Adds the side effects of the credentials that an operation has written.
-pub(crate) fn after_credentials<V: View>(draft: &mut Draft<'_, V>, effect: &Effect) -> OpResult<(), V> {
+pub(crate) fn add_credential_effects<V: View>(draft: &mut Draft<'_, V>, effect: &Effect) -> OpResult<(), V> {
     let changes = draft.credential_changes();
     if changes.iter().all(|change| change.before == change.after)
         && !effect.kind.is_some_and(ChangeKind::has_two_accounts)
@@ -45,20 +45,20 @@ pub(crate) fn after_credentials<V: View>(draft: &mut Draft<'_, V>, effect: &Effe
         if !is_undo && secrets(&change.after).any(|secret| !had.contains(&secret)) {
             draft.need_right(Right::LetIn);
         }
-        sessions::after_credentials(draft, change);
+        sessions::end_on_credential_change(draft, change);
         let is_new = effect.before.is_none() || (is_undo && change.account == effect.after.id);
         let old = find_password(&change.before);
         let is_rehash = |new: &Credential| change.before.iter().any(|old| new.is_rehash_of(old));
         if !is_new && old != find_password(&change.after) && !change.after.iter().any(is_rehash) {
-            codes::after_new_password(draft, &change.account, old.is_none().then_some(&effect.after))?;
+            codes::invalidate_after_password(draft, &change.account, old.is_none().then_some(&effect.after))?;
             reset_failures(draft, &change.account)?;
         }
     }
-    usage::carry_over(draft, effect, changes)
+    usage::carry_replay_counters(draft, effect, changes)
 }
 
 /// Adds the side effects of a change of an account's record.
-pub(crate) fn after_change<V: View>(
+pub(crate) fn add_account_effects<V: View>(
     draft: &mut Draft<'_, V>,
     kind: ChangeKind,
     before: Option<&Account>,
@@ -76,8 +76,8 @@ pub(crate) fn after_change<V: View>(
         return Ok(());
     };
     draft.protective_bytes += protective_bytes(after).cast_signed() - protective_bytes(before).cast_signed();
-    items::after_change(draft, before, after)?;
-    codes::after_change(draft, before, after)?;
+    items::update_items(draft, before, after)?;
+    codes::invalidate_after_change(draft, before, after)?;
     let is_locked = |account: &Account| account.restrictions.iter().any(|one| one.code == LOCKED_OUT);
     if is_locked(before) && !is_locked(after) {
         reset_failures(draft, &after.id)?;
@@ -94,7 +94,7 @@ fn find_password(credentials: &[Credential]) -> Option<&Secret<String>> {
 
 /// Resets the count of failed logins. Otherwise one typing error could lock the account again.
 fn reset_failures<V: View>(draft: &mut Draft<'_, V>, account: &AccountId) -> OpResult<(), V> {
-    let activity = draft.as_planned::<kind::Activity>(account)?;
+    let activity = draft.read_planned::<kind::Activity>(account)?;
     if activity.failures > 0 {
         let activity = LoginActivity {
             failures: 0,

@@ -12,7 +12,7 @@ use crate::{ChangeKind, Operation, View};
 
 /// Ends the account's sessions if a secret that may have started one was removed, or if the request
 /// asks for it.
-pub(super) fn after_credentials<V: View>(draft: &mut Draft<'_, V>, change: &CredentialChange) {
+pub(super) fn end_on_credential_change<V: View>(draft: &mut Draft<'_, V>, change: &CredentialChange) {
     let stays = |old: &Credential| match &old.value {
         CredentialValue::PasswordHash(_) if planted!("new-password-keeps-sessions") => true,
         CredentialValue::Passkey(old) => change.after.iter().any(|new| {

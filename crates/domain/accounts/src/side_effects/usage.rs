@@ -12,10 +12,10 @@ use holdfast_types::{Credential, Feature, RetiredSecret};
 use crate::draft::{CredentialChange, Draft, Effect, OpResult};
 use crate::limits::RETIRED_SECRETS_MAX;
 use crate::operation::store_credentials;
-use crate::secrets::{max_usages, raise_usage, secret_usages};
+use crate::secrets::{max_counters, raise_usage, secret_usages};
 use crate::{ChangeKind, Row, RowKey, View, kind};
 
-pub(super) fn carry_over<V: View>(
+pub(super) fn carry_replay_counters<V: View>(
     draft: &mut Draft<'_, V>,
     effect: &Effect,
     changes: Vec<CredentialChange>,
@@ -29,7 +29,8 @@ pub(super) fn carry_over<V: View>(
     let comes_or_goes =
         |change: &CredentialChange| fingerprints(&change.before) != fingerprints(&change.after);
     let is_of_two = effect.kind.is_some_and(ChangeKind::has_two_accounts);
-    // A login retires nothing, and a new account has retired nothing.
+    // Skip retired secrets for logins and new accounts: a login replaces no secret, and a new
+    // account has no earlier ones.
     let remembers = draft.has(Feature::UsedSecrets)
         && effect.before.is_some()
         && (is_of_two || changes.iter().any(comes_or_goes));
@@ -37,14 +38,14 @@ pub(super) fn carry_over<V: View>(
     for change in changes.iter().filter(|_| remembers) {
         stored.insert(
             change.account.clone(),
-            draft.as_stored::<kind::Retired>(&change.account)?,
+            draft.read_or_default::<kind::Retired>(&change.account)?,
         );
     }
     // The accounts of a merge belong to one person, so they share their retired secrets.
     let mut retired: Vec<RetiredSecret> = stored.values().flatten().copied().collect();
     let credentials = changes.iter().flat_map(|change| [&change.before, &change.after]);
     let known = credentials.flat_map(|credentials| secret_usages(realm, credentials));
-    let highest = max_usages(known.chain(retired.iter().copied()));
+    let highest = max_counters(known.chain(retired.iter().copied()));
     let live: BTreeSet<_> = changes
         .iter()
         .flat_map(|change| fingerprints(&change.after))

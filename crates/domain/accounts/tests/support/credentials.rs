@@ -146,7 +146,7 @@ impl ScriptRunner {
             .unwrap();
         let activity = row.map(|row| row.value).unwrap_or_default();
         let last = |attempt: Option<LoginAttempt>| match attempt {
-            Some(attempt) => format!("{} at {}", attempt.method, self.time(attempt.time)),
+            Some(attempt) => format!("{} at {}", attempt.method, self.format_time(attempt.time)),
             None => "never".into(),
         };
         vec![
@@ -160,13 +160,13 @@ impl ScriptRunner {
     }
 
     /// Looks up the account that has a passkey.
-    pub(super) fn owner(&self, key: &str) -> Vec<String> {
+    pub(super) fn passkey_owner(&self, key: &str) -> Vec<String> {
         let found = look_up_passkey(&self.view, key.as_bytes()).unwrap();
         vec![found.map_or("not found".into(), |account| format!("found {}", account.id))]
     }
 
     /// Looks up what a person typed into a login field.
-    pub(super) fn typed(&self, value: &str) -> Vec<String> {
+    pub(super) fn describe_login_lookup(&self, value: &str) -> Vec<String> {
         let name = LoginName {
             kind: None,
             issuer: String::new(),

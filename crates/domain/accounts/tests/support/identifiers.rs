@@ -65,7 +65,7 @@ impl ScriptRunner {
         }
     }
 
-    pub(super) fn check(&self, word: &str) -> Vec<String> {
+    pub(super) fn check_availability(&self, word: &str) -> Vec<String> {
         let typed = parse_reference(word);
         let named = normalize::recognize(&typed, &self.realm.config).unwrap();
         let found = availability(&self.view, &typed, &named, &self.realm, self.view.log_clock());
@@ -75,7 +75,7 @@ impl ScriptRunner {
                 format!("taken by {owner}{}", if verified { ", verified" } else { "" })
             }
             Availability::Quarantined { owner, until } => {
-                format!("quarantined until {} (was {owner}'s)", self.time(until))
+                format!("quarantined until {} (was {owner}'s)", self.format_time(until))
             }
         }]
     }

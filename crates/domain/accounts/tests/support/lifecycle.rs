@@ -69,15 +69,15 @@ impl ScriptRunner {
     }
 
     /// The merge of an account into another one.
-    pub(super) fn merge(&self, merge: &Merge) -> String {
+    pub(super) fn describe_merge(&self, merge: &Merge) -> String {
         let end = merge
             .undo_time
-            .map(|end| format!(", can be undone until {}", self.time(end)));
+            .map(|end| format!(", can be undone until {}", self.format_time(end)));
         format!("into {}{}", merge.survivor, end.unwrap_or_default())
     }
 
     /// A restriction with its terms.
-    pub(super) fn restriction(&self, restriction: &Restriction) -> String {
+    pub(super) fn describe_restriction(&self, restriction: &Restriction) -> String {
         let Restriction {
             code,
             create_time,
@@ -85,9 +85,9 @@ impl ScriptRunner {
             actor,
             case_reference,
         } = restriction;
-        let mut text = format!("{code} since {}", self.time(*create_time));
+        let mut text = format!("{code} since {}", self.format_time(*create_time));
         if let Some(end) = expire_time {
-            text.push_str(&format!(" until {}", self.time(*end)));
+            text.push_str(&format!(" until {}", self.format_time(*end)));
         }
         if !actor.is_empty() {
             text.push_str(&format!(" by {actor}"));

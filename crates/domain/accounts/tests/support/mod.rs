@@ -89,16 +89,16 @@ impl ScriptRunner {
                 rest.iter().for_each(|word| self.configure(word));
                 vec![]
             }
-            "show" => self.show(&rest[0]),
+            "show" => self.describe_account(&rest[0]),
             "claims" => self.claims(),
             "lookup" => self.lookup(&rest[0], false),
             "login" => self.lookup(&rest[0], true),
-            "typed" => self.typed(&rest[0]),
+            "typed" => self.describe_login_lookup(&rest[0]),
             "credentials" => self.credentials(&rest[0]),
             "logins" => self.logins(&rest[0]),
-            "check" => self.check(&rest[0]),
-            "owner" => self.owner(&rest[0]),
-            "held" => self.held(),
+            "check" => self.check_availability(&rest[0]),
+            "owner" => self.passkey_owner(&rest[0]),
+            "held" => self.describe_held_revisions(),
             "level" => {
                 self.view.feature_level = Some(rest[0].parse().unwrap());
                 vec![]
@@ -210,10 +210,12 @@ impl ScriptRunner {
                 format!("request {}", name.map_or("?", |(name, _)| name))
             }
             RowKey::Due(key) => match key.action {
-                DueAction::PurgeAccount => format!("due {}", self.time(key.deadline)),
-                DueAction::EndRestrictions => format!("end {}", self.time(key.deadline)),
-                DueAction::EndMerge => format!("merge-end {}", self.time(key.deadline)),
-                DueAction::TidyItems | DueAction::ExpireItems => format!("tidy {}", self.time(key.deadline)),
+                DueAction::PurgeAccount => format!("due {}", self.format_time(key.deadline)),
+                DueAction::EndRestrictions => format!("end {}", self.format_time(key.deadline)),
+                DueAction::EndMerge => format!("merge-end {}", self.format_time(key.deadline)),
+                DueAction::TidyItems | DueAction::ExpireItems => {
+                    format!("tidy {}", self.format_time(key.deadline))
+                }
             },
             RowKey::Realm(number) => format!("realm {}", number.0),
             RowKey::Credentials(id) => format!("credentials {id}"),
@@ -230,7 +232,7 @@ impl ScriptRunner {
         }
     }
 
-    fn held(&self) -> Vec<String> {
+    fn describe_held_revisions(&self) -> Vec<String> {
         let line = |account: &Account| {
             let identifiers: Vec<_> = account.identifiers.iter().map(|one| &one.value).collect();
             format!(
@@ -247,17 +249,17 @@ impl ScriptRunner {
             ClaimState::Held { verified: true } => format!("held by {owner}, verified"),
             ClaimState::Held { verified: false } => format!("held by {owner}"),
             ClaimState::Quarantined { until } => {
-                format!("quarantined until {} (was {owner}'s)", self.time(until))
+                format!("quarantined until {} (was {owner}'s)", self.format_time(until))
             }
         }
     }
 
     /// A time, as hours since the start of the script.
-    fn time(&self, time: Millis) -> String {
+    fn format_time(&self, time: Millis) -> String {
         format!("h{}", (time.0 as f64 - START.0 as f64) / 3_600_000.0)
     }
 
-    fn show(&self, id: &str) -> Vec<String> {
+    fn describe_account(&self, id: &str) -> Vec<String> {
         let id = AccountId::new(id).unwrap();
         // Here, an account is found only by the stored spelling of its id.
         let stored = self.view.account(&id).unwrap();
@@ -278,7 +280,7 @@ impl ScriptRunner {
         // Only restored accounts have times before the start of the script. Later times are not
         // shown.
         let since = |time: Millis| match time < START {
-            true => self.time(time),
+            true => self.format_time(time),
             false => String::new(),
         };
         fact("created", since(account.create_time));
@@ -315,16 +317,16 @@ impl ScriptRunner {
             fact("label", format!("{name}={value}"));
         }
         for restriction in &account.restrictions {
-            fact("restricted", self.restriction(restriction));
+            fact("restricted", self.describe_restriction(restriction));
         }
         for hold in &account.legal_holds {
             fact("held", format!("{} by {:?}", hold.case_reference, hold.actor));
         }
         if let Some(deletion) = &account.deletion {
-            fact("purge", self.time(deletion.purge_time));
+            fact("purge", self.format_time(deletion.purge_time));
         }
         if let Some(merge) = &account.merge {
-            fact("merged", self.merge(merge));
+            fact("merged", self.describe_merge(merge));
         }
         out
     }
@@ -420,7 +422,7 @@ impl ScriptRunner {
                 edit: Default::default(),
             },
             "restore" => {
-                let past = self.take_past(&mut content);
+                let past = self.take_history_args(&mut content);
                 Operation::Restore {
                     skip_existing: mode == Some("skip"),
                     account: new_account(&content),
@@ -459,7 +461,7 @@ impl ScriptRunner {
     }
 
     /// Removes the arguments about an account's past from the command, and parses them.
-    fn take_past(&self, content: &mut Vec<&str>) -> Past {
+    fn take_history_args(&self, content: &mut Vec<&str>) -> Past {
         let mut times: BTreeMap<&str, Millis> = BTreeMap::new();
         let mut merged_into = None;
         content.retain(|word| match word.split_once('=') {

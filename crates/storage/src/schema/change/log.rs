@@ -11,7 +11,7 @@ use super::{ChangeRow, FAMILY, changes_from, read_row};
 use crate::engine::{Direction, EngineError, Row, View};
 use crate::schema::{Damaged, bootstrap};
 
-/// Number of parts of the log whose size is estimated separately.
+/// Number of index ranges into which the change log is split to estimate its size.
 const ESTIMATE_PARTS: u64 = 64;
 /// Minimum number of rows that are read to estimate the size of a part.
 const SAMPLE_ROWS: usize = 16;
@@ -98,13 +98,13 @@ impl<'v> ChangeLog<'v> {
     /// The first change at or after a log index.
     pub fn first_from(&self, index: u64) -> Result<Option<Place>, EngineError> {
         let first = self.rows(index..u64::MAX, Direction::Forward).next();
-        first.map(place_of).transpose()
+        first.map(row_place).transpose()
     }
 
     /// The last change before a log index.
     pub fn last_before(&self, index: u64) -> Result<Option<Place>, EngineError> {
         let last = self.rows(self.kept().start..index, Direction::Backward).next();
-        last.map(place_of).transpose()
+        last.map(row_place).transpose()
     }
 
     /// The first change with this stamp or a later one.
@@ -127,7 +127,7 @@ impl<'v> ChangeLog<'v> {
         // The previous entry may have later changes that are not older than the stamp.
         match self.last_before(start)? {
             Some(last) if last.stamp >= stamp => {
-                let mut places = self.rows(last.index..start, Direction::Forward).map(place_of);
+                let mut places = self.rows(last.index..start, Direction::Forward).map(row_place);
                 places
                     .find(|place| !matches!(place, Ok(place) if place.stamp < stamp))
                     .transpose()
@@ -159,7 +159,7 @@ impl<'v> ChangeLog<'v> {
         let (mut count, mut bytes, mut last) = (0, 0, indexes.start);
         for row in self.rows(indexes.clone(), Direction::Forward) {
             let row = row?;
-            let index = decode_place(&row)?.index;
+            let index = decode_position(&row)?.index;
             // Entries are sampled as a whole, because one may have many changes.
             if count >= SAMPLE_ROWS && index != last {
                 let sampled = last - indexes.start + 1;
@@ -241,11 +241,11 @@ impl<'v> ChangeLog<'v> {
     }
 }
 
-fn place_of(row: Result<Row, EngineError>) -> Result<Place, EngineError> {
-    Ok(decode_place(&row?)?)
+fn row_place(row: Result<Row, EngineError>) -> Result<Place, EngineError> {
+    Ok(decode_position(&row?)?)
 }
 
-fn decode_place((key, value): &Row) -> Result<Place, Damaged> {
+fn decode_position((key, value): &Row) -> Result<Place, Damaged> {
     let damaged = |what: String| Damaged::new(FAMILY, what);
     let (_, index, sequence) =
         layout::decode_change_key(key).ok_or_else(|| damaged("its key has the wrong format".into()))?;

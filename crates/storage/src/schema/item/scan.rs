@@ -76,7 +76,7 @@ pub fn scan<'v>(
         Scope::Realm => return Box::new(slotted::scan(view, FAMILY, realm.number, after).map(read)),
         Scope::Accounts => return Box::new(scan_accounts(view, realm, after).map(read)),
         Scope::Account(id) | Scope::AccountBackwards(id) => {
-            let prefix = credential::key_beside(realm, id, SUFFIX);
+            let prefix = credential::auxiliary_key(realm, id, SUFFIX);
             (
                 prefix.clone(),
                 prefix_end(&prefix),
@@ -123,7 +123,7 @@ fn scan_accounts<'v>(
     realm: &Realm,
     after: Option<Bytes>,
 ) -> impl Iterator<Item = Result<ScannedRow, EngineError>> + Send + use<'v> {
-    let own = credential::key_beside(realm, &AccountId::realm(), b"/");
+    let own = credential::auxiliary_key(realm, &AccountId::realm(), b"/");
     let later = slotted::scan(
         view,
         FAMILY,

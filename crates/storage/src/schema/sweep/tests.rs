@@ -54,7 +54,7 @@ impl Replica {
         realm::read(&*self.view(), REALM).unwrap().unwrap()
     }
 
-    fn declare(&mut self, fields: &[&str]) {
+    fn declare_indexes(&mut self, fields: &[&str]) {
         let before = self.realm();
         let mut after = before.value.clone();
         let fields = fields.iter().map(|name| SearchField::named(name).unwrap());
@@ -95,19 +95,19 @@ impl Replica {
         assert!(self.apply(mutation));
     }
 
-    /// The next round, with only one portion.
+    /// The next round of index building, with only one batch of accounts.
     fn round(&self) -> Option<Round> {
         round_of(&*self.view(), REALM, 1).unwrap()
     }
 
-    /// The step for the next portion.
+    /// The mutation that indexes the next batch of accounts.
     fn step(&self) -> Option<Mutation> {
         let round = self.round()?;
         let step = step(&*self.view(), &round.realm, &round.portions[0]).unwrap()?;
         Some(step.mutation)
     }
 
-    /// Makes the steps of a round, the last one first, and then its end.
+    /// Applies the round's steps in reverse order, and then the mutation that ends the round.
     fn run_round(&mut self, round: Round) {
         for portion in round.portions.iter().rev() {
             let mut rest = &portion[..];
@@ -126,7 +126,7 @@ impl Replica {
         }
     }
 
-    fn percent(&self) -> u32 {
+    fn sweep_percent(&self) -> u32 {
         percent(&*self.view(), &self.realm().value).unwrap()
     }
 
@@ -152,7 +152,7 @@ impl Replica {
     }
 }
 
-fn named(id: &str, name: &str) -> Account {
+fn named_account(id: &str, name: &str) -> Account {
     Account {
         revision: 2,
         display_name: name.into(),
@@ -160,7 +160,7 @@ fn named(id: &str, name: &str) -> Account {
     }
 }
 
-fn purged(id: &str) -> Account {
+fn purged_account(id: &str) -> Account {
     let deletion = Deletion {
         request_time: Millis(1),
         purge_time: Millis(2),
@@ -168,7 +168,7 @@ fn purged(id: &str) -> Account {
     };
     Account {
         deletion: Some(deletion),
-        ..named(id, "")
+        ..named_account(id, "")
     }
 }
 
@@ -196,7 +196,7 @@ fn golden_bytes() {
 #[test]
 fn an_account_costs_one_write_if_there_is_no_index() {
     let replica = Replica::new();
-    let plan = replica.plan(&named("a", "Ann"));
+    let plan = replica.plan(&named_account("a", "Ann"));
     assert_eq!((plan.writes.len(), plan.guards.len()), (1, 2));
 }
 
@@ -204,13 +204,13 @@ fn an_account_costs_one_write_if_there_is_no_index() {
 fn an_index_is_built_while_accounts_change() {
     let mut replica = Replica::new();
     for id in ["a", "b", "c"] {
-        replica.store(&named(id, "Ann"));
+        replica.store(&named_account(id, "Ann"));
     }
-    replica.declare(&["display_name"]);
+    replica.declare_indexes(&["display_name"]);
     let outdated = replica.step().unwrap();
     assert_eq!(guarded_accounts(&outdated), 3);
-    replica.store(&named("b", "Bob"));
-    replica.store(&named("d", "Ann"));
+    replica.store(&named_account("b", "Bob"));
+    replica.store(&named_account("d", "Ann"));
     assert!(!replica.apply(outdated), "it would bring back the old name");
 
     let next = replica.step().unwrap();
@@ -224,45 +224,45 @@ fn an_index_is_built_while_accounts_change() {
     assert_eq!(replica.realm().value.revision, 1);
     assert_eq!(replica.search_ids("ann"), ["a", "c", "d"]);
     assert_eq!(replica.search_ids("b"), ["b"]);
-    replica.store(&named("a", "Bea"));
+    replica.store(&named_account("a", "Bea"));
     assert_eq!(replica.search_ids("b"), ["a", "b"]);
 }
 
 #[test]
 fn nothing_of_a_purged_account_remains() {
     let mut replica = Replica::new();
-    replica.store(&named("a", "Ann Lee"));
-    replica.store(&named("b", "Bob"));
-    replica.declare(&["display_name"]);
+    replica.store(&named_account("a", "Ann Lee"));
+    replica.store(&named_account("b", "Bob"));
+    replica.declare_indexes(&["display_name"]);
     let late = replica.step().unwrap();
-    replica.store(&purged("b"));
+    replica.store(&purged_account("b"));
     assert!(!replica.apply(late));
     replica.sweep();
     assert_eq!(replica.rows(), 3, "two words and their list");
-    replica.store(&purged("a"));
+    replica.store(&purged_account("a"));
     assert_eq!(replica.rows(), 0);
 }
 
 #[test]
 fn a_dropped_index_leaves_no_rows_and_can_be_declared_again() {
     let mut replica = Replica::new();
-    replica.declare(&["display_name", "create_time"]);
+    replica.declare_indexes(&["display_name", "create_time"]);
     replica.sweep();
     for id in ["a", "b", "c"] {
-        replica.store(&named(id, "Ann"));
+        replica.store(&named_account(id, "Ann"));
     }
     assert_eq!(replica.rows(), 9);
-    replica.declare(&["create_time"]);
+    replica.declare_indexes(&["create_time"]);
     // An account that changes before the sweep loses its rows of the dropped index at once.
-    replica.store(&named("a", "Bea"));
-    replica.declare(&["create_time", "display_name"]);
+    replica.store(&named_account("a", "Bea"));
+    replica.declare_indexes(&["create_time", "display_name"]);
     assert_eq!(replica.realm().value.config.search.ready.len(), 1);
     replica.sweep();
     assert_eq!(replica.search_ids(""), ["b", "c", "a"]);
 
-    replica.declare(&[]);
-    replica.store(&named("d", "Dan"));
-    replica.store(&purged("c"));
+    replica.declare_indexes(&[]);
+    replica.store(&named_account("d", "Dan"));
+    replica.store(&purged_account("c"));
     replica.sweep();
     assert_eq!(replica.rows(), 0);
     assert!(replica.realm().value.config.search.is_unused());
@@ -272,19 +272,19 @@ fn a_dropped_index_leaves_no_rows_and_can_be_declared_again() {
 fn a_sweep_begins_again_when_the_indexes_change() {
     let mut replica = Replica::new();
     for number in 0..ACCOUNTS_MAX + 10 {
-        replica.store(&named(&format!("a{number}"), "Ann"));
+        replica.store(&named_account(&format!("a{number}"), "Ann"));
     }
-    replica.declare(&["display_name"]);
-    assert_eq!(replica.percent(), 0);
+    replica.declare_indexes(&["display_name"]);
+    assert_eq!(replica.sweep_percent(), 0);
     let step = replica.step().unwrap();
     assert_eq!(guarded_accounts(&step), ACCOUNTS_MAX);
     let (first, twin) = (replica.round().unwrap(), replica.round().unwrap());
     replica.run_round(first);
     assert!(!replica.apply(twin.end), "another leader has ended this round");
     let outdated = replica.round().unwrap();
-    let done = replica.percent();
+    let done = replica.sweep_percent();
     assert!((80..100).contains(&done), "{done}");
-    replica.declare(&["create_time"]);
+    replica.declare_indexes(&["create_time"]);
     let late = super::step(&*replica.view(), &outdated.realm, &outdated.portions[0]);
     assert!(late.unwrap().is_none());
     assert!(!replica.apply(outdated.end));

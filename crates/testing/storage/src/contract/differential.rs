@@ -31,7 +31,7 @@ const FAMILIES: [Family; 5] = [
 ];
 
 /// The maximum number of views kept at once.
-const PINNED_MAX: usize = 8;
+const OPEN_VIEWS_MAX: usize = 8;
 
 type Model = BTreeMap<(Family, Bytes), Bytes>;
 
@@ -74,7 +74,7 @@ pub struct Reads {
     pub enough: usize,
 }
 
-/// A step and the reads after it.
+/// One operation on the store, and the reads that check its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Turn {
     /// The step.
@@ -92,7 +92,7 @@ impl Turn {
             68..72 => Step::Flush,
             72..78 => Step::Ingest(rows(random)),
             78..86 => Step::Pin,
-            86..90 => Step::Look(random.below(PINNED_MAX as u64) as usize),
+            86..90 => Step::Look(random.below(OPEN_VIEWS_MAX as u64) as usize),
             90..92 => Step::Checkpoint,
             92..96 => Step::Reopen,
             _ => Step::Crash,
@@ -174,32 +174,32 @@ impl History {
                 ingest(&*engine, rows.clone()).await;
             }
             Step::Pin => {
-                if self.pinned.len() == PINNED_MAX {
+                if self.pinned.len() == OPEN_VIEWS_MAX {
                     self.pinned.remove(0);
                 }
                 self.pinned.push((engine.view(), self.model.clone()));
             }
             Step::Look(which) => {
                 if let Some((view, model)) = self.pinned.get(*which) {
-                    check(&**view, model, &turn.reads, &format!("{context}, kept view"));
+                    compare_with_model(&**view, model, &turn.reads, &format!("{context}, kept view"));
                 }
             }
             Step::Checkpoint => self.checkpoint(subject, &engine, turn, context).await,
             Step::Reopen => {
-                self.unpin(turn, context);
+                self.check_and_drop_views(turn, context);
                 drop(engine);
                 subject.reopen().await;
                 self.earlier.clear();
             }
             Step::Crash => {
-                self.unpin(turn, context);
+                self.check_and_drop_views(turn, context);
                 drop(engine);
                 if subject.crash().await {
                     self.resume_after_crash(contents(&*subject.engine().view()), context);
                 }
             }
         }
-        check(&*subject.engine().view(), &self.model, &turn.reads, context);
+        compare_with_model(&*subject.engine().view(), &self.model, &turn.reads, context);
     }
 
     async fn sync(&mut self, engine: &dyn Engine) {
@@ -215,7 +215,7 @@ impl History {
         taken.expect("a healthy engine takes checkpoints");
         let copy = subject.open_checkpoint(&directory).await;
         let copy = copy.expect("checkpoints can be opened here");
-        check(
+        compare_with_model(
             &*copy.view(),
             &self.model,
             &turn.reads,
@@ -224,9 +224,9 @@ impl History {
     }
 
     /// Reads all kept views one last time, and drops them.
-    fn unpin(&mut self, turn: &Turn, context: &str) {
+    fn check_and_drop_views(&mut self, turn: &Turn, context: &str) {
         for (view, model) in self.pinned.drain(..) {
-            check(&*view, &model, &turn.reads, &format!("{context}, kept view"));
+            compare_with_model(&*view, &model, &turn.reads, &format!("{context}, kept view"));
         }
     }
 
@@ -243,7 +243,7 @@ impl History {
 }
 
 /// Compares all rows, some lookups and some scans.
-fn check(view: &dyn View, model: &Model, reads: &Reads, context: &str) {
+fn compare_with_model(view: &dyn View, model: &Model, reads: &Reads, context: &str) {
     assert!(
         contents(view) == *model,
         "{context}: the rows differ from the model"
@@ -266,7 +266,7 @@ fn check(view: &dyn View, model: &Model, reads: &Reads, context: &str) {
     }
     let mut expected: Vec<Row> = model
         .iter()
-        .filter(|((its_family, key), _)| its_family == family && within(key, from, to))
+        .filter(|((its_family, key), _)| its_family == family && is_within_bounds(key, from, to))
         .map(|((_, key), value)| (key.clone(), value.clone()))
         .collect();
     let (lower, upper) = (as_slice(from), as_slice(to));
@@ -387,7 +387,7 @@ fn as_slice(bound: &Bound<Bytes>) -> Bound<&[u8]> {
     bound.as_ref().map(|key| &key[..])
 }
 
-fn within(key: &Bytes, from: &Bound<Bytes>, to: &Bound<Bytes>) -> bool {
+fn is_within_bounds(key: &Bytes, from: &Bound<Bytes>, to: &Bound<Bytes>) -> bool {
     let above = match from {
         Bound::Included(from) => key >= from,
         Bound::Excluded(from) => key > from,

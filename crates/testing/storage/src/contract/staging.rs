@@ -9,7 +9,7 @@ use super::Subject;
 use super::requirements::{pairs, put, rows, write};
 use holdfast_storage::engine::{Engine, EngineError, Row};
 
-const HEALTHY: &str = "a healthy engine stages and ingests";
+const EXPECT_MESSAGE: &str = "a healthy engine stages and ingests";
 
 /// Loads rows through staged tables, one for each family that has rows.
 pub async fn ingest_rows(engine: &dyn Engine, rows: Vec<(Family, Vec<Row>)>) -> Result<(), EngineError> {
@@ -23,7 +23,7 @@ pub async fn ingest_rows(engine: &dyn Engine, rows: Vec<(Family, Vec<Row>)>) -> 
 }
 
 /// Ends the process, and cuts the power too if the store supports that.
-async fn interrupt<S: Subject>(subject: &mut S) {
+async fn crash_or_reopen<S: Subject>(subject: &mut S) {
     if !subject.crash().await {
         subject.reopen().await;
     }
@@ -32,7 +32,7 @@ async fn interrupt<S: Subject>(subject: &mut S) {
 /// Staged tables survive a crash with their notes, until they are discarded. No view shows them.
 pub async fn staged_tables_are_durable_and_unseen<S: Subject>(mut subject: S) {
     let staged = async |subject: &S| -> Vec<(u64, Family, Bytes)> {
-        let tables = subject.engine().staging().staged().await.expect(HEALTHY);
+        let tables = subject.engine().staging().staged().await.expect(EXPECT_MESSAGE);
         assert!(tables.iter().all(|table| table.disk_bytes > 0));
         let tables = tables.into_iter();
         tables
@@ -47,14 +47,17 @@ pub async fn staged_tables_are_durable_and_unseen<S: Subject>(mut subject: S) {
     for (number, family, note) in tables.iter().rev().cloned() {
         let (engine, rows) = (subject.engine(), pairs(&[("k", "v")]));
         let staging = engine.staging();
-        staging.stage(number, family, rows, note).await.expect(HEALTHY);
+        staging
+            .stage(number, family, rows, note)
+            .await
+            .expect(EXPECT_MESSAGE);
     }
-    interrupt(&mut subject).await;
+    crash_or_reopen(&mut subject).await;
     assert_eq!(staged(&subject).await, tables);
     assert_eq!(rows(&*subject.engine().view(), Family::Account), []);
 
-    subject.engine().staging().discard(2).await.expect(HEALTHY);
-    interrupt(&mut subject).await;
+    subject.engine().staging().discard(2).await.expect(EXPECT_MESSAGE);
+    crash_or_reopen(&mut subject).await;
     assert_eq!(staged(&subject).await, tables[..1]);
 }
 
@@ -63,27 +66,27 @@ pub async fn clearing_spares_earlier_views<S: Subject>(mut subject: S) {
     let engine = subject.engine();
     let claims = pairs(&[("x", "1")]);
     let loaded = ingest_rows(&*engine, vec![(Family::Claim, claims.clone())]);
-    loaded.await.expect(HEALTHY);
+    loaded.await.expect(EXPECT_MESSAGE);
     write(&*engine, put("a", "flushed"));
-    engine.flush().await.expect(HEALTHY);
+    engine.flush().await.expect(EXPECT_MESSAGE);
     write(&*engine, put("b", "not synced"));
     let before = engine.view();
     for family in [Family::Account, Family::Due] {
-        engine.staging().clear(family).await.expect(HEALTHY);
+        engine.staging().clear(family).await.expect(EXPECT_MESSAGE);
     }
     assert_eq!(rows(&*engine.view(), Family::Account), []);
     let loaded = ingest_rows(&*engine, vec![(Family::Due, claims.clone())]);
-    loaded.await.expect(HEALTHY);
+    loaded.await.expect(EXPECT_MESSAGE);
     assert_eq!(rows(&*before, Family::Due), [], "the family was empty");
     write(&*engine, put("c", "later"));
-    engine.sync().await.expect(HEALTHY);
+    engine.sync().await.expect(EXPECT_MESSAGE);
     let old = pairs(&[("a", "flushed"), ("b", "not synced")]);
     assert_eq!(rows(&*before, Family::Account), old);
-    let read = before.get(Family::Account, b"a").expect(HEALTHY);
+    let read = before.get(Family::Account, b"a").expect(EXPECT_MESSAGE);
     assert_eq!(read.as_deref(), Some(&b"flushed"[..]));
 
     drop((engine, before));
-    interrupt(&mut subject).await;
+    crash_or_reopen(&mut subject).await;
     let view = subject.engine().view();
     assert_eq!(rows(&*view, Family::Account), pairs(&[("c", "later")]));
     assert_eq!(rows(&*view, Family::Claim), claims);
@@ -95,13 +98,17 @@ pub async fn a_flush_may_meet_a_clear<S: Subject>(subject: S) {
     let clear = async {
         for _ in 0..3 {
             write(&*engine, put("a", "1"));
-            engine.staging().clear(Family::Account).await.expect(HEALTHY);
+            engine
+                .staging()
+                .clear(Family::Account)
+                .await
+                .expect(EXPECT_MESSAGE);
         }
         is_done.store(true, Ordering::Relaxed);
     };
     let flush = async {
         while !is_done.load(Ordering::Relaxed) {
-            engine.flush().await.expect(HEALTHY);
+            engine.flush().await.expect(EXPECT_MESSAGE);
             tokio::task::yield_now().await;
         }
     };
@@ -118,21 +125,21 @@ pub async fn an_install_can_be_repeated<S: Subject>(mut subject: S) {
         let staged = engine
             .staging()
             .stage(number, Family::Account, rows, Bytes::new());
-        staged.await.expect(HEALTHY);
+        staged.await.expect(EXPECT_MESSAGE);
     }
     for ingested in [1, 2, 2] {
         let engine = subject.engine();
         write(&*engine, put("a", "old"));
         write(&*engine, put("b", "old"));
         let staging = engine.staging();
-        let tables = staging.staged().await.expect(HEALTHY);
-        staging.clear(Family::Account).await.expect(HEALTHY);
-        staging.ingest(&tables[..ingested]).await.expect(HEALTHY);
+        let tables = staging.staged().await.expect(EXPECT_MESSAGE);
+        staging.clear(Family::Account).await.expect(EXPECT_MESSAGE);
+        staging.ingest(&tables[..ingested]).await.expect(EXPECT_MESSAGE);
         drop(engine);
-        interrupt(&mut subject).await;
+        crash_or_reopen(&mut subject).await;
         assert_eq!(rows(&*subject.engine().view(), Family::Account), new[..ingested]);
     }
-    subject.engine().staging().discard(0).await.expect(HEALTHY);
-    interrupt(&mut subject).await;
+    subject.engine().staging().discard(0).await.expect(EXPECT_MESSAGE);
+    crash_or_reopen(&mut subject).await;
     assert_eq!(rows(&*subject.engine().view(), Family::Account), new);
 }

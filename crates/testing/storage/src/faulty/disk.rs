@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use super::FaultyEngine;
 use super::engine::FaultyView;
 use super::image::Image;
-use super::kept::Kept;
+use super::kept::KeptViewMap;
 use super::remnants::{Remnants, row_contains};
 use super::staging::StoredTable;
 use holdfast_storage::engine::{Batch, EngineError, Op, Row, Seq, Stall, View};
@@ -118,7 +118,7 @@ pub(super) struct Disk {
     /// A sync has failed, so even a restart without power failure may lose unsynced data.
     pub(super) unsynced_undefined: bool,
     pub(super) checkpoints: BTreeMap<PathBuf, Image>,
-    pub(super) kept: Kept,
+    pub(super) kept: KeptViewMap,
     pub(super) remnants: Remnants,
     /// The staged tables, by their numbers. They are durable.
     pub(super) staged: BTreeMap<u64, StoredTable>,
@@ -192,7 +192,7 @@ impl FaultyDisk {
             generation: 0,
             unsynced_undefined: false,
             checkpoints: BTreeMap::new(),
-            kept: Kept::default(),
+            kept: KeptViewMap::default(),
             remnants: Remnants::default(),
             staged: BTreeMap::new(),
             damaged: false,
@@ -223,7 +223,7 @@ impl FaultyDisk {
                 return Err(EngineError::Damaged { message });
             }
             if disk.unsynced_undefined {
-                let keep = disk.choose_survivor();
+                let keep = disk.last_surviving_seq();
                 disk.lose_power(keep);
             }
             if disk.damaged {
@@ -232,7 +232,7 @@ impl FaultyDisk {
                 });
             }
             disk.generation += 1;
-            disk.remnants.forget_viewers();
+            disk.remnants.forget_open_views();
             disk.make_all_durable();
             disk.generation
         };
@@ -243,7 +243,7 @@ impl FaultyDisk {
     /// Cuts the power. A random prefix of the unsynced batches survives. The open engine is dead.
     /// Returns the last surviving sequence.
     pub fn crash(&self) -> Seq {
-        let keep = self.lock().choose_survivor();
+        let keep = self.lock().last_surviving_seq();
         self.crash_keeping(keep)
     }
 
@@ -343,13 +343,13 @@ impl FaultyDisk {
     /// The data that would certainly survive a power failure now, readable regardless of faults.
     /// For the checkers of a simulation.
     pub fn durable(&self) -> Box<dyn View> {
-        Box::new(FaultyView::from_outside(self.lock().durable.clone()))
+        Box::new(FaultyView::without_faults(self.lock().durable.clone()))
     }
 
     /// The data that a restart without power failure would find, readable regardless of faults. For
     /// the checkers of a simulation.
     pub fn written(&self) -> Box<dyn View> {
-        Box::new(FaultyView::from_outside(self.lock().current.clone()))
+        Box::new(FaultyView::without_faults(self.lock().current.clone()))
     }
 
     /// From now on, rows whose key or value contains this text stay on the disk until an erasure
@@ -357,7 +357,7 @@ impl FaultyDisk {
     /// cleared, or lost in a power cut. Other rows cost no memory.
     pub fn keep_remnants_with(&self, text: &'static [u8]) {
         let disk = &mut *self.lock();
-        disk.remnants.keep_with(text, &disk.current);
+        disk.remnants.track_rows_with(text, &disk.current);
     }
 
     /// Where the disk has these bytes: in a row of any family, a remnant, a kept view or a staged
@@ -372,7 +372,7 @@ impl FaultyDisk {
         {
             return Some(format!("{what} of the family {family:?}"));
         }
-        if let Some(name) = disk.kept.containing(bytes) {
+        if let Some(name) = disk.kept.view_containing(bytes) {
             return Some(format!("the kept view {name}"));
         }
         let staged = disk.staged.iter().find(|(_, table)| table.contains(bytes));
@@ -392,7 +392,8 @@ impl FaultyDisk {
 }
 
 impl Shared {
-    /// The contents. They stay valid if a thread panics, because every change is made in one step.
+    /// Locks the disk's contents. They stay valid if a thread panics, because every change is made
+    /// in one step.
     pub(super) fn lock(&self) -> MutexGuard<'_, Disk> {
         self.disk.lock()
     }
@@ -493,7 +494,7 @@ impl Disk {
         self.check_room(bytes)?;
         self.last.0 += 1;
         self.wal_bytes += bytes;
-        self.write_over_flipped(&batch);
+        self.clear_overwritten_damage(&batch);
         self.remnants.note_batch(&batch);
         self.current.apply(&batch);
         self.log.push_back(Record::Batch(self.last, batch));
@@ -501,7 +502,7 @@ impl Disk {
     }
 
     /// Rows that are written again are no longer damaged.
-    fn write_over_flipped(&mut self, batch: &Batch) {
+    fn clear_overwritten_damage(&mut self, batch: &Batch) {
         if self.flipped.is_empty() {
             return;
         }
@@ -534,7 +535,7 @@ impl Disk {
         self.log.push_back(Record::Clear(family));
     }
 
-    fn choose_survivor(&mut self) -> Seq {
+    fn last_surviving_seq(&mut self) -> Seq {
         let unsynced = self.last.0 - self.synced.0;
         Seq(self.synced.0 + self.random_below(unsynced + 1))
     }

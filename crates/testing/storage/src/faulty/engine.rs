@@ -171,10 +171,10 @@ impl Engine for FaultyEngine {
     fn view(&self) -> Box<dyn View> {
         match self.disk() {
             Ok(disk) => Box::new(FaultyView {
-                _viewer: Some(disk.remnants.viewer()),
+                _viewer: Some(disk.remnants.open_view_handle()),
                 ..self.view_of(disk.current.clone(), &disk)
             }),
-            Err(error) => Box::new(DeadView { error }),
+            Err(error) => Box::new(StoppedEngineView { error }),
         }
     }
 
@@ -249,7 +249,7 @@ pub(super) struct FaultyView {
 
 impl FaultyView {
     /// A view without faults, as if the disk were read on another machine.
-    pub(super) fn from_outside(image: Image) -> Self {
+    pub(super) fn without_faults(image: Image) -> Self {
         FaultyView {
             image,
             shared: None,
@@ -301,14 +301,14 @@ impl View for FaultyView {
     fn get_at_once(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
         let exists = self.image.table(family).rows.contains_key(key);
         match &self.shared {
-            Some(shared) if slow_reads::needs_file(shared, exists) => Ok(AtOnce::NeedsFile),
+            Some(shared) if slow_reads::needs_disk_read(shared, exists) => Ok(AtOnce::NeedsFile),
             _ => self.get(family, key).map(AtOnce::Known),
         }
     }
 
     async fn fetch(&self, rows: &[(Family, Bytes)]) -> Result<Vec<Option<Bytes>>, EngineError> {
         if let Some(shared) = &self.shared {
-            slow_reads::wait_for_files(shared).await;
+            slow_reads::wait_read_delay(shared).await;
         }
         rows.iter().map(|(family, key)| self.get(*family, key)).collect()
     }
@@ -348,11 +348,11 @@ fn is_empty(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
 }
 
 /// The view of a dead engine.
-struct DeadView {
+struct StoppedEngineView {
     error: EngineError,
 }
 
-impl View for DeadView {
+impl View for StoppedEngineView {
     fn get(&self, _: Family, _: &[u8]) -> Result<Option<Bytes>, EngineError> {
         Err(self.error.clone())
     }

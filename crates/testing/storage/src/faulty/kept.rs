@@ -19,7 +19,7 @@ use holdfast_storage::kept::{KeptViews, check_name, costs_too_much, released};
 
 /// The kept views of a disk, by name.
 #[derive(Default)]
-pub(super) struct Kept(BTreeMap<String, Entry>);
+pub(super) struct KeptViewMap(BTreeMap<String, Entry>);
 
 struct Entry {
     image: Image,
@@ -38,15 +38,15 @@ impl Drop for Entry {
     }
 }
 
-impl Kept {
+impl KeptViewMap {
     /// The name of a view that was kept in this round or before.
-    pub(super) fn made_until(&self, round: u64) -> Option<String> {
+    pub(super) fn view_kept_by_round(&self, round: u64) -> Option<String> {
         let found = self.0.iter().find(|(_, entry)| entry.round <= round);
         found.map(|(name, _)| name.clone())
     }
 
     /// The name of a view whose files contain these bytes.
-    pub(super) fn containing(&self, bytes: &[u8]) -> Option<&str> {
+    pub(super) fn view_containing(&self, bytes: &[u8]) -> Option<&str> {
         let found = self.0.iter().find(|(_, entry)| {
             let remnants = entry
                 .remnants
@@ -84,7 +84,7 @@ impl KeptViews for FaultyEngine {
             let mut disk = self.disk()?;
             let entry = Entry {
                 image: disk.current.clone(),
-                remnants: disk.remnants.gone_from(&disk.current),
+                remnants: disk.remnants.versions_missing_from(&disk.current),
                 round: disk.remnants.round(),
                 is_released: Arc::default(),
                 last_open: Instant::now(),

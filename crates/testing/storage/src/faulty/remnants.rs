@@ -28,13 +28,13 @@ pub(super) struct Remnants {
     round: u64,
     /// Each open view of the current round holds a clone.
     viewers: Arc<()>,
-    /// The `viewers` of earlier rounds.
+    /// For each earlier round, a weak reference that shows whether one of its views is still open.
     earlier_viewers: Vec<(u64, Weak<()>)>,
 }
 
 impl Remnants {
     /// Starts tracking rows that contain this text, including those that are already stored.
-    pub(super) fn keep_with(&mut self, text: &'static [u8], stored: &Image) {
+    pub(super) fn track_rows_with(&mut self, text: &'static [u8], stored: &Image) {
         self.text = Some(text);
         for (family, key, value) in stored.rows() {
             self.note(family, key, value);
@@ -64,7 +64,7 @@ impl Remnants {
     }
 
     /// The versions that `stored` does not have.
-    pub(super) fn gone_from(&self, stored: &Image) -> Vec<Version> {
+    pub(super) fn versions_missing_from(&self, stored: &Image) -> Vec<Version> {
         let is_gone = |(family, key, value): &&Version| stored.table(*family).rows.get(key) != Some(value);
         self.versions().filter(is_gone).cloned().collect()
     }
@@ -95,18 +95,18 @@ impl Remnants {
     }
 
     /// The handle that a view holds while it is open.
-    pub(super) fn viewer(&self) -> Arc<()> {
+    pub(super) fn open_view_handle(&self) -> Arc<()> {
         self.viewers.clone()
     }
 
     /// Whether a view is open that was taken in this round or before. The round must have ended.
-    pub(super) fn is_viewed(&self, round: u64) -> bool {
+    pub(super) fn has_view_from_round(&self, round: u64) -> bool {
         let mut earlier = self.earlier_viewers.iter();
         earlier.any(|(of, viewers)| *of <= round && viewers.strong_count() > 0)
     }
 
     /// Forgets all open views, because their process has ended.
-    pub(super) fn forget_viewers(&mut self) {
+    pub(super) fn forget_open_views(&mut self) {
         self.viewers = Arc::default();
         self.earlier_viewers.clear();
     }

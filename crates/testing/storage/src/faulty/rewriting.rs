@@ -38,7 +38,7 @@ impl Rewriting for FaultyEngine {
         Ok(Box::new(FaultyRewrite {
             engine: self.clone_handle(),
             began: disk.remnants.end_round(),
-            gone: disk.remnants.gone_from(&disk.current),
+            gone: disk.remnants.versions_missing_from(&disk.current),
             families: sizes.to_vec(),
             total_bytes: disk.current.bytes(),
             ended: u64::MAX,
@@ -49,7 +49,7 @@ impl Rewriting for FaultyEngine {
 #[async_trait]
 impl Rewrite for FaultyRewrite {
     fn has_earlier_view(&self) -> Result<bool, EngineError> {
-        Ok(self.engine.disk()?.remnants.is_viewed(self.began))
+        Ok(self.engine.disk()?.remnants.has_view_from_round(self.began))
     }
 
     async fn rewrite_some(&mut self) -> Result<Option<Progress>, EngineError> {
@@ -67,7 +67,7 @@ impl Rewrite for FaultyRewrite {
             let message = format!("block checksum mismatch in {}", family.name());
             return Err(self.engine.condemn(message));
         }
-        if !disk.remnants.is_viewed(self.began) {
+        if !disk.remnants.has_view_from_round(self.began) {
             for version in self.gone.iter().filter(|version| version.0 == family) {
                 disk.remnants.remove(version, self.began);
             }
@@ -84,7 +84,7 @@ impl Rewrite for FaultyRewrite {
     }
 
     async fn earlier_kept_view(&self) -> Result<Option<String>, EngineError> {
-        Ok(self.engine.disk()?.kept.made_until(self.ended))
+        Ok(self.engine.disk()?.kept.view_kept_by_round(self.ended))
     }
 
     async fn leftover(&self) -> Result<Option<Obstacle>, EngineError> {

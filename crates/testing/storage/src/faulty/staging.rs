@@ -53,7 +53,7 @@ impl FaultyEngine {
 #[async_trait]
 impl Staging for FaultyEngine {
     fn limits(&self) -> StagingLimits {
-        // Small, so that the states of tests have several tables.
+        // Small limits, so that even the small states of tests need several tables.
         StagingLimits {
             table_bytes: 256 << 10,
             tables_at_once: 3,

@@ -131,8 +131,8 @@ fn is_encoded(text: &str, length_min: usize) -> bool {
 mod tests {
     use super::*;
 
-    /// Hashes of login services, and what `holdfast import --from` makes of those without a scheme
-    /// or a salt.
+    /// Valid hashes from login services, including the forms into which `holdfast import --from`
+    /// converts hashes without a scheme or a salt.
     const VALID_HASHES: [&str; 15] = [
         "$argon2id$v=19$m=19456,t=2,p=1$c2FsdCBvZiAxNiBieXRlcw$c3RhbmRzIGZvciBhIGRpZ2VzdCBvZiAzMiBieXRlcyE",
         "$argon2i$m=65536,t=3,p=4$c2FsdHNhbHQ$aGFzaGhhc2hoYXNo",

@@ -13,7 +13,7 @@ pub(super) enum SuffixRule {
 }
 
 /// Labels that Spring Security, LDAP servers and Dovecot put before a hash that names its scheme.
-pub(super) const LABELS: &str =
+pub(super) const SCHEME_LABELS: &str =
     r"(?i:\{(?:bcrypt|argon2(?:id?)?|ldap|(?:blf-|md5-|sha256-|sha512-)?crypt)(?:@SpringSecurity_v5_8)?\})";
 
 /// Each format has a name for reports, a prefix, and a pattern for the rest. See [`expand_pattern`]

@@ -30,7 +30,7 @@ pub(super) fn current_form(stored: &Identifier, config: &RealmConfig) -> Canonic
     let text = match old.kind {
         // The stored number is correct if its spelling means this number in any region. The realm's
         // region may have changed since it was typed.
-        IdentifierKind::Phone if super::phone::may_mean(&stored.value, &old.text, region) => {
+        IdentifierKind::Phone if super::phone::matches_in_any_region(&stored.value, &old.text, region) => {
             return old.clone();
         }
         IdentifierKind::Phone => &stored.value,
@@ -99,16 +99,16 @@ pub(crate) fn other_forms(today: &CanonicalIdentifier, realm: &Realm) -> Vec<Can
             .collect(),
         IdentifierKind::Username => {
             let rewrites = [
-                sharp_s,
+                with_sharp_s,
                 dotless_i,
-                cyrillic,
+                cyrillic_spelling,
                 final_sigma,
                 final_yeh,
-                persian,
-                urdu,
+                persian_spelling,
+                urdu_spelling,
                 two_eyed_heh,
-                arabic,
-                comma_below,
+                arabic_spelling,
+                with_comma_below,
                 text::to_rare_encoding,
             ];
             rewrites.iter().map(|rewrite| rewrite(&today.text)).collect()
@@ -117,15 +117,15 @@ pub(crate) fn other_forms(today: &CanonicalIdentifier, realm: &Realm) -> Vec<Can
             let (local, domain) = today.text.rsplit_once('@').unwrap_or_default();
             let rewrites = [
                 full_width,
-                sharp_s,
-                cyrillic,
+                with_sharp_s,
+                cyrillic_spelling,
                 final_sigma,
                 final_yeh,
-                persian,
-                urdu,
+                persian_spelling,
+                urdu_spelling,
                 two_eyed_heh,
-                arabic,
-                comma_below,
+                arabic_spelling,
+                with_comma_below,
                 text::to_rare_encoding,
             ];
             let locals = rewrites.iter().map(|rewrite| rewrite(local));
@@ -153,7 +153,7 @@ fn full_width(text: &str) -> String {
     text.chars().map(wide).collect()
 }
 
-fn sharp_s(text: &str) -> String {
+fn with_sharp_s(text: &str) -> String {
     text.replace("ss", "ß")
 }
 
@@ -161,7 +161,7 @@ fn dotless_i(text: &str) -> String {
     text.replace('i', "ı")
 }
 
-fn cyrillic(text: &str) -> String {
+fn cyrillic_spelling(text: &str) -> String {
     text::in_cyrillic_letters(text).unwrap_or_else(|| text.to_owned())
 }
 
@@ -186,7 +186,7 @@ fn replace_word_final(text: &str, usual: char, last: char) -> String {
 }
 
 /// Romanian letters as newer keyboards type them.
-fn comma_below(text: &str) -> String {
+fn with_comma_below(text: &str) -> String {
     let newer = |c: char| match c {
         'ş' => 'ș',
         'ţ' => 'ț',
@@ -198,23 +198,23 @@ fn comma_below(text: &str) -> String {
 }
 
 /// Arabic letters and the digits beside them, as typed on keyboards in Iran.
-fn persian(text: &str) -> String {
+fn persian_spelling(text: &str) -> String {
     localize_digits(text, '۰').replace('ي', "ی").replace('ك', "ک")
 }
 
 /// Arabic letters and digits as typed on keyboards in Pakistan, which differ from those in Iran in
 /// two letters: heh and teh marbuta.
-fn urdu(text: &str) -> String {
-    persian(text).replace('ه', "ہ").replace('ة', "ۃ")
+fn urdu_spelling(text: &str) -> String {
+    persian_spelling(text).replace('ه', "ہ").replace('ة', "ۃ")
 }
 
 /// Keyboards in Pakistan also have a second heh (`ھ`), which some people type for the first.
 fn two_eyed_heh(text: &str) -> String {
-    persian(text).replace('ه', "ھ")
+    persian_spelling(text).replace('ه', "ھ")
 }
 
 /// The digits beside Arabic letters, as typed on Arabic keyboards.
-fn arabic(text: &str) -> String {
+fn arabic_spelling(text: &str) -> String {
     localize_digits(text, '٠')
 }
 

@@ -6,7 +6,7 @@ use holdfast_types::{
     Refusal, Rejection, Session, SessionId, SessionRules, SessionStamp,
 };
 
-use super::steps::{self, Progress};
+use super::steps::{self, StepResults};
 use crate::draft::{Draft, OpResult};
 use crate::{Expiry, ItemAction, ItemKey, ItemStep, Right, SessionAction, StepPath, View};
 
@@ -20,7 +20,7 @@ pub(super) struct RemovedSessions(Vec<((AccountId, String), Option<Session>)>);
 pub(super) fn authorize_write<V: View>(
     draft: &mut Draft<'_, V>,
     (index, step, key): (u32, &ItemStep, &ItemKey),
-    progress: &mut Progress,
+    progress: &mut StepResults,
 ) -> OpResult<Option<Session>, V> {
     let realm = draft.ctx.realm;
     if !realm.config.has_sessions_in(&key.place.collection) {
@@ -55,7 +55,7 @@ pub(super) fn authorize_write<V: View>(
     // The caller chooses the new session's key and so knows its token, which needs the right
     // `LetIn`. A put with a session stamp also restarts a session, which bypasses the absolute
     // timeout and the eviction order.
-    let has_limits = || rules(draft, &key.place).session_rules != SessionRules::default();
+    let has_limits = || collection_rules(draft, &key.place).session_rules != SessionRules::default();
     if old.is_none() || (stamp.is_some() && has_limits()) {
         draft.need_right(Right::LetIn);
     }
@@ -103,7 +103,7 @@ fn new_session<V: View>(draft: &Draft<'_, V>, key: &ItemKey, is_login: bool) -> 
     }
 }
 
-/// The session with the idle timeout that this expiry implies.
+/// Returns the session with its idle timeout set as this expiry implies.
 fn with_expiry(session: Session, expiry: Expiry) -> Session {
     let idle = match expiry {
         Expiry::Default => IdleTimeout::OfCollection,
@@ -120,12 +120,12 @@ pub(super) fn effective_expiry<V: View>(
     session: Option<Session>,
     expiry: Option<Millis>,
 ) -> Option<Millis> {
-    expiry.map(|time| session.map_or(time, |session| session.end(rules(draft, place), time)))
+    expiry.map(|time| session.map_or(time, |session| session.end(collection_rules(draft, place), time)))
 }
 
 /// The rules of a step's collection. The step must have been validated, so that the collection is
 /// declared.
-fn rules<'a, V: View>(draft: &Draft<'a, V>, place: &ItemPlace) -> &'a Collection {
+fn collection_rules<'a, V: View>(draft: &Draft<'a, V>, place: &ItemPlace) -> &'a Collection {
     &draft.ctx.realm.config.collections[&place.collection]
 }
 
@@ -134,7 +134,7 @@ pub(super) fn run_action<V: View>(
     draft: &mut Draft<'_, V>,
     (index, key): (u32, &ItemKey),
     action: &SessionAction,
-    progress: &mut Progress,
+    progress: &mut StepResults,
 ) -> OpResult<(), V> {
     let refused = |obstacle| Refusal::Item { index, obstacle };
     let new = match action {
@@ -156,7 +156,7 @@ pub(super) fn run_action<V: View>(
             } else {
                 *time
             };
-            let new = slide_to(draft, &key.place, old.clone(), time.min(draft.ctx.now));
+            let new = extend_session(draft, &key.place, old.clone(), time.min(draft.ctx.now));
             if (new.update_time, new.expire_time) != (old.update_time, old.expire_time) {
                 reached!("sessions.slid");
                 draft.slide_item(key, &old, new.clone());
@@ -169,7 +169,7 @@ pub(super) fn run_action<V: View>(
             if draft.item_or_hidden(&to)?.is_some() || draft.key_owner(&to.place)?.is_some() {
                 return Err(refused(ItemObstacle::KeyUnavailable).into());
             }
-            rotate(draft, [key, &to], old, value.as_ref())?
+            rotate_session_key(draft, [key, &to], old, value.as_ref())?
         }
     };
     progress.done.expire_time = effective_expiry(draft, &key.place, new.session, new.expire_time);
@@ -178,11 +178,11 @@ pub(super) fn run_action<V: View>(
 
 /// Extends a session that was used at this time. Times never move backwards, so slides are
 /// idempotent and may be reordered.
-fn slide_to<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, mut item: Item, time: Millis) -> Item {
+fn extend_session<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, mut item: Item, time: Millis) -> Item {
     item.update_time = item.update_time.max(time);
     let idle_ms = item
         .session
-        .and_then(|session| session.idle_ms(rules(draft, place)));
+        .and_then(|session| session.idle_ms(collection_rules(draft, place)));
     let expiry = idle_ms.map(|ms| time.plus(ms));
     // A session that is already capped by its absolute timeout cannot be extended.
     if effective_expiry(draft, place, item.session, expiry) > item.expire_time {
@@ -193,7 +193,7 @@ fn slide_to<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, mut item: Item, ti
 }
 
 /// Moves a session from the first key to the second, and returns it.
-fn rotate<V: View>(
+fn rotate_session_key<V: View>(
     draft: &mut Draft<'_, V>,
     [from, to]: [&ItemKey; 2],
     old: Item,
@@ -202,7 +202,7 @@ fn rotate<V: View>(
     reached!("sessions.rotated-by-one-call");
     // The caller chooses the key, so it knows the token.
     draft.need_right(Right::LetIn);
-    let mut new = slide_to(draft, &to.place, old, draft.ctx.now);
+    let mut new = extend_session(draft, &to.place, old, draft.ctx.now);
     if let Some(value) = value {
         (new.value, new.payer) = (value.clone(), steps::quota_caller(draft));
     }

@@ -12,7 +12,7 @@ use crate::{Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemsDone, Rig
 
 /// What a transaction's steps have done so far.
 #[derive(Default)]
-pub(super) struct Progress {
+pub(super) struct StepResults {
     pub(super) done: ItemsDone,
     /// The bytes that are rewritten although the request does not contain them.
     pub(super) rewritten_bytes: u64,
@@ -30,7 +30,7 @@ pub(super) fn check_condition(condition: &ItemCondition, item: Option<&Item>) ->
         (ItemCondition::Etag(etag), Some(item)) if *etag != item.revision.to_string() => {
             Err(ItemObstacle::Revision(item.revision))
         }
-        (ItemCondition::Value(value), Some(item)) if !is_same(value, &item.value) => {
+        (ItemCondition::Value(value), Some(item)) if !is_same_value(value, &item.value) => {
             Err(ItemObstacle::OtherValue)
         }
         _ => Ok(()),
@@ -38,7 +38,7 @@ pub(super) fn check_condition(condition: &ItemCondition, item: Option<&Item>) ->
 }
 
 /// Compares two values in constant time through their hashes, because a value may be a secret code.
-fn is_same(one: &ItemValue, other: &ItemValue) -> bool {
+fn is_same_value(one: &ItemValue, other: &ItemValue) -> bool {
     discriminant(one) == discriminant(other) && blake3::hash(one.as_bytes()) == blake3::hash(other.as_bytes())
 }
 
@@ -48,7 +48,7 @@ pub(super) fn run_step<V: View>(
     draft: &mut Draft<'_, V>,
     (index, step, key): (u32, &ItemStep, &ItemKey),
     session: Option<Session>,
-    progress: &mut Progress,
+    progress: &mut StepResults,
 ) -> OpResult<(), V> {
     let (refused, done) = (|obstacle| Refusal::Item { index, obstacle }, &mut progress.done);
     if needs_claim(draft, step)
@@ -73,7 +73,7 @@ pub(super) fn run_step<V: View>(
         ItemAction::Update { value, expiry } => {
             let old = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
             let end = match expiry {
-                Expiry::Default => ItemExpiry::kept(draft, &key.place, &old),
+                Expiry::Default => ItemExpiry::kept_on_update(draft, &key.place, &old),
                 _ => ItemExpiry::of(draft, &key.place, *expiry),
             };
             done.expire_time = end.time;
@@ -94,7 +94,7 @@ pub(super) fn run_step<V: View>(
             if step.path != StepPath::Alone {
                 done.counters.push(done.number);
             }
-            let kept = old.map(|old| ItemExpiry::kept(draft, &key.place, &old));
+            let kept = old.map(|old| ItemExpiry::kept_on_update(draft, &key.place, &old));
             let end = kept.unwrap_or_else(|| ItemExpiry::of(draft, &key.place, *expiry));
             done.expire_time = end.time;
             put_item(
@@ -208,7 +208,7 @@ impl ItemExpiry {
 
     /// The expiry that an item keeps when its value changes. The old expiry may exceed the
     /// collection's maximum lifetime, but that of the new value must not.
-    fn kept<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, item: &Item) -> Self {
+    fn kept_on_update<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, item: &Item) -> Self {
         let rules = draft.ctx.realm.config.collections.get(&place.collection);
         if let Some(ms) = rules.and_then(Collection::ttl_max_ms)
             && item.expire_time.is_none_or(|time| time > draft.ctx.now.plus(ms))
